@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn batched_command_sees_the_partition_that_the_host_sent_with_it() {
+    fn command_in_a_batch_reads_its_partition_number_from_the_batch_input() {
         #[derive(Default)]
         struct Place;
 

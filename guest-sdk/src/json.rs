@@ -16,7 +16,12 @@ pub struct Json<T>(pub T);
 /// Reads and decodes the JSON value of `key`, if it has one. Fails if the value is not a valid `T`.
 pub fn get<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Result<Option<T>> {
     let key = key.as_ref();
-    let invalid = |why| Error::err(format!("the value of '{}': {why}", key.escape_ascii()));
+    let invalid = |why| {
+        Error::err(format!(
+            "the value of '{}' cannot be decoded from JSON: {why}",
+            key.escape_ascii()
+        ))
+    };
     let decode = |value: crate::Bytes| serde_json::from_slice(&value).map_err(invalid);
     store::get(key)?.map(decode).transpose()
 }
@@ -96,6 +101,7 @@ mod tests {
     fn reading_json_of_the_wrong_type_fails_with_an_error_that_names_the_key() {
         store::put("c", "7").unwrap();
         let error = get::<Cart>("c").unwrap_err();
-        assert!(error.message().starts_with("the value of 'c': "), "{error}");
+        let expected = "the value of 'c' cannot be decoded from JSON: ";
+        assert!(error.message().starts_with(expected), "{error}");
     }
 }

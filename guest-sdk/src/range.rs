@@ -23,7 +23,7 @@ use crate::store::{Projection, Row, defer_if_batched, rows};
 /// # Ok::<(), guest_sdk::Error>(())
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "a range does nothing until it is read or deleted"]
+#[must_use = "a `Range` only describes keys; call a method to read or delete them"]
 pub struct Range {
     keys: wit::Range,
     limit: u32,

@@ -51,7 +51,7 @@ impl Vnode for Desk {
 }
 
 #[test]
-fn timer_for_another_tag_is_rejected_and_a_periodic_timer_repeats_until_cancelled() -> Result<()> {
+fn periodic_timer_must_target_the_same_hash_tag_and_repeats_until_cancelled() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("EVERY k other").unwrap_err();
     desk.call("EVERY k k")?;

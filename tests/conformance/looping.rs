@@ -158,7 +158,7 @@ fn draining_node_answers_a_running_coverage_command() {
 }
 
 #[test]
-fn time_for_which_the_node_is_paused_does_not_count_against_a_command_budget() {
+fn time_while_the_process_is_suspended_does_not_count_against_the_command_time_limit() {
     const BUDGET: Duration = Duration::from_secs(1);
     let node = hostile(&["--command-budget", "1s", "--n", "1"]);
     let pid = node.pid().to_string();

@@ -283,7 +283,7 @@ fn writes_of_a_command_that_trapped_do_not_leak_into_the_next_commit() {
 /// The read timeout for a partly received request is paused while the node is not reading from the
 /// connection.
 #[test]
-fn request_read_timeout_pauses_while_the_clients_command_runs() {
+fn request_read_timeout_pauses_while_a_command_from_that_client_is_running() {
     let flags = [
         "--coverage-timeout",
         "1500ms",

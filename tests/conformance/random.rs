@@ -75,7 +75,7 @@ fn all_replicas_that_run_the_same_command_get_the_same_random_seed() {
 }
 
 #[test]
-fn shadow_guest_version_gets_the_same_random_values_as_the_serving_version() {
+fn a_guest_version_in_a_trial_run_gets_the_same_random_values_as_the_serving_version() {
     let dice = rust("dice");
     let node = beside_kv(&dice, &[]);
     // Append an empty custom section, so that the component gets a different digest.

@@ -176,7 +176,7 @@ fn batched_writes_to_undeclared_keys_or_from_read_commands_are_rejected() {
 }
 
 #[test]
-fn typed_interface_reply_that_is_not_exactly_one_valid_value_is_reported_as_a_trap() {
+fn a_guest_reply_that_is_not_exactly_one_valid_value_is_reported_as_a_trap() {
     for promise in ["two-values", "no-value", "line-break", "deep", "big-array"] {
         with_liar(promise, |client| {
             assert_eq!(client.run("LIAR.SET key value"), Reply::ok(), "{promise}");

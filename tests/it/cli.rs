@@ -47,7 +47,7 @@ fn status_of_a_healthy_node_prints_ok_and_exits_with_zero() {
 }
 
 #[test]
-fn the_clis_json_output_equals_the_http_response_body() {
+fn json_output_of_the_cli_equals_the_http_response_body() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 6] = [
         (&["cluster", "status"], "/v1/cluster"),

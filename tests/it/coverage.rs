@@ -144,7 +144,7 @@ fn scan_returns_every_key_exactly_once_for_any_count() {
 }
 
 #[test]
-fn scan_returns_all_keys_of_a_tag_that_is_larger_than_count() {
+fn scan_returns_all_keys_even_if_more_keys_share_a_hash_tag_than_the_count_option() {
     let node = Node::in_memory();
     let mut client = node.client();
     // The 2500 tagged keys share one hash and partition. Each command below needs several pages to

@@ -119,7 +119,7 @@ fn writes_acknowledged_before_a_drain_survive_it() {
 }
 
 #[test]
-fn a_drain_acknowledges_exactly_the_pipelined_writes_that_it_applied() {
+fn a_draining_node_acknowledges_exactly_the_pipelined_writes_that_it_applied() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let node = Starter::three(&[]).data(&data).start();

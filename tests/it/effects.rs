@@ -71,7 +71,7 @@ fn await_dead_letters(node: &Node, count: usize) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn a_failed_command_triggers_none_of_its_effects() {
+fn a_failed_command_sets_no_timers_and_sends_no_messages() {
     for mode in MODES {
         let cluster = couriers(1, &["--consistency", mode]);
         let (node, mut subscriber) = (cluster.node(1), cluster.node(1).client());
@@ -89,7 +89,7 @@ fn a_failed_command_triggers_none_of_its_effects() {
 }
 
 #[test]
-fn an_invalid_effect_is_refused_with_the_reason() {
+fn a_command_that_requests_an_invalid_side_effect_is_refused_with_the_reason() {
     let cluster = couriers(1, &[]);
     let mut client = cluster.node(1).client();
     for (command, why) in [
@@ -111,7 +111,7 @@ fn an_invalid_effect_is_refused_with_the_reason() {
 }
 
 #[test]
-fn rollback_with_restore_does_not_undo_the_writes_of_a_command_that_sent_a_message() {
+fn rollback_that_restores_keys_does_not_undo_the_writes_of_a_command_that_sent_a_message() {
     let cluster = couriers(1, &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     let declared = ["--expect-divergence=SEND", "--soak", "0s", "--wait"];
@@ -129,7 +129,7 @@ fn rollback_with_restore_does_not_undo_the_writes_of_a_command_that_sent_a_messa
 }
 
 #[test]
-fn a_guarded_rollout_compares_the_messages_that_both_versions_send() {
+fn a_rollout_rolls_back_if_the_new_version_sends_different_messages() {
     let cluster = couriers(1, &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     node.must(&[

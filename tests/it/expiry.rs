@@ -176,7 +176,7 @@ fn ttls_survive_a_crash_a_join_and_a_resize_and_expired_keys_do_not_reappear() {
 }
 
 #[test]
-fn unprefixed_ttl_command_prefers_a_deployed_service_that_defines_ttl_over_the_kv_service() {
+fn a_ttl_command_without_a_service_prefix_goes_to_a_custom_service_rather_than_kv() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();

@@ -101,7 +101,7 @@ fn the_ring_endpoint_lists_an_owner_for_every_partition() {
 }
 
 #[test]
-fn a_preflist_is_consecutive_partitions_starting_at_the_keys_partition() {
+fn preference_list_is_consecutive_partitions_starting_at_the_partition_of_the_key() {
     let node = Node::in_memory();
     for key in ["user:42", "", "a%20b", "%C3%A4"] {
         let found = node.json(&format!("/v1/ring/preflist?key={key}"));

@@ -100,7 +100,7 @@ impl<S: Read + Write> Connection<S> {
 }
 
 #[test]
-fn commands_and_admin_routes_share_a_connection_in_either_order() {
+fn one_http_connection_serves_commands_and_admin_requests_in_either_order() {
     let node = Node::in_memory();
     Connection::over(socket(&node)).mix();
     let mut admin_first = Connection::over(socket(&node));
@@ -252,7 +252,7 @@ fn graceful_shutdown_replies_to_a_blocked_command_and_closes_idle_connections() 
 }
 
 #[test]
-fn a_drain_acknowledges_exactly_the_commands_that_it_applied() {
+fn during_graceful_shutdown_exactly_the_applied_http_commands_are_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let starter = || Starter::three(&[]).data(&folder.path().join("data"));
     let node = starter().start();

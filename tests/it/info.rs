@@ -178,7 +178,7 @@ fn redis_cli_stat_shows_the_number_of_keys() {
 }
 
 #[test]
-fn the_private_rows_of_a_large_collection_are_not_counted_as_keys() {
+fn the_internal_rows_of_a_large_collection_are_not_counted_as_keys() {
     let node = Starter::new(&[
         "--vnode",
         "redis",

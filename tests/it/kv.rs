@@ -300,7 +300,7 @@ fn a_causal_context_that_covers_future_writes_is_refused() {
 }
 
 #[test]
-fn services_do_not_see_each_others_keys() {
+fn keys_of_one_service_are_invisible_to_other_services() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("SET k text"), Reply::ok());

@@ -121,6 +121,6 @@ fn commands_on_the_access_control_manual_page_work_when_pasted() {
 }
 
 #[test]
-fn the_manuals_commands_for_restoring_a_secured_cluster_from_a_backup_work() {
+fn documented_commands_restore_a_secured_cluster_from_a_backup() {
     paste(&[], &["host/docs/guides/production.md"]);
 }

@@ -104,7 +104,7 @@ fn a_range_read_continues_across_pages_and_skips_deleted_and_expired_rows() {
 }
 
 #[test]
-fn a_range_prefix_must_contain_a_tag_that_the_command_is_allowed_to_access() {
+fn prefix_of_a_range_read_must_contain_a_hash_tag_that_the_command_may_access() {
     let node = Node::in_memory();
     deploy(&node);
     let mut client = node.client();
@@ -154,7 +154,7 @@ fn range_metrics_count_calls_rows_and_skipped_tombstones() {
 }
 
 #[test]
-fn anti_entropy_repairs_rows_on_any_page_of_a_large_tag() {
+fn anti_entropy_repairs_rows_on_every_page_when_many_keys_share_a_hash_tag() {
     let node = Node::in_memory();
     let mut client = node.client();
     let set = |number| line(&format!("VNODE.WITH W 3 -- MSET {}", pairs(number)));

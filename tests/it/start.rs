@@ -226,7 +226,7 @@ fn the_first_start_creates_the_data_directory_and_the_second_reuses_it() {
 }
 
 #[test]
-fn a_node_starts_with_only_a_guest_and_defaults() {
+fn a_node_starts_with_default_settings_when_only_a_guest_is_specified() {
     let folder = tempfile::tempdir().unwrap();
     // Use `--port 0`, because the default ports may be taken on this machine. All other settings
     // are defaults.

@@ -12,7 +12,7 @@ fn at(node: &Node, name: &str) -> Option<Command> {
 }
 
 #[test]
-fn redis_cli_sets_gets_and_deletes() {
+fn redis_cli_can_set_get_and_delete_keys() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 10] = [
         (&["set", "hello", "world"], "OK\n"),

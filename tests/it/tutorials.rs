@@ -132,7 +132,7 @@ fn holder(client: &mut Client, keys: &[&str]) -> String {
 }
 
 #[test]
-fn rc_example_tutorial_lists_and_clears_the_keys_and_values_of_all_vnodes() {
+fn keys_values_and_clear_commands_cover_all_vnodes_as_in_the_riak_core_tutorial() {
     let cluster = Cluster::of(3, &["--storage", "memory"]);
     let mut first = cluster.node(1).client();
     let mut second = cluster.node(2).client();
@@ -171,7 +171,7 @@ fn rc_example_tutorial_lists_and_clears_the_keys_and_values_of_all_vnodes() {
 const SINGLE: &[&str] = &["--n", "1", "--sync", "always"];
 
 #[test]
-fn rc_example_tutorial_finds_a_key_on_another_node_after_its_owner_leaves() {
+fn key_in_the_riak_core_tutorial_moves_to_another_node_after_its_owner_leaves() {
     let mut cluster = Cluster::of(3, SINGLE);
     let mut client = cluster.node(1).client();
     assert_eq!(client.run("PUT k1 hello"), Reply::ok());

@@ -183,7 +183,7 @@ fn spread(what: &str, figures: impl Iterator<Item = u64>) -> (u64, u64) {
 }
 
 #[test]
-fn a_large_cluster_settles_and_its_traffic_grows_only_with_the_number_of_peers() {
+fn large_cluster_converges_and_idle_traffic_per_node_is_linear_in_the_peer_count() {
     let count = crate::number("SCALE_NODES", 12);
     let (nodes, peers) = (count as usize, count - 1);
     let mut fleet = Fleet::new((4 * count as u16).next_power_of_two());

@@ -88,7 +88,7 @@ fn shrinking_a_collection_frees_its_storage_pages_immediately() {
 }
 
 #[test]
-fn page_cleanup_timers_leave_existing_collections_unchanged() {
+fn timers_that_clean_up_deleted_collections_leave_live_collections_unchanged() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"old", 500);
     let content = redis.call("HGETALL old").unwrap();

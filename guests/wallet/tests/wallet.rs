@@ -19,7 +19,7 @@ fn withdrawal_needs_a_sufficient_balance() -> Result<()> {
 }
 
 #[test]
-fn rejected_transfer_leaves_the_wallets_balances_and_statement_unchanged() -> Result<()> {
+fn rejected_wallet_transfer_leaves_the_balances_and_statement_unchanged() -> Result<()> {
     let mut wallet = TestVnode::<Wallet>::new();
     wallet.call("DEPOSIT ann 10")?;
     wallet.call("SAVE ann 11").unwrap_err();

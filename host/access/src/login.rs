@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn login_fails_if_the_password_is_changed_while_it_waits_for_its_turn() {
+    async fn login_fails_if_the_password_changes_while_the_login_is_queued() {
         let access = with_ada();
         let earlier_login = access.logins.turns.first_of("ada").await;
         let change_password = async {

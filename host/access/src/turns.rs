@@ -63,7 +63,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn users_take_turns_and_an_administrator_waits_for_none_of_them() {
+    async fn password_checks_are_round_robin_across_users_and_administrators_have_a_separate_queue()
+    {
         let turns = Arc::new(Turns::default());
         let running = turns.take(turns.first_of("app").await, false).await;
         let (order, mut logins) = (

@@ -173,7 +173,10 @@ impl Copier<'_, '_> {
         let mut attempts = (0..ATTEMPTS_MAX).map(|_| self.rows(name));
         let stored = attempts.find_map(Result::transpose).unwrap_or_else(|| {
             Err(Error::Refused {
-                why: format!("the replicas of {name} kept changing while a large tag was read"),
+                why: format!(
+                    "the replicas of {name} kept changing while the backup was reading a \
+                              large group of keys with the same tag"
+                ),
                 next: "start the backup again once the cluster is stable, or raise --rate",
             })
         })?;

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn read_values_are_verified_for_preloaded_keys_but_not_for_unwritten_keys() {
+    fn benchmark_verifies_get_replies_for_preloaded_keys_but_not_for_unwritten_keys() {
         for reply in [Reply::Nil, Reply::Bulk(b"something")] {
             assert_eq!(verified(Check::Get, Known::Nothing, reply), Ok(None));
         }

@@ -86,7 +86,7 @@ fn rounds(
 }
 
 #[test]
-fn worker_reports_no_failures_for_a_correct_store_and_detects_lost_puts() {
+fn benchmark_worker_reports_no_failures_for_a_correct_store_and_detects_lost_puts() {
     let shared = shared(Workload::named("rkv").unwrap());
     let (mut worker, mut store, mut tally) =
         (Worker::new(0, &shared), Store::default(), tally(&shared));
@@ -174,7 +174,7 @@ fn unacknowledged_put_that_takes_effect_late_is_not_reported_as_incorrect() {
 }
 
 #[test]
-fn worker_groups_failures_by_error_code_or_by_the_cause_of_a_missing_reply() {
+fn benchmark_worker_groups_failures_by_error_code_or_by_why_no_reply_arrived() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     (0..4).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));

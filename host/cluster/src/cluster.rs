@@ -497,7 +497,7 @@ impl Cluster {
             // Reject Raft requests addressed to an earlier member number of this node. The node has
             // since started with an empty log, so it no longer has that member's votes and entries.
             ControlRequest::Raft { to, .. } if to != consensus.number() => Answer::Failed(format!(
-                "the Raft request is addressed to a member number that node {} had before it \
+                "the Raft request is addressed to an old Raft id of node {}, which has since \
                  restarted with an empty log",
                 self.name
             )),

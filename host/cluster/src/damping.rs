@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn reported_node_states_include_only_the_requested_nodes() {
+    fn failure_detector_reports_the_state_of_only_the_requested_nodes() {
         let mut damping = Damping::default();
         damping.saw(&node(), Verdict::Up, Instant::now());
         assert!(damping.sight(&BTreeSet::new()).since.is_empty());

@@ -391,8 +391,8 @@ impl Detector {
         for node in self.runtime.peers.nodes() {
             self.announce_to(node);
         }
-        let text = "peers considered this node down, so it announced a higher incarnation number \
-                    to refute that";
+        let text = "this node announced a higher incarnation number because peers wrongly \
+                    considered it down";
         match leap {
             1 => tracing::info!(incarnation, "{text}"),
             // This is a repeated refutation, so log it only at debug level.

@@ -350,8 +350,7 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
             let other = left.first();
             let why = other.map(|node| {
                 format!(
-                    "{node} has not yet deleted the rows that it stores for the ring size that is \
-                     no longer used"
+                    "{node} has not yet deleted its rows of the ring that the resize left unused"
                 )
             });
             (Phase::Waiting, why)

@@ -126,7 +126,7 @@ async fn copy(
     let pulled = tokio::select! {
         biased;
         _ = views.wait_for(is_over) => {
-            Err(Stop::Held("the partition's owner is up again, so no substitute is needed".into()))
+            Err(Stop::Held("the partition's owner is up again, so this node does not need a copy of its rows".into()))
         }
         pulled = repair::pull(handoff, which, &all) => pulled,
     };

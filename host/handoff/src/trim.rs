@@ -32,7 +32,11 @@ pub async fn run(handoff: Arc<HandoffManager>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(Stop::Held(why) | Stop::Failed(why)) = round(&handoff).await {
-            tracing::debug!(why, "cannot remove surplus rows yet; retrying");
+            tracing::debug!(
+                why,
+                "cannot yet remove the rows of ranges that a partition does not \
+                                  replicate; retrying"
+            );
         }
     }
 }

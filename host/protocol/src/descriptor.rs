@@ -376,8 +376,8 @@ impl CommandSpec {
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(
-                    "only a command of kind `any` can have a prefix for its keys; other commands \
-                     run where their keys are stored"
+                    "only a command of kind `any` can declare a key prefix for routing; other \
+                     commands must run on the vnode that stores their keys"
                         .into(),
                 );
             }

@@ -302,7 +302,7 @@ fn conditional_removal_keeps_a_row_whose_digest_has_changed() {
 }
 
 #[test]
-fn write_after_dropping_a_row_uses_a_new_actor_and_does_not_supersede_the_old_value() {
+fn rewriting_a_dropped_row_uses_a_new_actor_id_so_the_old_value_becomes_a_sibling() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("forgotten"));
     write(&mut replica, row(1), Some("forgotten too"));
@@ -325,7 +325,7 @@ fn write_after_dropping_a_row_uses_a_new_actor_and_does_not_supersede_the_old_va
 }
 
 #[test]
-fn replica_switches_actor_if_a_received_context_has_dots_it_never_issued() {
+fn replica_takes_a_new_actor_id_if_it_receives_a_write_under_its_id_that_it_never_made() {
     let mut replica = replica();
     let actor = replica.actor();
     let issued = replica.next_dot().unwrap().seq;

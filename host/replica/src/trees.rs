@@ -260,7 +260,7 @@ mod tests {
         /// The hash tree must be complete after the last page, and contain each row once. This
         /// holds for any page size, and however many rows the tree's own scan had already added.
         #[test]
-        fn hash_tree_can_be_built_from_row_pages_that_another_scan_has_read(
+        fn hash_tree_can_be_built_from_pages_of_rows_supplied_by_an_external_scan(
             rows in prop::collection::btree_set(row(), 0..40),
             page_rows in 1..10_usize,
             scanned in prop::option::of(0..40_usize),

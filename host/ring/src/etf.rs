@@ -74,7 +74,7 @@ mod tests {
     use crate::index::{PartitionId, RingSize};
 
     #[test]
-    fn external_term_format_encoding_matches_erlangs_term_to_binary() {
+    fn external_term_format_encoding_matches_term_to_binary_in_erlang() {
         assert_eq!(term_to_binary(Term::Atom("k1")), b"\x83\x64\x00\x02k1");
         assert_eq!(
             term_to_binary(Term::Binary(b"rkv")),

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn single_placement_puts_all_keys_in_one_range_but_gives_each_tag_its_own_hash() {
+    fn unsharded_placement_puts_all_keys_in_one_range_but_hashes_each_key_tag_separately() {
         let size = crate::RingSize::new(4096).unwrap();
         let hash = |key: &str| HashId::Single.hash(b"redis", key.as_bytes()).prefix();
         for key in ["", "b", "{c}d"] {

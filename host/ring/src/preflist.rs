@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn fallbacks_prefer_nodes_that_are_not_yet_in_the_list() {
+    fn fallbacks_are_preferably_placed_on_nodes_not_yet_in_the_preference_list() {
         // Riak would use c, the next owner on the ring, as the fallback for both a and b.
         assert_eq!(
             listed(&ring(8, "abccabdd"), "cd", &LAST_IN_RING, 3),

@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_collector_reports_an_impossible_requirement_rather_than_one_that_can_still_be_met() {
+    fn quorum_collector_reports_unachievable_requirements_before_pending_ones() {
         let mut collector = Collector::new(quorum([3, 3, 2, 0, 0]), &holders("ABc"));
         let shortage = |requirement, wanted, got| {
             Some(Shortage {

@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "partition 8 is not on this ring of 8 partitions")]
-    fn owner_lookup_panics_for_a_partition_of_another_ring() {
+    fn owner_lookup_panics_if_the_partition_number_is_out_of_range() {
         let ring = Ring::single(name("a"), size(8), HashId::V1);
         let _ = ring.owner(PartitionId::from_id(8));
     }

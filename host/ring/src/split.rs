@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_keeps_its_nodes_when_a_ring_doubles_and_when_it_halves_again() {
+    fn every_key_stays_on_the_same_nodes_when_the_ring_size_is_doubled_or_halved() {
         for split in splits().filter(Split::doubles) {
             let owners = distinct_owners(split.from);
             let after = split.owners_after(&owners).unwrap();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn resize_picks_the_same_set_of_target_partitions_as_riaks_future_index() {
+    fn resize_picks_the_same_target_partitions_as_the_future_index_function_in_riak() {
         for split in splits() {
             for hash in hashes() {
                 let mut theirs: Vec<_> = split
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn resize_sends_a_misplaced_row_to_the_first_replica_of_its_range() {
+    fn resize_sends_a_row_stored_in_the_wrong_partition_to_the_first_replica_of_its_new_range() {
         let split = Split::new(size(16), size(32), 3).unwrap();
         let (hash, far) = (0, PartitionId::from_id(9));
         assert_eq!(split.target(far, hash), size(32).range_of(hash));

@@ -115,7 +115,7 @@ fn five_nodes_on_sixteen_partitions_give_four_distinct_nodes_per_preference_list
 }
 
 #[test]
-fn ring_claim_makes_all_preference_lists_safe_in_riaks_known_hard_cases() {
+fn partition_assignment_spreads_replicas_safely_in_cases_known_to_be_hard_for_riak() {
     // The first four cases are the known_hard_tests of riak_core_claim_swapping, for which riak
     // leaves unsafe preference lists. The other cases cannot be both safe and balanced. The last
     // column is the expected difference between the nodes' partition counts.
@@ -164,7 +164,7 @@ fn ring_claim_colocates_replicas_only_where_it_is_unavoidable() {
 }
 
 #[test]
-fn each_suggested_cluster_change_makes_all_preference_lists_safe() {
+fn each_suggested_cluster_change_spreads_all_replicas_over_enough_nodes_and_locations() {
     let table: [(&[usize], u16); 5] = [
         (&[3, 3, 3], 3),
         (&[10, 10, 1], 3),
@@ -224,7 +224,7 @@ fn ring_claim_rejects_zero_replicas_duplicate_nodes_and_all_zero_weights() {
 }
 
 #[test]
-fn replica_spread_report_includes_owners_missing_from_the_node_list() {
+fn replica_placement_check_includes_partition_owners_that_are_not_in_the_node_list() {
     let ring: Vec<NodeName> = (0..8).map(|partition| node(partition % 4)).collect();
     let leaving = Claimer {
         weight: 0,
@@ -411,7 +411,7 @@ proptest! {
     }
 
     #[test]
-    fn partition_counts_are_proportional_to_node_weights_if_no_share_exceeds_one_nth(
+    fn partition_counts_are_proportional_to_weights_if_no_node_needs_over_1_in_n_partitions(
         weights in proptest::collection::vec(1..300u16, 1..20),
         size in ring_sizes(),
         n in 1..4u16,

@@ -65,7 +65,7 @@ fn settle(primary: &mut Machine<()>, follower: &mut Machine<()>) {
 }
 
 #[test]
-fn primary_stops_running_commands_for_its_term_after_proposing_a_new_primary() {
+fn primary_stops_running_commands_after_proposing_another_node_as_primary() {
     let start = Some(Position { term: 1, number: 0 });
     let [mut primary, mut follower] = [1, 2].map(|me| Machine::new(context(me, [2, 1]), start));
     let proposed = |primary: &Machine<()>| primary.proposal().map(|one| one.members.clone());

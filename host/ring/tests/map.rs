@@ -320,7 +320,7 @@ fn leave_request_cancels_a_pending_join_immediately() {
 }
 
 #[test]
-fn the_last_owner_cannot_leave_or_be_marked_down() {
+fn the_last_node_that_owns_partitions_cannot_leave_or_be_marked_down() {
     let mut map = single(8);
     map.apply(&stage("a", Change::Leave)).unwrap();
     let alone = MapError::OnlyMember { node: node("a") };
@@ -559,7 +559,7 @@ proptest! {
 }
 
 #[test]
-fn a_replaced_member_keeps_its_partitions_and_the_old_node_is_fenced() {
+fn a_member_that_rejoins_after_losing_its_data_keeps_its_partitions_and_fences_its_old_id() {
     let mut map = cluster(8, &["a", "b"]);
     map.apply(&join(&map, "c")).unwrap();
     commit(&mut map).unwrap();

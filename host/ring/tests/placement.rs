@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn hash_range_of_a_keys_first_replica_contains_the_keys_hash(hash in hash(), bits in 3..13u32) {
+    fn the_hash_of_a_key_lies_in_the_hash_range_of_its_first_replica(hash in hash(), bits in 3..13u32) {
         let size = RingSize::new(1 << bits).unwrap();
         let first = size.first_replica(&hash);
         let (from, to) = size.hash_range(first);

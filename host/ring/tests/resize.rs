@@ -277,7 +277,7 @@ fn membership_changes_are_rejected_during_a_resize() {
 }
 
 #[test]
-fn resize_skips_members_marked_down_and_lets_them_clean_up_after_they_return() {
+fn resize_does_not_wait_for_a_down_member_which_cleans_up_when_it_returns() {
     let mut map = cluster(3, 16);
     let id = begin(&mut map, 32);
     for number in [0, 1] {
@@ -324,7 +324,7 @@ fn resize_skips_members_marked_down_and_lets_them_clean_up_after_they_return() {
 }
 
 #[test]
-fn a_node_can_join_if_its_ring_size_matches_but_its_ring_generation_differs() {
+fn a_new_node_can_join_a_ring_that_was_resized_back_to_its_original_size() {
     let mut map = cluster(1, 16);
     let (fresh, hash) = (map.ring().size(), map.ring().hash());
     for partitions in [32, 16] {

@@ -220,7 +220,7 @@ fn a_rollout_passes_through_its_stages_and_waits_to_be_finalized() {
 }
 
 #[test]
-fn old_version_runs_as_a_shadow_on_canary_partitions_until_the_rollout_is_done() {
+fn rollout_compares_old_and_new_versions_only_on_canary_partitions_and_stops_on_rollback() {
     let mut map = cluster(64, &["a", "b", "c"]);
     apply_event(&mut map, begin("1", "2", terms())).unwrap();
     assert_eq!(rollout(&map).shadowed(), []);
@@ -237,7 +237,7 @@ fn old_version_runs_as_a_shadow_on_canary_partitions_until_the_rollout_is_done()
 }
 
 #[test]
-fn rollout_skips_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
+fn rollout_skips_comparing_versions_if_the_old_version_cannot_read_the_new_schema() {
     let mut map = cluster(8, &["a"]);
     let forced = RolloutOptions {
         forced: true,
@@ -270,7 +270,7 @@ fn all_at_once_rollout_has_no_canary_stage() {
 }
 
 #[test]
-fn new_rollout_can_start_only_after_the_previous_one_is_done_and_then_finalizes_it() {
+fn starting_a_rollout_requires_the_previous_one_to_be_done_and_finalizes_that_rollout() {
     let mut map = cluster(8, &["a"]);
     let at_once = RolloutOptions {
         all_at_once: true,
@@ -569,7 +569,7 @@ fn sample(commands: u64, errors: u64, traps: u64, bucket: usize) -> Sample {
 }
 
 #[test]
-fn rollout_gate_distinguishes_healthy_unhealthy_and_too_few_commands() {
+fn rollout_health_check_reports_healthy_unhealthy_or_insufficient_data() {
     let old = sample(10_000, 10, 0, 2);
     let verdict = |new: Sample| judge(&new, &old, &THRESHOLDS);
     let breach = |new: Sample, word: &str| match verdict(new) {
@@ -622,7 +622,7 @@ fn rollout_gate_distinguishes_healthy_unhealthy_and_too_few_commands() {
 }
 
 #[test]
-fn rollout_tolerates_one_trap_if_the_old_version_has_trapped_before() {
+fn one_trap_in_the_new_version_causes_no_rollback_if_the_old_version_also_trapped() {
     let judged = |before: u64| {
         let mut baseline = Baseline::default();
         baseline.since(&BTreeMap::from([(
@@ -712,7 +712,7 @@ fn missing_or_restarted_nodes_do_not_distort_rollout_health_metrics() {
 }
 
 #[test]
-fn rollout_gate_uses_the_old_versions_past_metrics_once_no_vnode_runs_that_version() {
+fn rollout_health_check_uses_past_metrics_of_the_old_version_once_no_vnode_runs_it() {
     let mut baseline = Baseline::default();
     let mut old = |commands: u64| {
         let samples = [Sample::default(), sample(commands, commands / 10, 0, 1)];

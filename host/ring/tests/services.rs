@@ -83,7 +83,7 @@ fn event() -> impl Strategy<Value = ServiceEvent> {
 
 proptest! {
     #[test]
-    fn a_service_never_takes_over_the_command_names_id_or_rows_of_another_service(events in prop::collection::vec(event(), 1..40)) {
+    fn a_service_never_takes_the_id_or_rows_or_command_names_of_another_service(events in prop::collection::vec(event(), 1..40)) {
         let (mut map, mut purged) = (empty(), BTreeSet::new());
         for event in events {
             let before = map.clone();
@@ -160,7 +160,7 @@ fn a_majority_quorum_stays_a_majority_when_n_changes() {
 }
 
 #[test]
-fn differing_results_are_tolerated_only_if_the_old_version_is_nondeterministic() {
+fn rollout_tolerates_differing_results_only_if_the_old_guest_version_is_nondeterministic() {
     let distance = |a: &&str, b: &&str| match (a == b, a.chars().rev().eq(b.chars())) {
         (true, _) => Distance::Same,
         (false, true) => Distance::Reordered,

@@ -120,7 +120,7 @@ fn new_version_is_reported_as_too_slow_if_most_calls_of_a_command_are_slower() {
 /// has cold caches: half of its calls take about 2.5 times as long, but its fastest calls are no
 /// slower.
 #[test]
-fn shadow_version_is_not_reported_as_too_slow_if_only_cold_caches_slow_it_down() {
+fn new_guest_version_is_not_reported_as_too_slow_if_only_cold_caches_slow_it_down() {
     let seen = [
         (2_400, 1_500),
         (3_700, 1_600),
@@ -156,7 +156,7 @@ proptest! {
 }
 
 #[test]
-fn shadow_runs_are_disabled_after_repeated_failures_but_not_occasional_ones() {
+fn mirroring_commands_to_a_new_version_stops_after_repeated_failures_but_not_occasional_ones() {
     let mut patience = FailureBudget::default();
     for _ in 0..100 {
         patience.fail();
@@ -176,7 +176,7 @@ proptest! {
     /// The rollback decision depends only on the total counts, not on how they were split into
     /// partial reports.
     #[test]
-    fn rollback_decision_is_the_same_however_the_counts_are_split_into_reports(
+    fn rollback_decision_does_not_depend_on_how_mismatch_counts_are_split_across_reports(
         parts in vec((0_u64..50, 0_u64..50), 1..6),
         per_mille in 0_u64..1000,
     ) {

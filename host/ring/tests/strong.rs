@@ -127,7 +127,7 @@ fn the_copies_of_every_range_are_on_distinct_nodes() {
 }
 
 #[test]
-fn strong_ranges_move_off_a_dead_node_only_if_a_spare_node_exists() {
+fn strongly_consistent_ranges_move_off_a_dead_node_only_if_a_spare_node_exists() {
     for count in 3..=6 {
         let mut map = cluster(count);
         let before = map.placement(3);
@@ -166,7 +166,7 @@ fn in_sync_set_change_requires_the_current_term_enough_members_and_an_in_sync_pr
 }
 
 #[test]
-fn conversion_to_strong_ignores_a_stale_completion_and_cannot_be_reversed() {
+fn conversion_to_strong_consistency_ignores_a_stale_completion_event_and_is_irreversible() {
     let mut map = serving(1, Mode::Causal);
     let epoch = set_mode(&mut map, Mode::Strong).unwrap();
     let (converting, owners) = (map.clone(), map.owner_ids());

@@ -162,8 +162,8 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
         && entry.settings.mode == Mode::Causal
     {
         tracing::warn!(
-            "{name} stays causal although its guest or settings ask for strong; \
-             `host service set {name} --consistency strong` converts it"
+            "{name} stays causally consistent although its guest or settings request strong \
+             consistency; `host service set {name} --consistency strong` converts it"
         );
     }
     if service

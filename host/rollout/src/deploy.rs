@@ -164,8 +164,9 @@ impl RolloutManager {
             return Some("not every member has been upgraded");
         }
         let reads_old = (to.schema_reads_from..=to.schema_writes).contains(&from.schema_writes);
-        (!reads_old || !to.leads_back_to(from))
-            .then_some("the old and new guest versions cannot both read each other's stored values")
+        (!reads_old || !to.leads_back_to(from)).then_some(
+            "at least one of the two guest versions cannot read the other's stored values",
+        )
     }
 
     /// Begins the rollout of a guest that has passed validation. The rollout is guarded if

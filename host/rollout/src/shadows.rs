@@ -228,7 +228,7 @@ impl RolloutManager {
                 .insert(number, Arc::clone(&comparison));
             let started = move |vnode: &mut Vnode| vnode.start_shadow(&comparison);
             if let Err(why) = self.with_held_vnode(number, started).await {
-                tracing::debug!(%partition, why, "cannot start the vnode's shadow; retrying");
+                tracing::debug!(%partition, why, "cannot start the vnode's shadow guest instance; retrying");
             }
         }
         any

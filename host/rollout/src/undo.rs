@@ -62,8 +62,8 @@ impl RolloutManager {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
         if view.map().guarding(service) == Guarding::Lifted {
-            let gap = "the rollout's guard has ended; since then, only the writes of commands \
-                       that the new version added have been recorded";
+            let gap = "the rollout has stopped running commands in both versions; since then, \
+                       writes were recorded only for commands that the new version added";
             writes.gaps.push(gap.into());
         }
         for node in view.nodes() {

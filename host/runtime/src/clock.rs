@@ -165,7 +165,7 @@ impl Clock {
             let by_ms = now.saturating_sub(before);
             tracing::warn!(
                 by_ms,
-                "this node's time jumped because it was adjusted to a clock change"
+                "this node's time jumped when its clock offset was adjusted"
             );
         }
     }

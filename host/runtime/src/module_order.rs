@@ -62,7 +62,7 @@ fn checked_part(code: &str) -> String {
 }
 
 #[test]
-fn modules_import_only_from_earlier_modules() {
+fn modules_import_only_from_modules_that_come_earlier_in_the_declared_order() {
     let mut sources = sources();
     sources.retain(|(file, _)| !is_test_file(file));
     for (file, code) in &mut sources {

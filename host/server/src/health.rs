@@ -220,8 +220,8 @@ impl HealthReport {
             problems.push(Problem::new(
                 "storage_read_only",
                 format!("writes are refused: {why} ({})", path.display()),
-                "delete keys, purge a service, or free space on the disk; replace a disk that has \
-                 failed; reads still work",
+                "if the disk is full, delete keys, purge a service or free other space; if it has \
+                 failed, replace it. Reads still work",
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
@@ -230,7 +230,8 @@ impl HealthReport {
             problems.push(Problem::new(
                 "substitutes_incomplete",
                 format!(
-                    "this node substitutes for dead nodes, and {} still to be copied to it",
+                    "this node is taking over replicas from dead nodes; {} not fully copied to it \
+                     yet",
                     count_is(unfilled, "partition")
                 ),
                 "do not stop another node; copying requires 20% of the store's capacity to be \

@@ -407,7 +407,8 @@ impl NodeCollector {
             ),
             (
                 "incomplete_partitions",
-                "Number of owned partitions that may lack rows until they are refilled",
+                "Number of owned partitions that may lack rows until the rows are copied from \
+                 other replicas",
                 i64::try_from(incomplete).unwrap_or(i64::MAX),
             ),
             (

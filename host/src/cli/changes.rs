@@ -112,8 +112,8 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
         }
         _ if withdrawn => format!("{} is no longer joining and will shut down\n", change.node),
         ChangeAction::Join if outcome.returned == Some(true) => format!(
-            "{} is a member again and is refilling its partitions\nWait for it with:  host \
-             cluster wait\n",
+            "{} is a member again and is copying its data from other replicas\nWait for it with:  \
+             host cluster wait\n",
             change.node
         ),
         ChangeAction::Join => format!(
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_an_empty_location_clears_the_nodes_location() {
+    fn setting_an_empty_location_clears_the_location_of_the_node() {
         let command = args::Cluster::Location {
             node: "b".into(),
             place: String::new(),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_leave_cancels_a_nodes_uncommitted_join() {
+    fn cluster_leave_cancels_the_uncommitted_join_of_a_node() {
         let answer = json!({"action": "leave", "node": "b", "withdrawn": true, "epoch": 9});
         let (_, output) = staged("host cluster leave b", answer);
         assert_eq!(output, "b is no longer joining and will shut down\n");

@@ -27,9 +27,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
         .collect();
     let (retry, delete) = (select(&args.retry, &known)?, select(&args.delete, &known)?);
     if let Some(id) = retry.iter().find(|id| delete.contains(id)) {
-        anyhow::bail!(
-            "dead letter {id} is given to both --retry and --delete; nothing was changed"
-        );
+        anyhow::bail!("both --retry and --delete select dead letter {id}; nothing was changed");
     }
     let (total, mut done) = (retry.len() + delete.len(), 0);
     for id in retry.iter().chain(&delete) {

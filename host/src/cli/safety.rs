@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_omits_the_per_location_replica_report_if_it_repeats_the_per_node_report() {
+    fn cluster_plan_omits_replica_spread_by_location_if_it_adds_nothing_to_the_spread_by_node() {
         let safe = "  Replicas:  n=3 on distinct nodes for 64 of 64 partitions\n";
         assert_eq!(text((3, vec![]), (3, vec![])), safe);
         assert_eq!(text((3, vec![]), (1, vec![])), safe);

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn shadow_command_waits_for_the_report_and_fails_if_results_differ() {
+    fn cli_waits_for_the_version_comparison_report_and_fails_if_results_differ() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut ended = report("ended", 4);
         ended["why"] = json!("the requested duration has elapsed");
@@ -295,7 +295,7 @@ memory     largest guest instance: 1.0 KiB in the running version, 2.0 KiB in th
     }
 
     #[test]
-    fn shadow_run_that_compared_no_commands_fails() {
+    fn guest_shadow_subcommand_fails_if_no_command_was_compared_between_the_two_versions() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let node = FakeNode::with(&[json!({"state": "ended"})]);
         let line = format!("host guest shadow {} --service kv", file.path().display());

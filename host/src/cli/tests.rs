@@ -277,7 +277,7 @@ fn host_status_exit_code_reflects_node_health() {
 }
 
 #[test]
-fn host_call_sends_a_command_to_the_service_that_defines_it() {
+fn call_subcommand_sends_a_command_to_the_service_that_defines_it() {
     let services = json!({"services": [{"name": "kv", "commands": [{"name": "SET"}]}]});
     let node = FakeNode::with(&[services.clone(), json!({"value": "OK"})]);
     let (exit, output, requests) = node.run("host --format json call kv.set k -v");

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn named_node_gets_its_own_certificate_from_the_existing_ca() {
+    fn creating_certificates_for_more_nodes_reuses_the_existing_ca() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
         make(dir, "--node a");

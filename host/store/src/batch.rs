@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn write_batch_discards_a_rows_change_only_if_it_was_added_before_the_given_mark() {
+    fn write_batch_discards_a_change_to_a_row_only_if_it_precedes_the_given_position() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {

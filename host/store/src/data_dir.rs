@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn new_data_directory_opens_despite_a_temp_file_and_lost_found_and_cache_folders() {
+    fn new_data_directory_may_already_contain_a_temp_file_a_cache_and_lost_plus_found() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(TEMPORARY), "format = ").unwrap();
         fs::create_dir(parent.path().join(LOST_AND_FOUND)).unwrap();

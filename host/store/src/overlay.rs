@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn overlay_frees_an_overwritten_row_of_its_frozen_layer_only_after_the_flush() {
+    fn write_buffer_keeps_an_overwritten_row_in_its_frozen_layer_until_that_layer_is_flushed() {
         let mut overlay = Overlay::default();
         (0..3).for_each(|hash| write(&mut overlay, hash, b"old"));
         drop(overlay.freeze());

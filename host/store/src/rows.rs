@@ -452,7 +452,7 @@ mod tests {
         /// test looks up each row before changing it, so that the change starts from a cached
         /// position.
         #[test]
-        fn row_lookup_in_a_large_tag_works_when_keys_have_different_text_before_the_tag(
+        fn row_lookup_works_for_many_keys_with_the_same_hash_tag_and_different_prefixes(
             steps in prop::collection::vec((0_u64..3, 0_u8..3, 0_u16..300, 0_u8..5), 1..1500),
             prefixes in 1_u8..4,
         ) {

@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn full_compaction_removes_the_estimated_garbage_while_a_scan_is_running() {
+    fn full_compaction_removes_all_garbage_without_disturbing_a_running_scan() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         assert!((48..=52).contains(&garbage_percent(&tables)));

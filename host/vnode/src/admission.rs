@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn admission_chooses_the_next_step_from_the_request_kind_and_the_vnode_status() {
+    fn vnode_decides_how_to_handle_a_request_from_the_request_kind_and_its_own_status() {
         let table = [
             (Work::Command, "", Batch),
             (

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_waiting_for_a_disk_read_is_overtaken_only_by_requests_for_other_tags() {
+    fn request_waiting_for_a_disk_read_is_overtaken_only_by_requests_for_other_hash_tags() {
         let mut order = Order::default();
         let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),

@@ -239,7 +239,8 @@ impl Guard {
             tracing::warn!(
                 failure,
                 backtrace,
-                "the new guest version failed during a guarded rollout"
+                "the new guest version failed while a rollout was checking it against the old \
+                 version"
             );
             seen.failure = Some(failure);
         }

@@ -16,12 +16,12 @@ const ORDER: &str = "
     typed turn batch admission vnode call compat golden";
 
 #[test]
-fn modules_import_only_from_earlier_modules() {
+fn modules_import_only_from_modules_listed_earlier_in_the_dependency_order() {
     assert_eq!(backward_imports(ORDER, &sources()), BTreeSet::new());
 }
 
 #[test]
-fn imports_name_the_module_that_they_come_from() {
+fn imports_use_the_full_path_of_the_defining_module() {
     for (file, code) in sources() {
         assert!(
             !code.contains("super::super")

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_read_does_not_delay_commands_with_another_tag_sender_or_quorum() {
+    fn quorum_read_does_not_delay_commands_that_differ_in_hash_tag_or_sender_or_quorum() {
         let (mut order, now) = (Order::default(), Instant::now());
         let mut first = command(1, now);
         order.leave(&mut first);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_follow_a_refused_write_to_another_replica_until_all_of_them_are_answered() {
+    fn commands_are_forwarded_while_an_earlier_write_that_the_local_store_refused_is_pending() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_postponed_behind_a_read_follow_it_if_the_store_refuses_its_fetched_rows() {
+    fn read_that_cannot_store_its_fetched_rows_is_forwarded_in_order_with_later_commands() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let mut read = command(1, now);
         fixture.order.leave(&mut read);
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_dropped_during_their_quorum_read_are_removed_from_the_ordering_table() {
+    fn commands_dropped_during_their_quorum_read_do_not_leak_ordering_state() {
         let (mut order, now) = (Order::default(), Instant::now());
         (0..1000).for_each(|id| order.leave(&mut command(id, now)));
         assert!(order.away.len() <= SWEEP_MIN);

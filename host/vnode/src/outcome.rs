@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn description_of_a_commands_effect_distinguishes_written_deleted_and_untouched_keys() {
+    fn write_summary_distinguishes_written_deleted_and_untouched_keys() {
         let values = [b"1".to_vec(), b"2".to_vec()];
         assert_eq!(effect_text(b"k", Some(&values.to_vec())), "k = 1, 2");
         assert_eq!(effect_text(b"k", Some(&Vec::new())), "deletes k");

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn vnode_adds_its_guest_version_to_the_reply_and_to_its_trace_step() {
+    fn vnode_records_its_guest_version_in_the_reply_and_in_the_request_trace() {
         let trace = Trace {
             steps: vec![step(1, Some("1.0.0")), step(2, None)],
             version: Some("2.0.0".into()),

@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "the sleep is what is tested")]
-    fn budget_is_used_up_by_computing_but_not_by_waiting() {
+    fn guest_time_budget_counts_cpu_time_but_not_time_spent_sleeping() {
         let budget = Budget::new(Duration::from_millis(50));
         assert!(budget.left().is_some());
         std::thread::sleep(Duration::from_millis(100));

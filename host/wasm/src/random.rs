@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn command_gets_the_same_random_bytes_when_rerun_or_shadowed() {
+    fn command_gets_the_same_random_bytes_when_rerun_on_the_same_or_another_guest_instance() {
         let draw = |random: &mut Random| {
             random.begin_command();
             [(); 100].map(|()| random.next(&scope(7, 0), false))

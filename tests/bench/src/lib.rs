@@ -98,7 +98,10 @@ impl Bench {
         for scenario in &self.scenarios {
             scenario.run(self);
         }
-        assert!(row::any_selected(), "no row matches --rows");
+        assert!(
+            row::any_selected(),
+            "no benchmark matches the --rows filter"
+        );
     }
 
     /// Re-executes this process with `HOST_BINARY` and `TMPDIR` set for the test harness, unless
@@ -111,7 +114,7 @@ impl Bench {
         if !wanted.iter().all(is_set) {
             let mut again = Command::new(std::env::current_exe().expect("the runner's path"));
             let error = again.args(std::env::args_os().skip(1)).envs(wanted).exec();
-            panic!("cannot restart the runner: {error}");
+            panic!("cannot re-execute the benchmark runner: {error}");
         }
     }
 

@@ -279,7 +279,7 @@ fn backup_is_incomplete_if_a_down_node_may_have_the_only_copy_of_a_write() {
 }
 
 #[test]
-fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
+fn restoring_a_strong_service_is_refused_and_deletes_nothing_while_a_member_is_down() {
     let (mut cluster, folder) = (
         settled_cluster(3, &in_memory()),
         tempfile::tempdir().unwrap(),

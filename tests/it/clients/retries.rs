@@ -79,7 +79,7 @@ fn a_pipeline_gets_a_retryable_error_only_if_none_of_its_commands_wrote() {
 }
 
 #[test]
-fn a_partially_applied_multi_key_write_returns_timeout() {
+fn a_partially_applied_multi_key_write_returns_a_timeout_error() {
     let (cluster, refused, served) = degraded("kv");
     let node = cluster.node(1);
     let mut client = node.client();
@@ -126,7 +126,7 @@ fn command_outcome_metrics_match_the_replies_to_clients() {
 }
 
 #[test]
-fn a_per_request_timeout_may_exceed_the_nodes_default_timeout() {
+fn a_per_request_timeout_may_exceed_the_default_timeout() {
     let short = ["--request-timeout", "1ms", "--coverage-timeout", "1ms"];
     let node = Starter::three(&short).start();
     let mut client = node.client();

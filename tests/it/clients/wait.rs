@@ -89,7 +89,7 @@ fn wait_command_returns_even_if_other_clients_keep_writing_the_same_key() {
 }
 
 #[test]
-fn wait_does_not_block_forever_for_replicas_that_do_not_exist() {
+fn wait_command_does_not_block_forever_for_replicas_that_do_not_exist() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("SET k v"), Reply::ok());

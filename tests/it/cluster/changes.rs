@@ -95,7 +95,7 @@ fn a_leaving_node_hands_off_its_partitions_and_exits() {
 }
 
 #[test]
-fn the_claimant_can_leave_the_cluster() {
+fn the_raft_leader_can_leave_the_cluster() {
     let mut cluster = Cluster::of(3, MEMORY);
     let number = cluster.claimant();
     let claimant = cluster.node(number);

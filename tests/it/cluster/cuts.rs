@@ -129,7 +129,7 @@ fn a_partitioned_minority_serves_clients_but_cannot_commit_and_catches_up_once_h
 }
 
 #[test]
-fn a_claimant_that_cannot_send_to_its_peers_is_replaced() {
+fn a_raft_leader_that_cannot_send_to_its_peers_is_replaced() {
     let Some(cluster) = settled(3) else { return };
     let claimant = cluster.claimant();
     let others = others(&cluster, &[claimant]);

@@ -217,7 +217,7 @@ fn ordinary_joins_log_no_warning() {
 }
 
 #[test]
-fn a_join_is_not_auto_committed_while_a_node_has_rows_of_an_unloadable_service() {
+fn join_is_not_auto_committed_while_a_node_stores_rows_of_a_service_it_cannot_load() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let data = folder.path().join("data");
     let first = Starter::three(FLAGS).data(&data).start();

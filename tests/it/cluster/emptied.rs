@@ -97,7 +97,7 @@ fn cluster_join_readmits_a_wiped_member_without_a_plan() {
 }
 
 #[test]
-fn cluster_join_of_a_wiped_raft_leader_waits_for_a_new_leader() {
+fn rejoining_a_wiped_raft_leader_waits_until_a_new_leader_is_elected() {
     empty_and_join(3, 1);
 }
 
@@ -134,7 +134,7 @@ fn a_new_node_can_take_over_a_members_name_only_after_that_member_has_stopped() 
 }
 
 #[test]
-fn a_wiped_node_started_without_join_stops_serving_and_keeps_its_new_writes_on_rejoining() {
+fn writes_that_a_wiped_node_accepted_in_isolation_survive_when_it_rejoins() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "old", KEYS);
     cluster.replace_machine(3);
@@ -207,7 +207,7 @@ fn member_refuses_commands_if_restored_from_a_copy_made_before_other_nodes_joine
 }
 
 #[test]
-fn local_nodes_accept_writes_after_all_their_data_directories_are_deleted() {
+fn former_cluster_members_accept_writes_after_all_their_data_directories_are_deleted() {
     let mut cluster = stopped_members();
     (1..=3).for_each(|number| cluster.wipe(number));
     for number in 1..=3 {

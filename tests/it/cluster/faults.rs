@@ -176,7 +176,7 @@ fn a_minority_of_nodes_serves_clients_refuses_membership_changes_and_later_conve
 /// The peers know only the restarted node's old address, so they cannot inform that node of the new
 /// Raft leader.
 #[test]
-fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
+fn a_node_rejoins_at_a_new_address_after_the_raft_leader_restarted() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let claimant = cluster.claimant();

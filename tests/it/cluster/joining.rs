@@ -268,7 +268,7 @@ fn a_node_with_a_mismatched_replication_factor_can_neither_join_nor_restart() {
 }
 
 #[test]
-fn a_node_does_not_start_on_a_copy_of_a_running_members_data_directory() {
+fn a_node_refuses_to_start_on_a_data_directory_copied_from_a_running_member() {
     let mut cluster = Cluster::of(2, DISK);
     let copy = cluster.folder().join("copy");
     cluster.kill(2);

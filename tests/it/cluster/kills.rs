@@ -38,7 +38,7 @@ const WRITTEN: usize = 30;
 const KEYS: usize = 45;
 
 #[test]
-fn a_join_survives_killing_the_claimant_at_each_step() {
+fn a_join_survives_killing_the_raft_leader_at_each_step() {
     grow_while_killing(Victim::Claimant);
 }
 

@@ -77,7 +77,7 @@ fn the_only_surviving_member_fills_its_new_partitions_from_its_own_replicas() {
 }
 
 #[test]
-fn a_running_majority_adopts_the_map_of_a_force_recovered_node_and_keeps_its_rows() {
+fn running_majority_adopts_the_cluster_map_of_a_node_recovered_by_force_without_data_loss() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);
@@ -96,7 +96,7 @@ fn a_running_majority_adopts_the_map_of_a_force_recovered_node_and_keeps_its_row
 }
 
 #[test]
-fn peers_exit_and_keep_their_rows_if_a_force_recovered_node_missed_a_resize() {
+fn peers_exit_without_losing_rows_if_a_node_recovered_by_force_missed_a_ring_resize() {
     let mut cluster = Cluster::of(3, &[DISK, &["--ring-size", "16"]].concat());
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);

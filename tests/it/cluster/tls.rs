@@ -143,7 +143,7 @@ fn a_node_with_a_certificate_from_another_ca_is_rejected() {
 }
 
 #[test]
-fn a_node_does_not_start_with_another_nodes_certificate() {
+fn a_node_refuses_to_start_with_the_certificate_of_another_node() {
     let folder = tempfile::tempdir().unwrap();
     certify(folder.path(), &["a@test", "b@test"]);
     let own = folder.path().join("a@test");

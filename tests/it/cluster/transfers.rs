@@ -136,7 +136,7 @@ fn a_per_node_transfer_limit_overrides_the_cluster_wide_limit_and_zero_is_refuse
 }
 
 #[test]
-fn repair_refills_a_partition_that_lost_its_rows_from_the_other_replicas() {
+fn repair_copies_the_lost_rows_of_a_partition_from_the_other_replicas() {
     let mut cluster = Cluster::of(3, MEMORY);
     fill(&mut cluster.node(1).client(), 200);
     let rows = cluster.copies("kv", "k", 200);
@@ -149,7 +149,7 @@ fn repair_refills_a_partition_that_lost_its_rows_from_the_other_replicas() {
 /// All keys have the same tag, and so the same ring position. There are too many of them to fit in
 /// one repair message.
 #[test]
-fn repair_restores_all_keys_of_a_large_tag_within_the_rate_limit() {
+fn repair_restores_many_keys_that_share_a_hash_tag_within_the_rate_limit() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let value = "v".repeat(100);

@@ -104,7 +104,7 @@ fn timers_on_a_single_node_work_after_it_restarts_with_a_corrected_clock() {
 }
 
 #[test]
-fn status_reports_that_expired_rows_are_kept_until_a_majority_of_clocks_agrees() {
+fn status_reports_an_unverified_clock_until_a_majority_of_clocks_agree() {
     let mut cluster = Cluster::of(2, SMALL);
     let distortion = cluster.distort();
     cluster.stop(1);

@@ -91,7 +91,7 @@ fn an_http_effect_is_retried_with_the_same_idempotency_key_and_follows_no_redire
 }
 
 #[test]
-fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
+fn retried_dead_letter_is_not_sent_to_a_url_that_was_removed_from_the_allowlist() {
     let (url, requests) = endpoint(&["500 Broken", "200 OK"]);
     let cluster = couriers(1, &["--allow-http", &url, "--delivery-attempts", "1"]);
     let (node, retry) = (
@@ -119,7 +119,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
 }
 
 #[test]
-fn an_http_effect_is_retried_on_status_409_unless_it_was_the_first_attempt() {
+fn an_outgoing_http_request_is_retried_on_status_409_except_on_its_first_attempt() {
     let (url, requests) = endpoint(&[
         "409 First",
         "504 Unknown",
@@ -184,7 +184,7 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
 }
 
 #[test]
-fn restore_keeps_effects_paused_and_resumed_http_requests_keep_their_idempotency_keys() {
+fn effects_stay_paused_after_a_restore_and_keep_their_idempotency_keys_when_resumed() {
     let (url, requests) = endpoint(&["200 OK"; 2]);
     let (live, drill) = (couriers(1, &["--allow-http", &url]), couriers(1, &[]));
     let (node, backup) = (live.node(1), tempfile::tempdir().unwrap());

@@ -71,7 +71,7 @@ fn effects_are_no_longer_paused_after_a_service_is_purged_and_redeployed() {
 }
 
 #[test]
-fn removing_a_command_reports_the_pending_effects_that_call_it() {
+fn removing_a_guest_command_reports_the_pending_messages_that_call_it() {
     let cluster = couriers(1, &[]);
     let (node, older) = (cluster.node(1), tests::guest("clerk"));
     deploy(node, "clerk-two", &[]);

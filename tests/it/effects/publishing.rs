@@ -21,7 +21,7 @@ fn next(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn subscribers_on_every_node_receive_messages_published_from_the_same_key_in_order() {
+fn messages_published_by_commands_on_one_key_reach_subscribers_on_every_node_in_order() {
     for mode in MODES {
         let cluster = couriers(3, &["--consistency", mode]);
         let mut exact = cluster.node(1).client();

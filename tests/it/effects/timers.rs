@@ -96,7 +96,7 @@ fn a_node_cannot_join_if_its_strong_service_has_a_pending_timer_even_without_row
 }
 
 #[test]
-fn causal_timers_fire_when_their_coordinating_replica_is_dead() {
+fn timers_of_a_causal_service_fire_even_if_their_coordinating_replica_is_down() {
     let mut cluster = couriers(
         3,
         &["--consistency", "causal", "--w", "3", "--set", "broken=yes"],

@@ -103,7 +103,7 @@ fn a_blocking_command_survives_a_failover_and_does_not_delay_a_shutdown() {
 }
 
 #[test]
-fn a_write_wakes_the_longest_waiting_of_many_identical_commands_and_not_the_rest() {
+fn a_write_wakes_only_the_oldest_of_many_identical_blocked_commands() {
     const WORKERS: u32 = 50;
     let cluster = couriers(1, &["--consistency", "strong"]);
     let node = cluster.node(1);

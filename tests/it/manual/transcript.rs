@@ -79,7 +79,7 @@ fn commands_are_extracted_only_from_console_code_blocks() {
 }
 
 #[test]
-fn printed_output_must_match_the_manuals_transcript_except_at_wildcards() {
+fn printed_output_must_match_the_transcript_in_the_manual_except_at_wildcards() {
     for (shown, printed, expected) in [
         ("", "anything", true),
         ("a  b", " a b\n\n", true),

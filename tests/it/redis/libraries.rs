@@ -100,7 +100,7 @@ fn survive_a_kill(mut cluster: Cluster, names: &[&'static str]) {
 
 #[test]
 #[ignore = "soak"]
-fn client_libraries_survive_a_primary_crash_with_single_placement() {
+fn client_libraries_survive_a_primary_crash_in_an_unsharded_service() {
     survive_a_kill(single(3), &[&ACROSS_KEYS[..], &WITHIN_KEYS].concat());
 }
 

@@ -93,7 +93,7 @@ fn placement_cannot_change_and_single_placement_needs_a_strong_service() {
 }
 
 #[test]
-fn with_single_placement_scan_is_paginated_and_writing_a_private_row_is_refused() {
+fn unsharded_service_paginates_scan_and_refuses_client_writes_to_reserved_keys() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     let pairs: Vec<_> = (0..100).map(|nth| format!("k{nth} v")).collect();

@@ -33,7 +33,7 @@ fn restore(cluster: &Cluster) {
 }
 
 #[test]
-fn rollback_with_restore_does_not_undo_half_of_an_lmove() {
+fn rollback_that_restores_old_values_never_undoes_only_half_of_an_lmove() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     run(client, "RPUSH todo job1 job2");
@@ -47,7 +47,7 @@ fn rollback_with_restore_does_not_undo_half_of_an_lmove() {
 }
 
 #[test]
-fn rollback_with_restore_skips_an_overwritten_collection_whose_rows_were_deleted() {
+fn rollback_does_not_restore_an_overwritten_collection_whose_rows_were_deleted() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
@@ -70,7 +70,7 @@ fn rollback_with_restore_skips_an_overwritten_collection_whose_rows_were_deleted
 }
 
 #[test]
-fn guarded_transaction_uses_the_new_version_only_if_all_its_commands_are_allowed_to_diverge() {
+fn transaction_uses_the_new_version_only_if_all_its_commands_are_meant_to_change_behaviour() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     upgrade(&cluster, "SET");

@@ -9,7 +9,7 @@ use super::{primary, run, sharded, shown, single};
 use crate::strong::retry;
 
 #[test]
-fn a_command_on_keys_with_different_tags_is_split_up_or_refused_with_crossslot() {
+fn a_command_on_keys_with_different_hash_tags_is_split_up_or_refused_with_crossslot() {
     let cluster = sharded(1);
     let client = &mut cluster.node(1).client();
     assert_eq!(run(client, "MSET a 1 b 2; MGET a b c"), "[1 2 nil]");
@@ -95,7 +95,7 @@ fn an_oversized_command_aborts_its_transaction() {
 }
 
 #[test]
-fn balance_transfers_with_watch_preserve_the_total_when_the_primary_is_killed() {
+fn account_transfers_using_the_watch_command_preserve_the_total_if_the_primary_is_killed() {
     let mut cluster = single(3);
     let primary = primary(&cluster, "a");
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
@@ -153,7 +153,7 @@ fn balance_transfers_with_watch_preserve_the_total_when_the_primary_is_killed() 
 }
 
 #[test]
-fn publish_and_list_pushes_reach_subscribers_and_blocked_clients_on_other_nodes() {
+fn published_messages_and_list_pushes_reach_waiting_clients_on_other_nodes() {
     let cluster = single(2);
     let (writer, reader) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());
     reader.send(&line("BLMPOP 0 3 x y z LEFT"));

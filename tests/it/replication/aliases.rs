@@ -135,7 +135,7 @@ fn two_nodes_with_memory_for_only_one_copy_of_the_data_can_join_and_accept_write
 }
 
 #[test]
-fn a_joining_nodes_rows_are_fully_replicated_once_the_join_settles() {
+fn rows_that_a_node_had_before_joining_are_fully_replicated_after_the_join() {
     let mut cluster = Cluster::of(3, &[RING, MEMORY].concat());
     let joiner = cluster.add(&[]);
     expect(cluster.node(joiner), "SET k# v", 0..KEYS, Reply::ok());

@@ -39,7 +39,7 @@ fn rolling_restart_gated_on_readiness_keeps_every_key_of_a_memory_store() {
 }
 
 #[test]
-fn an_interrupted_refill_is_reported_by_readyz_status_and_cluster_wait() {
+fn readyz_and_the_cli_report_incomplete_replicas_after_an_interrupted_rebuild() {
     let mut cluster = filled(&[], KEYS);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);
@@ -167,7 +167,7 @@ fn a_node_restarted_with_its_data_is_ready_once_it_has_received_the_writes_it_mi
 }
 
 #[test]
-fn node_reports_incomplete_replicas_if_it_starts_before_the_peers_that_hold_its_hints() {
+fn a_node_reports_incomplete_replicas_even_if_the_peers_with_its_hinted_writes_start_later() {
     let mut cluster = Cluster::of(3, &[]);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);

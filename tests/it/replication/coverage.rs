@@ -55,7 +55,7 @@ fn names(begin: &str, count: usize) -> BTreeSet<String> {
 }
 
 #[test]
-fn coverage_sees_each_key_once_while_a_node_is_down_and_after_it_returns() {
+fn a_cluster_wide_scan_sees_each_key_once_while_a_node_is_down_and_after_it_returns() {
     for nodes in [3, 5] {
         let mut cluster = Cluster::of(nodes, ALWAYS);
         let mut client = cluster.node(1).client();

@@ -43,7 +43,7 @@ fn changing_n_adds_or_removes_replicas_before_the_cluster_is_reported_as_settled
 }
 
 #[test]
-fn lowering_n_keeps_writes_that_the_remaining_replica_had_missed() {
+fn lowering_the_replica_count_keeps_writes_that_the_remaining_replica_had_missed() {
     let mut cluster = Cluster::of(3, &[]);
     stop(&mut cluster, 3);
     seen_down(&cluster, &[3]);

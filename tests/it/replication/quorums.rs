@@ -257,7 +257,7 @@ fn keys_with_one_at(client: &mut Client, name: &str) -> BTreeMap<usize, String> 
 }
 
 #[test]
-fn a_quorum_that_needs_a_dead_owner_fails_at_once_and_writes_nothing() {
+fn a_command_whose_quorum_needs_a_dead_owner_fails_at_once_and_writes_nothing() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let keys = keys_with_one_at(&mut client, "node3@test");
@@ -433,7 +433,7 @@ fn a_fallback_for_a_stalled_owner_does_not_count_towards_pw() {
 }
 
 #[test]
-fn wait_returns_the_number_of_other_nodes_that_have_the_write() {
+fn the_wait_command_returns_the_number_of_other_nodes_that_have_the_write() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     assert_eq!(client.run("WAIT 1 0"), Reply::Int(0));
@@ -462,7 +462,7 @@ fn wait_returns_the_number_of_other_nodes_that_have_the_write() {
 /// A node that forwards a write replies to the client as soon as its own replica has the rows. It
 /// must still free the in-flight slot that the forwarded request occupies on the peer link.
 #[test]
-fn forwarded_writes_do_not_leak_a_links_in_flight_slots() {
+fn forwarded_writes_release_their_in_flight_slots_on_the_peer_connection() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let mut is_forwarded = |key: &String| replicas(&mut client, key, "kv")[0].node != "node1@test";

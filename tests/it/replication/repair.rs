@@ -21,7 +21,7 @@ fn filled(args: &[&str], count: usize) -> Cluster {
 }
 
 #[test]
-fn read_repair_refills_a_replica_that_restarted_empty() {
+fn read_repair_restores_the_rows_of_a_replica_that_restarted_empty() {
     let mut cluster = filled(MEMORY, 100);
     let mut client = cluster.node(1).client();
     // The restart erases node 3's rows. Pause transfers, so that only read repair can restore them.

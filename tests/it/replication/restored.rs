@@ -117,7 +117,7 @@ fn a_causal_context_from_before_a_restore_does_not_overwrite_later_writes() {
 }
 
 #[test]
-fn a_restored_node_is_refilled_before_it_is_ready() {
+fn a_restored_node_copies_missing_rows_from_its_peers_before_it_is_ready() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     expect(

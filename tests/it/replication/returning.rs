@@ -41,7 +41,7 @@ fn node_restarted_without_data_never_reports_existing_keys_as_missing() {
 
 /// With `n = 1`, no second replica can correct an answer from an empty fallback.
 #[test]
-fn with_n_1_a_restarted_node_routes_keys_to_their_owners() {
+fn restarted_node_routes_keys_to_their_owners_when_the_replication_factor_is_1() {
     let mut cluster = Cluster::of(3, &[MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat());
     let mut client = cluster.node(1).client();
     let owner = |client: &mut Client, n: usize| {
@@ -153,7 +153,7 @@ fn a_finished_hinted_handoff_is_no_longer_listed_even_if_its_hints_were_on_disk(
 /// When an owner stalls during a hinted handoff, the sending node may become the owner's fallback
 /// again. The sender must not deliver the hints to itself and treat them as handed off.
 #[test]
-fn hints_survive_an_owner_that_stalls_during_their_handoff() {
+fn hints_are_not_lost_if_their_recipient_stalls_during_hinted_handoff() {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat());
     cluster.kill(2);
     seen_down(&cluster, &[2]);

@@ -43,7 +43,7 @@ fn causal_commands_succeed_on_other_nodes_while_one_node_restarts_gracefully() {
 }
 
 #[test]
-fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
+fn a_node_restarted_at_a_new_address_accepts_writes_as_soon_as_it_reports_startup() {
     let cluster = Cluster::apart(1, SMALL);
     let (seed, data) = (cluster.node(1).peer.to_string(), cluster.folder().join("b"));
     let start = |flags: &[&str]| Starter::new(flags).named("b@test").data(&data).start();
@@ -62,7 +62,7 @@ fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
 }
 
 #[test]
-fn stale_coordinating_replica_reads_undeclared_rows_from_a_quorum() {
+fn a_stale_coordinator_reads_from_a_quorum_even_rows_that_the_command_does_not_declare() {
     /// The number of writes to each vault. The first vault's rows span several pages.
     const WRITES: [i64; 3] = [2000, 1, 1];
     let cluster = causal_vaults();
@@ -95,7 +95,7 @@ fn stale_coordinating_replica_reads_undeclared_rows_from_a_quorum() {
 }
 
 #[test]
-fn a_guests_forged_cursor_reveals_no_row_of_another_range() {
+fn scan_cursor_forged_by_a_guest_reveals_no_row_of_another_hash_range() {
     let node = Node::in_memory();
     deploy(&node, "hostile", &["--as", "forger"]);
     let for_all_keys = |command: &str, rest: &str| {

@@ -60,7 +60,7 @@ fn service_converted_to_strong_keeps_its_rows_and_cannot_become_causal_again() {
 }
 
 #[test]
-fn a_range_whose_only_strong_copy_is_lost_is_rebuilt_from_its_causal_replicas() {
+fn conversion_to_strong_rebuilds_a_lost_range_from_its_remaining_causal_replicas() {
     let mut cluster = Cluster::faulty(3, SMALL);
     cluster.join(2);
     cluster.join(3);

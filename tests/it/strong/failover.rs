@@ -110,7 +110,7 @@ fn a_strong_service_stays_linearizable_when_a_node_is_restored_from_an_old_copy(
 }
 
 #[test]
-fn strong_service_is_unavailable_while_only_restored_and_lagging_voters_are_up() {
+fn strong_service_is_unavailable_while_every_running_voter_lags_or_was_restored_from_backup() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (
@@ -142,7 +142,7 @@ fn strong_service_is_unavailable_while_only_restored_and_lagging_voters_are_up()
 }
 
 #[test]
-fn a_wiped_node_is_refilled_so_that_the_cluster_survives_another_node_failure() {
+fn a_wiped_node_gets_its_data_back_so_the_cluster_survives_another_node_failure() {
     let mut cluster = vaults(3);
     let mut load = Load::start([cluster.node(1)], true);
     cluster.wipe(2);

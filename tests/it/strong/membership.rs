@@ -7,7 +7,7 @@ use tests::{Cluster, eventually, signal};
 use super::{Load, await_in_sync, deploy, deploy_vault, in_memory, retry, vaults, vaults_with};
 
 #[test]
-fn a_cluster_grows_from_one_node_to_three_under_load_and_survives_losing_the_first() {
+fn a_cluster_grows_from_one_node_to_three_under_load_and_survives_losing_the_original_node() {
     let mut cluster = Cluster::apart(3, &in_memory());
     deploy_vault(&cluster);
     let load = Load::start([cluster.node(1)], false);
@@ -70,7 +70,7 @@ fn a_strong_write_to_a_joining_node_is_either_refused_or_survives_the_join() {
 }
 
 #[test]
-fn an_empty_strong_service_becomes_causal_on_joining_a_cluster_where_it_is_causal() {
+fn empty_strong_service_becomes_causal_if_its_node_joins_a_cluster_that_runs_it_as_causal() {
     let cluster = Cluster::apart(2, &in_memory());
     deploy(cluster.node(1), "vault", &[]);
     deploy(cluster.node(2), "vault", &["--consistency", "strong"]);

@@ -169,7 +169,7 @@ fn histories_are_linearizable_under_disk_loss_and_operator_actions() {
 }
 
 #[test]
-fn the_checker_detects_violations_in_a_partitioned_causal_service() {
+fn the_linearizability_checker_detects_violations_in_a_causal_service_during_a_network_split() {
     let Some(cluster) = Cluster::in_network(3, SMALL) else {
         return;
     };

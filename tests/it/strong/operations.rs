@@ -30,7 +30,7 @@ fn traces_and_metrics_show_the_in_sync_sets() {
 }
 
 #[test]
-fn no_command_fails_during_a_guarded_rollout_of_a_strong_service() {
+fn no_command_fails_while_a_rollout_compares_two_versions_of_a_strong_service() {
     let cluster = vaults_with(3, &in_memory());
     let file = cluster.folder().join("vault.wasm");
     let first = std::fs::read(tests::guest("vault")).unwrap();
@@ -57,7 +57,7 @@ fn host_check_warns_about_lost_updates_only_in_a_causal_guest() {
 }
 
 #[test]
-fn host_check_warns_when_a_command_uses_a_key_outside_its_tag() {
+fn check_subcommand_warns_if_a_command_accesses_a_key_with_a_different_hash_tag() {
     let said = text(&tests::run(&["check", arg(&tests::guest("vault-stray"))]));
     assert!(said.contains("MOVE: the command uses a key"), "{said}");
 }

@@ -40,7 +40,7 @@ fn a_failed_command_in_a_transaction_writes_nothing_and_the_others_commit() {
 }
 
 #[test]
-fn a_transaction_over_several_tags_delivers_the_messages_of_every_tag() {
+fn transaction_on_keys_with_different_hash_tags_delivers_all_the_messages_it_sends() {
     let cluster = serving("wallet", &["--placement", "single"]);
     let node = cluster.node(1);
     let script = "MULTI; DEPOSIT ann 9; DEPOSIT bob 9; TRANSFER ann 1 cy; TRANSFER bob 99 cy; \
@@ -55,7 +55,7 @@ fn a_transaction_over_several_tags_delivers_the_messages_of_every_tag() {
 }
 
 #[test]
-fn watched_transaction_aborts_after_a_write_to_any_row_of_the_tag_or_after_a_failover() {
+fn watched_transaction_aborts_after_a_write_under_the_same_hash_tag_or_after_a_failover() {
     let mut cluster = vaults_with(3, &in_memory());
     let list = cluster
         .node(1)
@@ -80,7 +80,7 @@ fn watched_transaction_aborts_after_a_write_to_any_row_of_the_tag_or_after_a_fai
 }
 
 #[test]
-fn a_guarded_rollout_compares_transaction_results_between_guest_versions() {
+fn rollout_is_rolled_back_if_the_two_versions_differ_on_a_transaction() {
     let cluster = serving("courier", &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     node.must(&[

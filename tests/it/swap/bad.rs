@@ -59,7 +59,7 @@ fn a_guest_version_that_always_traps_is_rolled_back_at_the_canary_stage() {
 }
 
 #[test]
-fn a_version_that_traps_on_some_keys_is_stopped_at_the_canaries() {
+fn a_version_that_traps_on_some_keys_is_rolled_back_in_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-trap-key");
     let why = call_until_rollback(&cluster, |n| match n % 10 {
@@ -95,7 +95,7 @@ fn guest_version_that_rejects_valid_commands_is_rolled_back_in_the_canary_stage(
 }
 
 #[test]
-fn a_version_with_wrong_replies_is_stopped_at_the_canaries() {
+fn a_version_with_wrong_replies_is_rolled_back_in_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-wrong");
     let why = call_until_rollback(&cluster, |n| format!("BALANCE k{n}"));
@@ -112,7 +112,7 @@ fn a_version_with_wrong_replies_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn a_version_that_writes_different_values_is_stopped_at_the_canaries() {
+fn a_guest_version_that_writes_different_values_is_rolled_back_at_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-stray");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
@@ -198,7 +198,7 @@ fn a_slower_guest_version_is_rolled_back_at_the_canary_stage() {
 }
 
 #[test]
-fn a_version_that_uses_nearly_all_its_memory_is_stopped_at_the_canaries() {
+fn a_version_that_uses_nearly_all_its_memory_is_rolled_back_in_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-hoard");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));

@@ -13,7 +13,7 @@ use super::{
 const FLAGS: &[&str] = &["--sync", "always"];
 
 #[test]
-fn a_rollout_continues_when_the_claimant_dies() {
+fn a_rollout_continues_when_the_raft_leader_dies() {
     let mut cluster = cluster(3, FLAGS);
     let claimant = cluster.claimant();
     let other = claimant % 3 + 1;
@@ -160,7 +160,7 @@ fn rollout_survives_a_crash_after_a_node_fetches_the_new_version() {
 }
 
 #[test]
-fn rollout_survives_a_crash_during_the_trial_migration() {
+fn rollout_survives_a_crash_during_the_dry_run_of_a_schema_migration() {
     let place = "migration-tried";
     assert_rollout_completes(
         cluster_with_failpoint(place, 1, false),
@@ -217,7 +217,7 @@ fn rollout_survives_a_node_crash_between_switching_versions_and_reporting_the_sw
 }
 
 #[test]
-fn rollout_survives_a_claimant_crash_before_and_after_it_advances_a_stage() {
+fn rollout_survives_a_raft_leader_crash_just_before_or_after_a_stage_change() {
     crash_at("rollout-distributed", 0, true);
     crash_at("rollout-advances", 1, true);
     crash_at("rollout-advanced", 0, true);

@@ -218,7 +218,7 @@ fn a_refused_guest_version_leaves_no_component_or_cache_file() {
 }
 
 #[test]
-fn a_new_rollout_does_not_inherit_the_previous_rollouts_gate_state() {
+fn a_new_rollout_does_not_inherit_the_health_check_state_of_the_previous_rollout() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");

@@ -70,13 +70,13 @@ fn assert_contains(why: &str, words: &str) {
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_that_traps() {
+fn a_rollout_that_compares_versions_rolls_back_if_the_new_version_traps() {
     assert_contains(&rollback_reason("clerk-trap-all", &[]), "trapped");
     assert_contains(&rollback_reason("clerk-trap-key", &[]), "trapped");
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_that_loops() {
+fn rollout_that_compares_versions_rolls_back_a_version_with_an_infinite_loop() {
     assert_contains(
         &rollback_reason("clerk-loop", &["--command-budget", "1s"]),
         "ran out of time",
@@ -84,28 +84,28 @@ fn a_guarded_rollout_rolls_back_a_version_that_loops() {
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_with_wrong_replies() {
+fn rollout_that_compares_versions_rolls_back_a_version_with_wrong_replies() {
     assert_contains(&rollback_reason("clerk-wrong", &[]), "BALANCE");
     assert_contains(&rollback_reason("clerk-refuse", &[]), "this make refuses");
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_with_wrong_writes() {
+fn a_rollout_that_compares_versions_rolls_back_if_the_new_version_writes_wrong_values() {
     assert_contains(&rollback_reason("clerk-stray", &[]), "ADD");
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_that_corrupts_one_percent_of_keys() {
+fn a_rollout_that_compares_versions_rolls_back_if_one_percent_of_keys_get_wrong_results() {
     assert_contains(&rollback_reason("clerk-rare", &[]), "42");
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_with_an_undeclared_format_change() {
+fn rollout_rolls_back_a_version_that_changes_its_value_format_without_declaring_it() {
     assert_contains(&rollback_reason("clerk-silent", &[]), "#");
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_with_a_faulty_migration() {
+fn rollout_that_compares_old_and_new_results_rolls_back_a_faulty_migration() {
     assert_contains(
         &rollback_reason("clerk-migrates-wrong", &[]),
         "the old version",
@@ -114,7 +114,7 @@ fn a_guarded_rollout_rolls_back_a_version_with_a_faulty_migration() {
 }
 
 #[test]
-fn a_rollout_without_traffic_stays_guarded_after_all_vnodes_have_switched() {
+fn rollout_without_traffic_keeps_comparing_versions_after_all_vnodes_are_upgraded() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     assert_contains(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
@@ -126,7 +126,7 @@ fn a_rollout_without_traffic_stays_guarded_after_all_vnodes_have_switched() {
 }
 
 #[test]
-fn guarded_rollout_lifts_its_guard_once_enough_writes_have_been_compared() {
+fn rollout_stops_running_both_versions_once_enough_writes_have_been_compared() {
     let cluster = cluster(3, &[MEMORY, &["--rollout-commands-min", "100"]].concat());
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
@@ -147,7 +147,7 @@ fn guarded_rollout_lifts_its_guard_once_enough_writes_have_been_compared() {
 }
 
 #[test]
-fn rollback_with_restore_undoes_a_new_commands_writes_unless_they_were_overwritten() {
+fn rollback_with_restore_undoes_writes_by_a_newly_added_command_unless_they_were_overwritten() {
     let cluster = cluster(3, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(2).client());
     replace_at_once(node, "clerk-two", "0s");
@@ -174,7 +174,7 @@ fn rollback_with_restore_undoes_a_new_commands_writes_unless_they_were_overwritt
 }
 
 #[test]
-fn rollback_with_restore_undoes_the_writes_of_a_command_that_is_allowed_to_diverge() {
+fn rollback_with_restore_undoes_the_writes_of_a_command_whose_behaviour_was_meant_to_change() {
     let cluster = cluster(1, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(1).client());
     assert_eq!(client.run("ADD k 1"), Reply::Int(1));

@@ -192,7 +192,7 @@ fn assert_contents(node: &Node, expected: &Expected) {
 }
 
 #[test]
-fn guests_in_three_languages_replace_each_other_under_load() {
+fn rust_python_and_javascript_guests_can_be_rolled_out_in_turn_on_one_node_under_load() {
     replace_each_other(1);
 }
 
@@ -201,7 +201,7 @@ fn guests_in_three_languages_replace_each_other_under_load() {
 /// a node that is seen as down fail.
 #[test]
 #[ignore = "soak"]
-fn rust_python_and_javascript_guests_can_be_rolled_out_in_turn_on_three_nodes() {
+fn rust_python_and_javascript_guests_can_be_rolled_out_one_after_another_on_three_nodes() {
     replace_each_other(3);
 }
 

@@ -100,7 +100,7 @@ fn value_migration_completes_even_if_it_takes_longer_than_an_executor_time_slice
 }
 
 #[test]
-fn a_slow_trial_migration_does_not_delay_another_services_rollout() {
+fn a_slow_migration_dry_run_does_not_delay_the_rollout_of_another_service() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
@@ -118,7 +118,7 @@ fn a_slow_trial_migration_does_not_delay_another_services_rollout() {
 }
 
 #[test]
-fn writes_are_migrated_even_if_their_node_was_paused_when_the_rollout_was_finalized() {
+fn schema_migration_covers_writes_sent_to_a_node_suspended_during_rollout_finalization() {
     let cluster = cluster(3, MEMORY);
     let (node, late) = (cluster.node(1), cluster.node(3));
     fill(node, "k");

@@ -135,7 +135,7 @@ fn a_node_started_without_guests_fetches_every_service_and_keeps_them_after_a_re
 }
 
 #[test]
-fn on_restart_the_clusters_service_list_overrides_the_vnode_flags() {
+fn on_restart_the_stored_service_list_overrides_the_services_on_the_command_line() {
     let mut cluster = Cluster::apart(1, SMALL);
     service(cluster.node(1), "deploy kv --as carts --set a=b");
     fill(cluster.node(1), "carts");

@@ -65,7 +65,7 @@ fn compared(report: &Value) -> u64 {
 }
 
 #[test]
-fn a_shadow_run_of_an_equivalent_version_reports_no_difference() {
+fn comparing_equivalent_guest_versions_on_live_commands_reports_no_difference() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -87,7 +87,7 @@ fn a_shadow_run_of_an_equivalent_version_reports_no_difference() {
 }
 
 #[test]
-fn a_shadow_version_with_a_new_schema_reports_no_difference_for_equivalent_writes() {
+fn version_comparison_treats_equivalent_writes_in_a_new_schema_as_equal() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -100,7 +100,7 @@ fn a_shadow_version_with_a_new_schema_reports_no_difference_for_equivalent_write
 }
 
 #[test]
-fn a_shadow_run_reports_wrong_replies_by_command_and_key() {
+fn trying_a_new_version_on_live_traffic_reports_its_wrong_replies_by_command_and_key() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let wrong = |report: &Value| count(&report["total"], "differ") > 5;
@@ -132,7 +132,7 @@ fn a_shadow_run_reports_wrong_replies_by_command_and_key() {
 }
 
 #[test]
-fn shadow_writes_are_compared_but_never_visible() {
+fn writes_of_a_guest_version_on_trial_are_compared_but_never_visible_to_clients() {
     let cluster = cluster(3, MEMORY);
     let load_clients = load_clients(&cluster, 2);
     let (_, report) = run_shadow(cluster.node(2), "clerk-stray", |report| {
@@ -146,7 +146,7 @@ fn shadow_writes_are_compared_but_never_visible() {
 }
 
 #[test]
-fn a_shadow_version_that_traps_is_abandoned_without_affecting_clients() {
+fn a_guest_version_that_traps_in_a_trial_run_is_abandoned_without_affecting_clients() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let given_up = |report: &Value| {
@@ -171,7 +171,7 @@ fn a_shadow_version_that_traps_is_abandoned_without_affecting_clients() {
 }
 
 #[test]
-fn a_shadow_version_that_never_returns_is_abandoned_without_affecting_clients() {
+fn a_candidate_version_that_hangs_on_mirrored_traffic_is_abandoned_without_affecting_clients() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 2);
     let node = cluster.node(1);
@@ -198,7 +198,7 @@ fn a_shadow_version_that_never_returns_is_abandoned_without_affecting_clients() 
 }
 
 #[test]
-fn a_shadow_version_that_is_slower_than_the_serving_version_is_still_compared() {
+fn a_slower_guest_version_is_still_compared_with_the_serving_version_on_live_commands() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let (_, report) = run_shadow(cluster.node(1), "clerk-slower", |report| {
@@ -209,7 +209,7 @@ fn a_shadow_version_that_is_slower_than_the_serving_version_is_still_compared() 
 }
 
 #[test]
-fn a_shadow_version_returns_the_same_causal_contexts_as_the_serving_version() {
+fn a_guest_version_in_a_trial_run_returns_the_same_causal_contexts_as_the_serving_version() {
     let cluster = cluster(1, &[]);
     let node = cluster.node(1);
     let path = "/v1/services/kv/shadow";
@@ -301,7 +301,7 @@ fn shadow_run_rejects_invalid_requests_and_ends_on_timeout_or_when_a_rollout_sta
 }
 
 #[test]
-fn canaries_running_an_equivalent_version_report_no_difference_from_the_old_version() {
+fn canaries_report_no_differences_if_the_new_version_behaves_like_the_old_one() {
     let cluster = cluster(3, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -320,7 +320,7 @@ fn canaries_running_an_equivalent_version_report_no_difference_from_the_old_vers
 }
 
 #[test]
-fn rollout_completes_if_its_differing_replies_were_declared_with_expect_divergence() {
+fn rollout_completes_despite_differing_replies_if_the_operator_declared_them_as_expected() {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
     let wrong = guest("clerk-wrong");

@@ -183,7 +183,7 @@ fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn command_metrics_are_labelled_by_guest_version_and_keep_the_previous_versions_counts() {
+fn command_metrics_are_counted_separately_for_each_guest_version() {
     let cluster = cluster(3, MEMORY);
     let mut client = cluster.node(2).client();
     let add = |client: &mut Client, count: usize| {

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_double_count_is_reported_even_if_a_later_increment_has_an_unknown_outcome() {
+    fn counter_checker_reports_a_too_high_reply_even_if_a_later_increment_may_have_applied() {
         let history = history([
             count(1, ONE, 2, 0..2),
             count(2, Action::Read, 2, 1..4),

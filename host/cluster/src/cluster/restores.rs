@@ -151,7 +151,8 @@ impl Cluster {
         let store = move || match file::write(&directory, &record) {
             Ok(()) => memory.lock().note_stored(&record),
             Err(error) => {
-                tracing::debug!(%error, "cannot store the counter that is used to detect a restore from an older copy")
+                tracing::debug!(%error, "cannot store the counters that detect whether a data directory was restored \
+                     from an older copy")
             }
         };
         match simulation::is_active() {
@@ -177,8 +178,8 @@ impl Cluster {
         if self.update_memory(|memory| memory.hear(peer, report, &own)) {
             tracing::warn!(
                 %peer,
-                "this node was restored from an older copy: a peer has seen a newer Raft state of \
-                 this node"
+                "this node was restored from an older copy of its data: its Raft state is older \
+                 than the state that a peer last saw from it"
             );
         }
     }

@@ -75,7 +75,7 @@ async fn refusal_of_old_host(server: &Me, cluster: Option<ClusterId>) -> Option<
 }
 
 #[tokio::test]
-async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
+async fn nodes_negotiate_the_lowest_protocol_version_that_both_accept() {
     for (client, server, protocol) in [(V1, V1, 3), (V1, V2, 4), (V2, V1, 4), (V2, V2, 4)] {
         let (client, server) = (node("a", client, client), node("b", server, server));
         assert_eq!(agreed_protocol(&client, &server).await, Some(protocol));
@@ -83,7 +83,7 @@ async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
 }
 
 #[tokio::test]
-async fn old_host_cannot_join_once_level_2_is_prepared_and_cannot_connect_once_it_is_active() {
+async fn old_host_cannot_join_once_feature_level_2_is_prepared_or_connect_once_it_is_active() {
     assert_eq!(refusal_of_old_host(&node("b", V1, V1), None).await, None);
     let prepared = node("b", V2, V1);
     assert!(refusal_of_old_host(&prepared, None).await.is_some());

@@ -120,8 +120,7 @@ impl Cluster {
         let lost = self.lost_voter.slot().take();
         if lost.is_some_and(|lost| self.is_only_survivor(lost)) {
             tracing::info!(
-                "the other of the two Raft voters has lost its log; this node \
-                            continues as the only voter"
+                "the other Raft voter has lost its log; this node continues as the only voter"
             );
             self.recover_while_running().await;
         }
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn surviving_voter_takes_over_alone_only_if_every_quorum_included_it() {
+    fn survivor_of_two_voters_continues_alone_only_if_the_lost_voter_could_not_commit_alone() {
         let cases: [(&[&[u64]], bool); 8] = [
             (&[&[1, 2]], true),
             (&[&[1], &[1, 2]], true),

@@ -213,7 +213,7 @@ async fn secured() -> (PeerStream, PeerStream) {
 }
 
 #[tokio::test]
-async fn each_side_of_a_tls_connection_sees_the_node_name_in_its_peers_certificate() {
+async fn each_side_of_a_tls_connection_sees_the_node_name_in_the_peer_certificate() {
     let (dialled, accepted) = secured().await;
     let name = |stream: &PeerStream| names(&stream.certificate().unwrap());
     assert_eq!(

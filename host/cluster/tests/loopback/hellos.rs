@@ -8,7 +8,7 @@ use vnode_ring::ClusterId;
 use super::nodes::{CLUSTER, Served, name, pair, peers_in, soon, until};
 
 #[tokio::test]
-async fn data_connection_is_passed_to_its_handler_together_with_the_handshake_message() {
+async fn an_accepted_data_connection_is_passed_to_its_handler_with_the_handshake_message() {
     let (a, handler, served) = pair().await;
     for purpose in [Purpose::Requests, Purpose::Bulk] {
         let dialled = hello::dial(

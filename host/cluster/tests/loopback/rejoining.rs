@@ -120,7 +120,7 @@ async fn node_is_seen_as_up_after_restarting_with_its_clock_set_back_a_day() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_rejoins_when_only_some_peers_remember_a_higher_incarnation() {
+async fn node_rejoins_when_only_some_peers_remember_a_higher_swim_incarnation_for_it() {
     let mut runs = peers_remembering(1 << 30).await;
     for node in ["d", "e", "f", "g", "h", "i"] {
         runs.insert(node, Run::start(node, 7).await);

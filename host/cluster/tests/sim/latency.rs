@@ -82,7 +82,7 @@ fn for_each_seed(round_trip: Duration, failover_max: Duration) {
 }
 
 #[test]
-fn a_cluster_forms_stays_stable_and_fails_over_at_300_ms_round_trip() {
+fn a_cluster_forms_and_fails_over_without_flapping_when_round_trips_take_300_ms() {
     for_each_seed(Duration::from_millis(300), Duration::from_secs(5));
 }
 

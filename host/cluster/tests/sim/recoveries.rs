@@ -76,7 +76,7 @@ fn nodes_with_emptied_data_directories_can_join_a_force_recovered_node() {
 }
 
 #[test]
-fn former_majority_adopts_the_cluster_map_of_a_forced_recovery_even_if_a_node_crashes() {
+fn old_majority_adopts_the_state_of_a_force_recovered_node_even_if_a_node_crashes() {
     for seed in 0..12 {
         let (mut world, epoch) = recovered(seed);
         start(&mut world, &LOST);

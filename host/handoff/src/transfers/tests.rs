@@ -57,7 +57,7 @@ fn transfers_beyond_the_outgoing_limit_wait_with_a_reason() {
 }
 
 #[test]
-fn transfer_paused_as_it_begins_releases_its_slot() {
+fn a_transfer_that_is_paused_while_starting_can_start_again_once_resumed() {
     let mut all = transfers();
     assert_eq!(begin(&mut all, 0, 5), Ok(()));
     let pause = |paused| TransferLimits {

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_inbox_runs_new_messages_and_retries_of_rejected_ones_but_not_duplicates() {
+    fn message_inbox_accepts_new_messages_and_retries_of_failed_messages_but_skips_duplicates() {
         let ticket = |seq, nonce, attempt| Ticket {
             stream: 1,
             seq,

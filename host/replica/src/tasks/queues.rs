@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn next_task_is_the_earliest_due_among_the_first_tasks_of_all_queues(
+        fn next_task_is_the_queue_head_with_the_earliest_due_time(
             changes in prop::collection::vec(change(), 0..80),
         ) {
             let (mut queues, mut model) = (Queues::default(), BTreeMap::new());

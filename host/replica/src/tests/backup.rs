@@ -49,7 +49,7 @@ proptest! {
 }
 
 #[test]
-fn requesting_a_backup_page_twice_ends_change_tracking_for_that_reader() {
+fn replica_stops_tracking_changed_rows_for_a_backup_that_requests_the_same_page_twice() {
     let (mut source, from) = (primary(), cursor::encode(row(0).hash, b""));
     let mut has = |page| {
         source
@@ -64,7 +64,7 @@ fn requesting_a_backup_page_twice_ends_change_tracking_for_that_reader() {
 }
 
 #[test]
-fn restoring_a_causal_row_repeatedly_commits_each_time_and_keeps_the_newest_value() {
+fn restoring_a_row_repeatedly_always_commits_and_keeps_the_newest_value() {
     let (mut replica, [old, new]) = (
         replica(),
         [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),

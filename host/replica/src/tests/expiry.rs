@@ -81,7 +81,7 @@ fn tombstone_grace_period_of_an_expired_row_starts_at_its_deadline() {
 }
 
 #[test]
-fn primary_replicates_the_removal_of_an_expired_row_before_dependent_writes() {
+fn primary_replicates_the_removal_of_an_expired_row_before_a_later_write_to_that_row() {
     let (mut first, mut follower) = (primary(), primary());
     for nth in 1..=3 {
         write_until(&mut first, nth, DEADLINE_MS);

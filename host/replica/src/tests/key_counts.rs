@@ -13,7 +13,7 @@ use crate::KeyCount;
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
-    fn key_count_is_exact_despite_writes_during_its_scan(
+    fn key_count_is_exact_even_if_rows_are_written_while_they_are_being_counted(
         steps in prop::collection::vec((0..1000_u16, 0..3_u8, 1..1000_u64), 150),
     ) {
         let (mut replica, mut deadlines) = (replica(), BTreeMap::new());
@@ -47,7 +47,7 @@ proptest! {
 }
 
 #[test]
-fn freed_expired_key_is_removed_from_the_key_count_and_the_mean_ttl() {
+fn sweeping_an_expired_key_removes_it_from_the_key_count_and_the_mean_ttl() {
     let mut replica = replica();
     let counter = replica.count_keys(range()).unwrap();
     write_until(&mut replica, 1, NOW_MS + 100);
@@ -60,7 +60,7 @@ fn freed_expired_key_is_removed_from_the_key_count_and_the_mean_ttl() {
 }
 
 #[test]
-fn replica_drops_a_key_counter_that_is_not_read_during_many_writes() {
+fn a_replica_stops_tracking_its_key_count_after_many_writes_if_nobody_reads_the_count() {
     let mut replica = replica();
     let counter = Arc::downgrade(&replica.count_keys(range()).unwrap());
     let mut write_many = || (0..40_000).for_each(|_| write(&mut replica, row(1), Some("v")));

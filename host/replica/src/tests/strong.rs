@@ -27,7 +27,7 @@ fn objects(replica: &mut Replica) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
-fn follower_has_the_primarys_rows_and_log_position_after_installing_its_log_entries() {
+fn follower_matches_the_primary_in_rows_and_log_position_after_applying_log_entries() {
     let (mut first, mut follower) = (primary(), primary());
     write(&mut first, row(1), Some("kept"));
     write(&mut first, row(2), Some("deleted"));
@@ -57,7 +57,8 @@ fn the_largest_log_position_is_stored_without_truncation() {
 }
 
 #[test]
-fn strong_replica_cannot_commit_without_a_term() -> Result<(), ReplicaError> {
+fn strongly_consistent_replica_cannot_commit_without_a_leadership_term() -> Result<(), ReplicaError>
+{
     let mut replica = primary();
     replica.set_term(None);
     replica.stage(row(1), super::update(Some("late")))?;
@@ -86,7 +87,7 @@ fn follower_catch_up_overwrites_changed_rows_and_removes_rows_the_primary_lacks(
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn a_stored_reply_is_removed_only_after_its_retention_period() {
+fn a_reply_stored_for_idempotent_retries_is_removed_only_after_its_retention_period() {
     let (mut replica, start) = (primary(), Instant::now());
     let memo = |name| Memo::new(row(1).hash, name);
     let mut is_first_kept_after = |names: std::ops::Range<u128>, now| {

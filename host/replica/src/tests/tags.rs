@@ -20,7 +20,7 @@ fn digest(replica: &mut Replica) -> u64 {
 }
 
 #[test]
-fn tag_digest_changes_only_when_another_actor_writes_to_the_tag() {
+fn digest_of_rows_with_one_hash_tag_changes_only_for_writes_from_other_replicas() {
     let (mut replica, theirs) = (replica(), foreign(7, 1, FIRST_SCHEMA, Some("theirs")));
     write(&mut replica, in_tag(b"a"), Some("own"));
     merge(&mut replica, row(2), &theirs, Siblings);
@@ -40,7 +40,7 @@ fn tag_digest_changes_only_when_another_actor_writes_to_the_tag() {
 
 proptest! {
     #[test]
-    fn cached_tag_digest_stays_correct_after_every_change(
+    fn cached_digest_of_the_rows_with_one_hash_tag_stays_correct_after_every_change(
         steps in prop::collection::vec((0..40_u8, 0..4_u64, 1..9_u64), 60..120),
     ) {
         let mut replica = replica();

@@ -65,7 +65,7 @@ fn args(tasks: &[StoredTask]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn task_queue_dispatches_only_its_first_task_and_retries_it_when_the_lease_expires() {
+fn task_queue_dispatches_only_its_first_task_and_retries_it_if_no_result_arrives_in_time() {
     let mut replica = primary();
     defer(
         &mut replica,
@@ -86,7 +86,7 @@ fn task_queue_dispatches_only_its_first_task_and_retries_it_when_the_lease_expir
 }
 
 #[test]
-fn retry_scheduled_while_the_clock_was_ahead_is_not_delayed() {
+fn task_retry_is_not_delayed_by_a_clock_that_was_ahead_when_it_was_scheduled() {
     let mut replica = primary();
     defer(&mut replica, &[message(1, "a")]);
     let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
@@ -188,7 +188,7 @@ fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
 }
 
 #[test]
-fn chained_timers_send_messages_with_the_same_ids_after_a_restore() {
+fn messages_sent_by_a_chain_of_timers_keep_their_ids_after_a_restore() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, None));
     let failing = take(&mut restored, Kind::Timer, NOW_MS).remove(0);
     let failed = Settlement::Failed("no".into(), None);
@@ -203,7 +203,7 @@ fn chained_timers_send_messages_with_the_same_ids_after_a_restore() {
 }
 
 #[test]
-fn repeating_timer_ids_are_unique_per_run_and_stay_the_same_if_runs_are_skipped() {
+fn each_firing_of_a_repeating_timer_has_a_unique_id_that_skipped_firings_do_not_change() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, Some(100)));
     let send = [message(1, "a")];
     let all = [0, 100, 200, 300].map(|ms| fire(&mut original, &send, NOW_MS + ms));
@@ -293,7 +293,7 @@ fn rescheduled_timer_survives_if_another_replica_concurrently_completes_the_old_
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn expiring_stored_replies_does_not_remove_tasks_or_message_receipts() {
+fn removing_expired_idempotency_records_keeps_pending_tasks_and_message_receipts() {
     let (mut replica, hash, start) = (primary(), row(1).hash, Instant::now());
     let ticket = Ticket {
         stream: 0xabc,
@@ -365,7 +365,7 @@ fn backup_cannot_renew_its_pause_of_message_delivery_once_delivery_has_resumed()
 }
 
 #[test]
-fn rerunning_a_command_resends_its_message_with_the_same_identity_but_a_new_nonce() {
+fn rerunning_a_command_resends_its_message_with_the_same_task_identity_but_a_new_nonce() {
     let mut replica = primary();
     replica.indexes().tasks.agenda().allow_identities(true);
     let [first, second] = [(); 2].map(|()| {

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn grant_is_invalid_if_its_role_could_bypass_its_restrictions() {
+    fn permission_grant_is_invalid_if_its_role_could_bypass_its_service_or_key_restrictions() {
         assert!(grant(Role::Admin, [&["kv"], &[], &[]]).check().is_err());
         assert!(grant(Role::Deploy, [&[], &["a"], &[]]).check().is_err());
         assert!(grant(Role::Write, [&[], &[""], &[]]).check().is_err());

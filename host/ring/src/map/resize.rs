@@ -186,8 +186,8 @@ pub enum ResizeError {
     },
     /// The change must wait until every member has cleaned up after the resize.
     #[error(
-        "the last resize is still cleaning up: {left} has not yet deleted the rows of the ring \
-         that is not in use; wait until `host transfers` shows no resize"
+        "the last resize is still cleaning up: {left} has not yet deleted its rows of the unused \
+         ring; wait until `host transfers` shows no resize"
     )]
     Cleaning {
         /// A member that has not yet deleted its rows of the unused ring.

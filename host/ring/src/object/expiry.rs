@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_migrated_value_keeps_its_deadline_and_wins_a_merge_with_the_original() {
+    fn a_migrated_value_keeps_its_expiry_time_and_wins_a_merge_with_the_original() {
         let mut object = siblings(&[Some(10)]);
         let migrated = object.clone().map_values(|schema, value| {
             assert_eq!((schema, &value[..]), (7, &b"v"[..]));

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_with_a_newer_copy_selects_that_copy_unchanged() {
+    fn merging_an_object_with_a_newer_version_of_itself_yields_the_newer_version() {
         let old = object(&[(1, 4), (2, 2)], &[(1, 5, Some("old"))]);
         let new = object(&[(1, 5), (2, 2)], &[(2, 3, Some("new"))]);
         assert_eq!(merge(&old, &new), (Merged::Theirs, Vec::new()));

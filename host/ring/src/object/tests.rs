@@ -134,7 +134,7 @@ fn last_write_wins_merge_never_loses_all_values_of_a_key_that_was_not_deleted() 
 }
 
 #[test]
-fn write_after_losing_a_store_survives_a_merge_only_if_it_uses_a_new_actor_id() {
+fn write_by_a_vnode_that_lost_its_data_survives_a_merge_only_with_a_new_actor_id() {
     let mut here = Object::default();
     write(&mut here, &Context::default(), (A, 1), "one");
     let seen = here.context().clone();

@@ -108,7 +108,7 @@ pub struct Page {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The scan cannot continue, and has to start again.
-    #[error("a replica changed while the backup was reading a large tag from it")]
+    #[error("a replica changed while the backup was reading many rows with the same tag from it")]
     Interrupted,
     /// A temporary failure; the same page can be requested again.
     #[error("{0}")]

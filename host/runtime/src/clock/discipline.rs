@@ -221,14 +221,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_starts_with_a_wrong_clock_adopts_the_majoritys_time() {
+    fn node_that_starts_with_a_wrong_clock_adopts_the_time_of_the_majority() {
         for systems in [[YEAR, 0, 0], [0, 0, -YEAR]] {
             assert_eq!(Cluster::start(&systems).run(&systems, 1000), [0; 3]);
         }
     }
 
     #[test]
-    fn new_node_uses_a_peers_verified_time_or_waits_if_no_majority_of_clocks_agrees() {
+    fn new_node_adopts_the_verified_time_of_a_peer_or_waits_if_no_majority_of_clocks_agrees() {
         let mut node = Discipline::default();
         let peer = |time| [Sample { system: YEAR, time }];
         node.update(1000, 0, &peer(None), 2);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_jump_on_all_nodes_is_adopted_after_a_delay_but_its_reversal_is_adopted_at_once() {
+    fn clock_jump_on_all_nodes_is_accepted_after_a_delay_but_a_jump_back_is_accepted_at_once() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);

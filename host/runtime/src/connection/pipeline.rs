@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn delayed_pipeline_error_is_sent_as_a_timeout_if_the_other_commands_take_too_long() {
+    fn retryable_error_becomes_a_timeout_if_the_rest_of_its_pipeline_takes_too_long() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
         let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);

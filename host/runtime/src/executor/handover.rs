@@ -243,8 +243,8 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let finished = async { tokio::join!(paused, drained) };
     if timeout(hold_for(runtime), finished).await.is_err() {
         tracing::warn!(
-            "handing ranges over to other replicas before all running commands have finished; in \
-             causal services, those commands' writes may conflict with later writes"
+            "running commands did not finish in time, so their ranges are handed over to other \
+             replicas anyway; in causal services, their writes may conflict with later writes"
         );
     }
     runtime.handover.has_stopped.store(true, Ordering::Release);

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn releasing_durable_replies_keeps_the_other_waiting_replies_intact_and_in_order() {
+    fn sending_replies_whose_commit_is_durable_leaves_the_waiting_replies_intact_and_in_order() {
         // A store that is never written to never syncs. So only commit 0, which precedes the first
         // real commit, counts as durable.
         let folder = tempfile::tempdir().unwrap();

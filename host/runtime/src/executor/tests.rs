@@ -38,7 +38,7 @@ fn clients_of(node: &TestNode, executor: usize) -> Vec<u64> {
 }
 
 #[test]
-fn client_moved_between_executors_loses_no_requests() {
+fn moving_a_client_connection_between_executors_loses_no_requests() {
     let node = TestNode::in_memory();
     let other = node.connect();
     let mut client = node.connect();
@@ -189,7 +189,7 @@ fn multi_vnode_request_fails_with_noreplicas_if_the_vnodes_miss_its_deadline() {
 }
 
 #[test]
-fn reply_waits_until_the_data_it_read_is_on_disk() {
+fn read_is_answered_only_after_the_data_that_it_returns_is_on_disk() {
     let node = TestNode::on_disk();
     let (first, answer) = node.incr("k");
     node.inspect(0, |executor| executor.submit(first));

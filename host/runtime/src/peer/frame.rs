@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn command_id_round_trips_its_slot_sequence_number_and_pending_command_count() {
+    fn command_id_encoding_preserves_the_slot_the_sequence_number_and_the_pending_count() {
         for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 32_767)] {
             for patient in [false, true] {
                 let name = id(at, nth, count, patient);

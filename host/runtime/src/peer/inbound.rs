@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn command_that_ends_without_a_reply_frees_a_slot_in_a_full_peer_link_backlog() {
+    async fn a_command_that_ends_without_a_reply_stops_counting_against_the_peer_link_limit() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.in_flight.set(COMMANDS_MAX);
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn command_is_counted_once_and_until_it_is_answered() {
+    async fn command_from_a_peer_is_counted_as_pending_exactly_once_until_it_is_answered() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         let (mut first, mut second) = (link.id, link.id);

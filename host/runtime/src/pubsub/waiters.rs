@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn change_wakes_about_as_many_identical_commands_as_it_serves_in_order_of_arrival() {
+    fn key_change_wakes_identical_blocked_commands_in_arrival_order_with_few_wasted_wakeups() {
         for jobs in [0, 1, 5, 20, 1000] {
             let (served, runs, rounds) = serve(jobs);
             assert_eq!(served, Vec::from_iter(0..jobs));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn change_wakes_each_different_command_that_watches_the_tag() {
+    fn a_key_change_wakes_one_of_each_group_of_identical_commands_blocked_on_that_key() {
         let waiters = Waiters::default();
         let all = [("a", [1, 2]), ("b", [2, 3]), ("c", [3, 4]), ("a", [1, 2])];
         let all = all.map(|(command, hashes)| blocked(&waiters, command, &hashes));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn first_command_passes_its_turn_on_when_it_leaves_and_the_last_leaves_nothing_behind() {
+    fn dropping_a_woken_waiter_wakes_the_next_and_dropping_the_last_frees_the_wait_queue() {
         let waiters = Waiters::default();
         let [first, second, mut third] = [(); 3].map(|()| blocked(&waiters, "a", &[1]));
         drop(second);

@@ -140,7 +140,7 @@ async fn broadcast(runtime: &Runtime, view: &View, action: Action) -> Result<(),
             .knows(theirs.member, &theirs.lineage);
         if !known_here || !theirs.lineage.knows(own.member, &own.lineage) {
             return Err(format!(
-                "{} and this node have not recorded each other's latest store checkpoint",
+                "{} or this node has not yet recorded the other's latest store checkpoint",
                 theirs.node
             ));
         }

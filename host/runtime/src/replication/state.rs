@@ -338,8 +338,8 @@ impl ReplicaState {
             state.distrust();
             if state.reopened {
                 tracing::warn!(
-                    "this data directory is older than a state that a peer has already seen; \
-                     refilling this node's replicas"
+                    "this data directory is an outdated copy: a peer has seen a newer state of \
+                     it; refilling this node's replicas"
                 );
                 if let Loss::Deletes { before_ms } = loss {
                     state.record.suspect_before_ms = Some(before_ms.min(started_ms));

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn background_throttle_coalesces_pauses_and_pauses_for_as_long_as_the_work_took() {
+    fn background_throttle_sleeps_as_long_as_the_work_took_and_combines_short_sleeps() {
         let mut turns = Turns::default();
         let steps = [Duration::from_millis(1); 100];
         let pauses: Vec<_> = steps.iter().filter_map(|step| turns.due(*step)).collect();

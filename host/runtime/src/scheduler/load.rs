@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn overloaded_executor_with_several_data_links_offloads_links_before_clients() {
+    fn overloaded_executor_thread_offloads_peer_connections_before_client_connections() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn term_confirmation_is_encoded_as_documented_and_has_one_result_per_range() {
+    fn messages_that_confirm_primary_terms_are_encoded_as_documented_with_one_result_per_range() {
         let words = words(&[exchange(0x0102, 7), exchange(3, 8), exchange(4, 7)]);
         assert_eq!(words.get(0), b"");
         assert_eq!(words.get(1)[..ENTRY_BYTES], [2, 1, 7, 0, 0, 0, 0, 0, 0, 0]);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn primarys_term_is_not_confirmed_if_the_response_is_an_error_or_empty() {
+    fn an_error_or_empty_response_does_not_confirm_the_term_of_the_primary() {
         for answer in [&b"-\x01\x01\r\n"[..], b"", DONE] {
             assert!(verdicts(answer).take(3).all(|is_confirmed| !is_confirmed));
         }

@@ -392,6 +392,6 @@ pub async fn resign(runtime: &Runtime) {
         join_all(peers_up(&view).map(await_peer).collect()).await;
     };
     if timeout(RESIGN_WITHIN, resigned).await.is_err() {
-        tracing::warn!("stopping before all strong ranges were handed over");
+        tracing::warn!("stopping before all ranges of strong services were handed over");
     }
 }

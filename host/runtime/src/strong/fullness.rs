@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_with_a_full_store_is_chosen_as_primary_only_if_the_range_needs_that_node() {
+    fn full_node_is_preferred_as_primary_only_if_too_few_live_nodes_have_free_space() {
         let order = |full: &[MemberId], down: &[MemberId]| {
             let mut wanted = [1, 2, 3];
             prefer(&mut wanted, full, down);

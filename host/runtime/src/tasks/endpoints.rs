@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_request_starts_once_and_in_the_order_of_its_endpoint(
+        fn requests_to_each_endpoint_start_exactly_once_and_in_the_order_they_were_queued(
             steps in prop::collection::vec((0..8_usize, prop::option::weighted(0.3, any::<Index>())), 0..600),
         ) {
             let mut endpoints = Endpoints::default();

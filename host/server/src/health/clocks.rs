@@ -95,8 +95,8 @@ impl PeerClocks {
                 "clock_unverified",
                 "the time is not confirmed by a majority of the members' clocks, so this node \
                  does not remove expired rows or tombstones",
-                "synchronize the clocks with NTP and start the members that are down, until more \
-                 than half of all members agree within 2 s",
+                "synchronize the clocks with NTP and start the members that are down; the clocks \
+                 of more than half of all members must agree within 2 s",
             )
         })
     }

@@ -22,8 +22,8 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
             (count, _) => Problem::new(
                 "ranges_unavailable",
                 format!(
-                    "{count} of {total} ranges of {name} have too few in-sync copies up, and \
-                     refuse commands"
+                    "{count} of {total} ranges of {name} refuse commands because too few of their \
+                     in-sync copies are up"
                 ),
                 format!(
                     "start the nodes that are down; `host service show {name}` lists the in-sync \
@@ -35,7 +35,9 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
     }
     for (name, entry) in view.map().services().hosted() {
         if entry.settings.mode == Mode::Converting {
-            let text = format!("{name} is being converted to strong, so its commands are delayed");
+            let text = format!(
+                "{name} is being converted to strong consistency, so its commands are delayed"
+            );
             let hint = format!(
                 "the conversion needs all members to be up and all transfers to be finished; `host \
                  service set {name} --consistency causal` cancels the conversion"

@@ -293,7 +293,8 @@ async fn hold_all(
                     )
                 }
                 _ => format!(
-                    "the message delivery of {name} did not stay paused for the whole backup"
+                    "message delivery for service {name} did not stay paused for the whole \
+                     backup"
                 ),
             };
             return Err(Problem::new(StatusCode::CONFLICT, detail).hint("start the backup again"));

@@ -262,9 +262,9 @@ pub(super) async fn remove_service(
 
 fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
     let set = requested.set.iter().map(|pair| match pair.split_once('=') {
-        Some((key, _)) if requested.unset.iter().any(|other| other == key) => {
-            Err(invalid(format!("{key:.64} is both set and unset")))
-        }
+        Some((key, _)) if requested.unset.iter().any(|other| other == key) => Err(invalid(
+            format!("the key {key:.64} is both set and unset in the same request"),
+        )),
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned()))),
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });

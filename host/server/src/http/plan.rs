@@ -313,8 +313,8 @@ pub(super) async fn commit_plan(
     let id: PlanId = match (id.as_str(), shown) {
         ("shown", Some(shown)) => shown,
         ("shown", None) => {
-            let detail = "there is no plan to commit: this node has not shown a plan, or no \
-                changes were staged when a plan was requested";
+            let detail = "there is no plan to commit: this node has not shown a plan since it \
+                          started; a plan can be shown only while changes are staged";
             return Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("review the plan first: `host cluster plan`"));
         }

@@ -110,7 +110,7 @@ pub(super) async fn start_rollout(
         let why = changes.needs_force.join("; ");
         return Err(Problem::new(
             StatusCode::CONFLICT,
-            format!("the rollout was refused because these changes must be forced: {why}"),
+            format!("the rollout was refused because these changes need --force: {why}"),
         )
         .hint("`host guest plan FILE` shows all changes; --force accepts them"));
     }

@@ -83,8 +83,8 @@ pub(super) async fn start_shadow(
             guest.descriptor().version
         );
         return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
-            "use a guest version that can read the stored schema; the given version would also be \
-             refused as an upgrade",
+            "use a guest version that can read the stored schema; an upgrade to the given version \
+             would be refused for the same reason",
         ));
     }
     let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
@@ -100,8 +100,8 @@ pub(super) async fn start_shadow(
     begun.map_err(|other| {
         let detail = format!("version {} is already running as a shadow", other.version());
         Problem::new(StatusCode::CONFLICT, detail).hint(
-            "stop the running shadow with `host guest shadow --stop`, or with DELETE on \
-                   this route",
+            "stop the current shadow run with `host guest shadow --stop`, or with DELETE on this \
+             route",
         )
     })?;
     Ok((StatusCode::ACCEPTED, Json(current_report(&node, &service)?)))
@@ -285,7 +285,7 @@ fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
             (Some(own), Some(_)) if own.covers() => {
-                "the command is a coverage command, so it runs on the whole ring"
+                "coverage commands, which run on the whole ring, are not compared"
             }
             (Some(own), Some(others)) if own.behaves_like(others) => continue,
             (Some(_), Some(_)) => "the two versions declare the command differently",

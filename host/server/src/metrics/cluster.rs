@@ -63,8 +63,8 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         && map.resize().is_none()
         && view.claimant().is_some()
         && view.ring().owners().iter().all(|owner| view.is_seen(owner));
-    let help = "1 if all owners are up, a claimant is known and no partition is changing owner, \
-                otherwise 0";
+    let help = "1 if all partition owners are up, a Raft leader is known and no partition is \
+                changing owner, otherwise 0";
     gauge(encoder, "ring_ready", help, i64::from(is_ready))?;
     let help = "Number of changes of partition owners that this node has seen";
     counter(encoder, "ring_changes", help, node.observer.ring_changes())?;
@@ -106,7 +106,7 @@ fn replication(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::R
     let help = "Number of commands from this node's clients that failed with NOREPLICAS";
     let failures = observations.refusals.no_replicas();
     counter(encoder, "quorum_failures", help, failures)?;
-    let help = "Number of rows sent to a replica because a read found it behind";
+    let help = "Number of rows sent to stale replicas by read repair";
     let [(_, by_reads), ..] = runtime.repairs.counts();
     counter(encoder, "read_repairs", help, by_reads)
 }

@@ -30,8 +30,8 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
             family.encode_family(&labels)?.encode_gauge(&gauge(count))?;
         }
     }
-    let help = "Number of dead letters in the ranges that this node is the primary or \
-                coordinating replica of";
+    let help = "Number of dead letters in the ranges for which this node is the primary or \
+                coordinating replica";
     let mut family = encoder.encode_descriptor("dead_letters", help, None, MetricType::Gauge)?;
     for (service, backlog) in &services {
         let labels = [("service", service.name())];
@@ -73,7 +73,8 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
         ),
         (
             "publications_lost",
-            "Number of notifications that may not have reached another node",
+            "Number of pub/sub messages and key change notifications that may not have reached a \
+             peer",
             figures.lost_notices,
         ),
         (

@@ -72,7 +72,10 @@ impl Ledger {
                 );
             }
             if remaining_before.replace(remaining).is_none() {
-                warn("another import holds the lease; waiting to see whether the lease expires");
+                warn(
+                    "another import is running or was interrupted; waiting to see whether its \
+                      lease expires",
+                );
             }
             interrupt.check()?;
             std::thread::sleep(POLL);

@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comparing_abbreviated_keys_with_the_same_tag_gives_the_order_of_the_full_keys(
+        fn keys_with_the_same_hash_tag_sort_in_the_same_order_when_abbreviated(
             ends in prop::array::uniform2(prop::collection::vec(0_u8..3, 0..12)),
         ) {
             let [one, other] = ends.map(|end| [b"{tag}", &end[..]].concat());

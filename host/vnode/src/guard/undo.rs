@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn undo_log_keeps_a_keys_first_value_unless_an_unlogged_write_changes_the_key() {
+    fn undo_log_keeps_the_original_value_of_a_key_unless_an_unlogged_write_changes_the_key() {
         let mut log = UndoLog::default();
         write(&mut log, "k", "original", (1, 2));
         write(&mut log, "k", "first", (2, 3));

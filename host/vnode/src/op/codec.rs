@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encoded_message_origin_stays_backward_compatible_when_a_message_id_is_appended() {
+    fn origin_of_a_message_decodes_with_or_without_an_appended_message_id() {
         let (origin, words) = (
             Origin::Message(None),
             Origin::Message(None).caused_words(Cause(7), [].into_iter()),
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn predicates_on_a_requests_work_type_agree_with_its_decoded_operation() {
+    fn a_request_is_classified_the_same_way_before_and_after_it_is_decoded() {
         for work in (0..=u8::MAX)
             .filter_map(Work::from_wire)
             .chain([Work::Notify])
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn request_and_reply_markers_round_trip_and_match_the_released_wire_format() {
+    fn transactions_and_user_names_and_wait_replies_round_trip_in_the_released_wire_format() {
         let words = Transaction::default().words(&CommandArgs::copy([&b"GET"[..], b"k"]));
         assert!(words.iter().eq([&[0xfe, 0, 0][..], b"k"]));
         let body = invocation(words.get(0), false).body;

@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_reply_is_delegated_to_the_node_that_the_client_is_connected_to() {
+    fn sending_a_short_reply_is_delegated_to_the_node_that_the_client_is_connected_to() {
         let to = |link| ReplyTo::Peer {
             executor: 0,
             link,

@@ -262,7 +262,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_command_in_a_shared_commit_undoes_only_its_own_writes() {
+async fn a_failed_command_in_a_group_commit_undoes_only_its_own_writes() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     // `SAVE a 9` writes the savings row before it finds that the balance is too low, so that write
     // must be undone.
@@ -314,7 +314,7 @@ async fn group_commit_ends_after_a_command_with_an_effect_or_at_its_size_limit()
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_takes_no_further_command_while_the_store_is_nearly_full() {
+async fn commands_do_not_share_a_commit_while_the_store_is_nearly_full() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     let lines = ["DEPOSIT a 1"; 3];
     // The store has room for each command's rows, but not for the largest group of commands that
@@ -344,7 +344,7 @@ async fn batched_causal_writes_and_their_pending_replies_share_one_replication_r
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_waits_behind_an_earlier_write_to_its_key_that_the_store_refused() {
+async fn read_is_held_back_if_the_store_refused_an_earlier_write_to_the_same_key() {
     let mut fixture = Fixture::new(Mode::Causal, 3);
     fixture.run(&["DEPOSIT full 1", "BALANCE full", "BALANCE a"]);
     assert_eq!(fixture.answers(), ["*2:0:0"]);
@@ -355,7 +355,7 @@ async fn read_waits_behind_an_earlier_write_to_its_key_that_the_store_refused() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn strong_service_confirms_only_its_current_term_and_stops_confirming_after_a_purge() {
+async fn a_primary_confirms_leadership_only_for_its_current_term_and_until_its_service_is_purged() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     let (service, range) = (
         Arc::clone(fixture.vnode.service()),
@@ -370,7 +370,7 @@ async fn strong_service_confirms_only_its_current_term_and_stops_confirming_afte
 }
 
 #[tokio::test(start_paused = true)]
-async fn strong_command_batch_forms_one_log_entry_and_is_answered_after_the_follower_acks() {
+async fn strong_service_logs_a_command_batch_as_one_entry_and_replies_after_the_follower_acks() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     fixture.lead();
     assert_eq!(

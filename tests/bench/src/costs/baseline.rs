@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn recording_a_benchmark_baseline_stores_medians_and_keeps_other_benchmarks_results() {
+    fn recording_a_baseline_stores_medians_and_keeps_the_results_of_other_benchmarks() {
         let mut baseline = Baseline::parse("a, P1: 1 1 1 1\nb: 2 2 2 2\n");
         baseline.record("b", &[[9.0; 4], [3.0; 4], [4.0; 4]]);
         let expected = Baseline::parse("a, P1: 1 1 1 1\nb: 4 4 4 4\n");

@@ -43,7 +43,7 @@ fn causal_checker_reports_a_concurrent_write_lost_to_last_write_wins() {
 }
 
 #[test]
-fn lineage_checker_reports_a_write_as_lost_unless_it_or_a_superseding_write_survives() {
+fn checker_reports_a_write_as_lost_unless_it_or_a_superseding_write_survives() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         unknown(2, put(2, &[1]), 3..5),
@@ -57,7 +57,7 @@ fn lineage_checker_reports_a_write_as_lost_unless_it_or_a_superseding_write_surv
 /// Models riak_kv issue 679: a replica that lost its data restarts its write counter, so an old
 /// version appears to supersede a new write.
 #[test]
-fn lineage_checker_reports_a_new_write_as_lost_if_only_an_older_version_survives() {
+fn causal_checker_reports_a_new_write_as_lost_if_only_an_older_version_survives() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(1, put(2, &[1]), 3..5),

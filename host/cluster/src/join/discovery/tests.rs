@@ -103,13 +103,13 @@ fn nodes_sharing_a_seed_node_create_exactly_one_cluster_in_any_probe_order() {
 }
 
 #[test]
-fn no_cluster_is_created_while_any_node_has_an_unreachable_seed() {
+fn no_cluster_is_created_while_any_node_cannot_reach_one_of_its_seed_nodes() {
     let nodes = [node(0, &[0, 1], false), node(1, &[0, 1, 2], false)];
     assert!(founders(&nodes, &mut SmallRng::seed_from_u64(1)).is_empty());
 }
 
 #[test]
-fn node_with_a_fixed_ring_size_is_chosen_to_create_the_cluster() {
+fn node_whose_ring_size_is_already_set_is_chosen_to_create_the_cluster() {
     let nodes = [node(0, &[0, 1], false), node(1, &[0, 1], true)];
     assert_eq!(founders(&nodes, &mut SmallRng::seed_from_u64(1)), [1]);
 }

@@ -37,7 +37,7 @@ fn advance(memory: &mut Memory) -> Record {
 }
 
 #[test]
-fn node_detects_it_was_restored_when_a_peer_remembers_a_higher_progress_counter_for_it() {
+fn node_detects_that_it_was_restored_if_its_progress_counter_is_lower_than_a_peer_recorded() {
     let (raft, mut node, mut peer) = (state(3, 1, 1), member(2, false), member(3, false));
     let (copy, latest) = (advance(&mut node), advance(&mut node));
     peer.hear(&name(2), node.report(raft.clone()), &raft);
@@ -53,7 +53,7 @@ fn node_detects_it_was_restored_when_a_peer_remembers_a_higher_progress_counter_
 }
 
 #[test]
-fn restored_voter_rejects_a_vote_or_log_older_than_what_its_peers_reported() {
+fn voter_restored_from_backup_rejects_a_vote_or_log_older_than_its_peers_reported() {
     let (own, mut node) = (state(3, 1, 5), member(2, true));
     node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
     node.settle(&own);
@@ -72,7 +72,7 @@ fn restored_voter_rejects_a_vote_or_log_older_than_what_its_peers_reported() {
 }
 
 #[test]
-fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_log() {
+fn node_restored_from_an_old_copy_waits_for_the_voters_listed_in_the_longest_raft_log() {
     let (own, mut node) = (state(2, 1, 5), member(2, true));
     node.hear(&name(1), member(1, false).report(state(3, 1, 8)), &own);
     node.settle(&own);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_lo
 }
 
 #[test]
-fn restore_is_detected_if_the_marks_file_was_copied_or_damaged_but_not_if_it_was_moved() {
+fn raft_log_counts_as_restored_if_its_marker_file_was_copied_or_damaged_but_not_if_moved() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);

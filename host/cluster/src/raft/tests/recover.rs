@@ -30,7 +30,7 @@ async fn written(directory: &Path, with_snapshot: bool) {
 }
 
 #[tokio::test]
-async fn recovered_node_is_the_only_voter_and_keeps_its_last_map() {
+async fn forcing_a_new_cluster_makes_the_node_the_only_voter_and_keeps_its_cluster_map() {
     for with_snapshot in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         written(directory.path(), with_snapshot).await;
@@ -59,7 +59,7 @@ async fn recovered_node_is_the_only_voter_and_keeps_its_last_map() {
 }
 
 #[test]
-fn recovery_refuses_a_directory_without_a_map_and_leaves_it_unchanged() {
+fn recovery_refuses_a_directory_without_a_cluster_map_and_leaves_it_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));

@@ -56,7 +56,7 @@ fn damage(path: &Path) {
 }
 
 #[tokio::test]
-async fn map_is_rebuilt_from_the_newest_snapshot_and_later_entries() {
+async fn cluster_map_is_rebuilt_from_the_newest_snapshot_and_later_log_entries() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);

@@ -129,7 +129,7 @@ fn stored(map: &ClusterMap) -> BTreeSet<String> {
 }
 
 #[test]
-fn completing_a_restore_replaces_all_its_services_without_moving_restored_rows() {
+fn completing_a_restore_switches_all_restored_services_to_the_loaded_rows_in_place() {
     let names = ["a", "c"];
     let mut map = after(&[restore(1, &names, true)]);
     assert_eq!(map.services().get("a"), after(&[]).services().get("a"));
@@ -156,7 +156,7 @@ fn completing_a_restore_replaces_all_its_services_without_moving_restored_rows()
 }
 
 #[test]
-fn restore_cannot_complete_after_its_lease_expires_for_lack_of_renewal() {
+fn restore_cannot_complete_after_its_lock_on_the_service_names_expires() {
     let renewed = [restore(1, &["a"], true), LeaseEvent::Renew(1).into()];
     let mut map = after(&renewed);
     map.apply(&LeaseEvent::Expire(1, 0).into()).unwrap();
@@ -255,7 +255,7 @@ proptest! {
 }
 
 #[test]
-fn paused_effects_stay_paused_after_a_restore_but_not_after_a_purge() {
+fn paused_timers_and_messages_stay_paused_after_a_restore_but_not_after_a_service_purge() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);

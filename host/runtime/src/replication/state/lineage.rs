@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_store_reports_only_lost_writes_if_no_tombstone_gc_ran_after_its_copy() {
+    fn store_restored_from_a_copy_newer_than_the_last_tombstone_gc_needs_only_its_lost_writes() {
         let mut cluster = Cluster::new();
         cluster.reap(1);
         let copy = cluster.nodes[0].clone();

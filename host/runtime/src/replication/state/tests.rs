@@ -133,7 +133,7 @@ fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
 }
 
 #[test]
-fn replica_becomes_an_alias_only_if_its_backing_replica_is_complete_and_the_change_is_saved() {
+fn replica_shares_the_rows_of_a_complete_local_replica_only_after_the_change_is_saved() {
     let alone = cluster(1, eight(), &["a"]);
     for (record, saved, expected) in [
         ("xxx", "xxx", "Redundant(0) Redundant(0)"),
@@ -147,7 +147,7 @@ fn replica_becomes_an_alias_only_if_its_backing_replica_is_complete_and_the_chan
 }
 
 #[test]
-fn alias_gets_its_own_rows_if_it_or_its_backing_replica_moves_to_another_node() {
+fn replica_that_shares_rows_gets_its_own_copy_if_either_replica_moves_to_another_node() {
     let mut map = cluster(1, eight(), &["a"]);
     let card = Card {
         number: 1,
@@ -232,12 +232,12 @@ fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
 }
 
 #[test]
-fn replica_is_not_refilled_from_an_old_release_node_that_does_not_run_the_service() {
+fn replica_does_not_copy_missing_rows_from_an_older_node_that_lacks_the_service() {
     assert_eq!(sources("added", [Peer::OldRelease; 2]), Some(0));
 }
 
 #[test]
-fn restored_store_waits_for_unavailable_peers_unless_a_complete_peer_can_verify_its_rows() {
+fn restored_store_waits_for_unavailable_peers_unless_a_peer_with_all_rows_can_verify_it() {
     use Peer::*;
     for (peers, expected) in [
         ([Away, Complete], Some(true)),
@@ -255,7 +255,7 @@ fn restored_store_waits_for_unavailable_peers_unless_a_complete_peer_can_verify_
 }
 
 #[test]
-fn restored_node_waits_if_no_peer_can_report_which_keys_were_deleted() {
+fn node_restored_from_an_old_copy_waits_if_no_peer_can_report_which_keys_were_deleted() {
     for (peer, advice) in [
         (Peer::OldRelease, "upgrade the node"),
         (Peer::Complete, "not yet learned of the latest tombstone GC"),
@@ -267,7 +267,7 @@ fn restored_node_waits_if_no_peer_can_report_which_keys_were_deleted() {
 }
 
 #[test]
-fn node_that_became_ready_alone_waits_for_hints_from_peers_that_start_later() {
+fn node_that_started_alone_waits_for_hinted_handoff_from_peers_that_start_later() {
     let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
     let seeing = |up: &[&str]| {
         let up = up.iter().copied().map(name).collect();
@@ -294,7 +294,7 @@ fn node_that_became_ready_alone_waits_for_hints_from_peers_that_start_later() {
 }
 
 #[test]
-fn replica_refill_requires_one_complete_source_or_all_owners_to_be_available() {
+fn rebuilding_a_replica_requires_one_complete_copy_or_all_other_replicas_to_be_available() {
     use Peer::*;
     for (peers, expected) in [
         ([Complete, Complete], Some(2)),

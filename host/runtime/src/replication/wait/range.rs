@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_command_copies_from_live_owners_only_if_at_least_one_is_sure_to_have_the_write() {
+    fn wait_command_copies_a_write_from_live_replicas_only_if_one_is_known_to_have_it() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

@@ -147,7 +147,7 @@ fn causal_request_is_routed_to_the_first_reachable_replica_unless_it_names_a_rep
 
 #[test]
 #[rustfmt::skip]
-fn forwarded_request_runs_only_if_the_node_has_reached_its_epoch_and_hosts_its_vnode() {
+fn forwarded_request_runs_only_on_a_node_that_hosts_its_vnode_and_is_not_behind_the_sender() {
     let cluster = Cluster::new();
     let epoch = cluster.view.map().epoch();
     let sent = Case { link: Some(0), ..CAUSAL };

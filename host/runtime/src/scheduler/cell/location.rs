@@ -88,7 +88,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn vnode_location_in_a_cell_matches_a_reference_model(
+        fn putting_taking_and_removing_a_vnode_in_its_scheduler_slot_matches_a_reference_model(
             steps in prop::collection::vec(0_u8..4, 0..40),
         ) {
             let mut location = Location::default();

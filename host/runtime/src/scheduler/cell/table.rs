@@ -365,7 +365,7 @@ mod tests {
     use crate::scheduler::cell::Location;
 
     #[test]
-    fn handoff_cannot_finish_while_the_vnode_is_in_use_unless_the_node_owns_it_again() {
+    fn handoff_cannot_finish_while_the_vnode_is_in_use_unless_the_sender_regains_ownership() {
         let size = RingSize::new(16).unwrap();
         let cells = VnodeTable::new(1, size);
         let number = cells.number(0, size.at(3));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn vnode_cell_numbers_stay_unique_across_ring_resizes() {
+    fn vnode_table_indexes_stay_unique_across_ring_resizes() {
         let first = RingSize::new(16).unwrap();
         let second = first.next_generation(32).unwrap();
         let third = second.next_generation(16).unwrap();
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn cell_table_is_idle_unless_a_thread_has_taken_a_vnode_out_of_its_cell() {
+    fn vnode_table_is_idle_unless_a_thread_has_taken_a_vnode_from_it() {
         let first = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, first);
         assert!(cells.open(first.next_generation(16).unwrap()));
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn vnode_table_refuses_a_new_ring_once_the_resize_limit_is_reached() {
+    fn vnode_table_refuses_a_new_ring_after_the_maximum_number_of_resizes() {
         let mut size = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, size);
         cells.retire(size);

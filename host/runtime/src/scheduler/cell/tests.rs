@@ -85,7 +85,7 @@ fn full_mailbox_rejects_the_newest_commands() {
 }
 
 #[test]
-fn commands_stay_queued_in_order_while_the_cell_is_reserved_for_a_guest_swap() {
+fn commands_stay_queued_in_order_while_the_vnode_is_reserved_for_a_guest_swap() {
     let mut cell = cell();
     cell.set_held(true);
     cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
@@ -156,7 +156,7 @@ fn cancelled_coverage_request_is_dropped_while_the_vnode_is_still_receiving_its_
 }
 
 #[test]
-fn commands_stay_in_the_mailbox_while_the_vnode_is_absent_from_its_cell() {
+fn commands_stay_in_the_mailbox_while_the_vnode_is_not_available_to_the_scheduler() {
     let mut cell = cell();
     cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
     assert!(cell.take().is_none());
@@ -181,7 +181,7 @@ fn vnode_accepts_only_fallback_commands_after_its_node_loses_the_partition() {
 }
 
 #[test]
-fn vnode_cell_closed_by_a_resize_rejects_all_queued_and_new_commands() {
+fn vnode_queue_closed_by_a_ring_resize_rejects_all_queued_and_new_commands() {
     let mut cell = cell();
     let fallback = |id| {
         Box::new(Request {
@@ -200,7 +200,7 @@ fn vnode_cell_closed_by_a_resize_rejects_all_queued_and_new_commands() {
 }
 
 #[test]
-fn rows_are_droppable_only_after_handoff_and_only_if_no_later_write_arrived() {
+fn fallback_vnode_may_drop_its_rows_only_after_handoff_and_if_no_later_write_arrived() {
     let of = |work| {
         Box::new(Request {
             work,
@@ -343,7 +343,7 @@ impl Flags {
 
 proptest! {
     #[test]
-    fn cell_state_matches_a_reference_model_after_random_operations(
+    fn vnode_scheduling_state_matches_a_reference_model_after_random_operations(
         steps in prop::collection::vec(step(), 0..40),
     ) {
         let (mut model, mut cell) = (Flags::default(), VnodeCell::default());

@@ -21,7 +21,7 @@ fn port(nodes: u64, aliases: AliasState) -> TestPort {
 }
 
 #[test]
-fn replica_meets_the_quorum_alone_if_all_other_replicas_are_its_aliases() {
+fn a_replica_meets_the_quorum_alone_if_all_other_replicas_share_its_rows() {
     let mut port = port(1, AliasState::Idle);
     let get = port.command(GET);
     Replicator::on_command(&mut port, get);
@@ -32,7 +32,7 @@ fn replica_meets_the_quorum_alone_if_all_other_replicas_are_its_aliases() {
 }
 
 #[test]
-fn write_is_acknowledged_once_locally_durable_if_all_other_replicas_are_aliases() {
+fn write_is_acknowledged_once_locally_durable_if_all_replicas_share_the_local_rows() {
     let mut port = port(1, AliasState::Idle);
     port.durability = Verdict::Wait;
     set(&mut port, |command| command.consistency.w = 3);
@@ -43,7 +43,7 @@ fn write_is_acknowledged_once_locally_durable_if_all_other_replicas_are_aliases(
 }
 
 #[test]
-fn alias_counts_towards_the_write_quorum_but_the_write_still_waits_for_a_second_node() {
+fn replica_that_shares_rows_counts_towards_the_quorum_but_a_write_still_needs_two_nodes() {
     for w in [2, 3] {
         let mut port = port(2, AliasState::Idle);
         set(&mut port, |command| command.consistency.w = w);
@@ -55,7 +55,7 @@ fn alias_counts_towards_the_write_quorum_but_the_write_still_waits_for_a_second_
 }
 
 #[test]
-fn alias_replica_stores_new_writes_while_it_is_being_refilled() {
+fn replica_that_shares_rows_stores_new_writes_while_it_builds_its_own_copy() {
     let mut port = port(1, AliasState::Filling);
     set(&mut port, |_| {});
     let merges = port.queued.iter().map(|one| (one.work, one.partition));
@@ -64,7 +64,7 @@ fn alias_replica_stores_new_writes_while_it_is_being_refilled() {
 }
 
 #[test]
-fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_rows() {
+fn replica_that_shares_rows_redirects_a_request_unless_it_is_for_rows_stored_separately() {
     use AliasState::{Filling, Idle};
     for (state, work, role, expected) in [
         (Idle, Work::Merge, Role::Primary, 0),
@@ -93,7 +93,7 @@ fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_ro
 }
 
 #[test]
-fn remote_alias_is_counted_with_the_command_result_of_its_backing_replica() {
+fn remote_replicas_that_share_rows_are_counted_with_the_same_command_result() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;

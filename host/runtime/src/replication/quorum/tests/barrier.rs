@@ -21,7 +21,7 @@ fn forwarded(port: &mut TestPort) -> Vec<u64> {
 }
 
 #[test]
-fn commands_are_forwarded_in_order_once_no_earlier_command_is_in_progress_locally() {
+fn commands_are_forwarded_in_order_after_earlier_local_commands_finish() {
     let mut port = TestPort::new();
     let [_replicating, refused, follower, late] =
         [SET, SET, GET, GET].map(|one| next(&mut port, one));
@@ -37,7 +37,7 @@ fn commands_are_forwarded_in_order_once_no_earlier_command_is_in_progress_locall
 }
 
 #[test]
-fn command_does_not_wait_for_the_replies_to_forwarded_commands() {
+fn a_command_is_forwarded_without_waiting_for_replies_to_earlier_forwarded_commands() {
     let mut port = TestPort::new();
     port.replicator.on_tick(Instant::now(), true);
     for count in 1..=3 {
@@ -48,7 +48,7 @@ fn command_does_not_wait_for_the_replies_to_forwarded_commands() {
 }
 
 #[test]
-fn only_a_refused_write_is_forwarded_if_the_store_accepts_other_writes() {
+fn write_refused_by_the_local_store_is_forwarded_while_other_writes_still_run_locally() {
     let mut port = TestPort::new();
     let [refused, other] = [SET, SET].map(|one| next(&mut port, one));
     let received_ms = refused.now_ms;
@@ -70,7 +70,7 @@ fn waiting_commands_of_a_closed_connection_are_not_run() {
 }
 
 #[test]
-fn command_times_out_at_a_barrier_that_does_not_open() {
+fn command_times_out_while_waiting_for_an_earlier_command_that_never_finishes() {
     let mut port = TestPort::new();
     let [_stuck, refused] = [SET, SET].map(|one| next(&mut port, one));
     Replicator::on_store_refused(&mut port, refused, FULL);

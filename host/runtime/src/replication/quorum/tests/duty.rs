@@ -12,7 +12,7 @@ fn set(port: &mut TestPort, duty: Duty) {
 }
 
 #[test]
-fn restarted_node_tracks_a_command_that_it_forwarded_until_the_reply_arrives() {
+fn restarted_node_tracks_a_forwarded_command_until_its_reply_arrives() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Deferring);
     set(&mut port, Duty::Resuming);

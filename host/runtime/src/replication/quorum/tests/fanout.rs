@@ -104,7 +104,7 @@ fn witnessed(port: &mut TestPort, witness: u64) -> Box<Request> {
 }
 
 #[test]
-fn quorum_read_is_skipped_only_if_the_forwarding_nodes_digest_matches_the_local_digest() {
+fn quorum_read_is_skipped_only_if_the_forwarded_digest_matches_the_local_digest() {
     let mut port = after_sample(1);
     for (local, work) in [
         (Some(7), Work::Command),
@@ -117,7 +117,7 @@ fn quorum_read_is_skipped_only_if_the_forwarding_nodes_digest_matches_the_local_
 }
 
 #[test]
-fn incomplete_replica_does_a_quorum_read_even_if_the_forwarding_nodes_digest_matches() {
+fn incomplete_replica_does_a_quorum_read_even_if_the_forwarded_digest_matches() {
     let mut port = TestPort::at(2);
     (port.has_gap, port.digest) = (true, Some(0));
     for _ in 0..2 {
@@ -126,7 +126,7 @@ fn incomplete_replica_does_a_quorum_read_even_if_the_forwarding_nodes_digest_mat
 }
 
 #[test]
-fn sampled_reads_query_all_replicas_even_if_the_forwarded_digest_matches() {
+fn a_sample_of_reads_queries_all_replicas_even_if_two_replicas_are_known_to_agree() {
     let mut port = after_sample(1);
     port.digest = Some(7);
     let commands = (0..SAMPLE_EVERY).map(|_| witnessed(&mut port, 7));

@@ -106,7 +106,7 @@ fn newer_data_from_another_replica_is_merged_before_a_read_command_runs() {
 }
 
 #[test]
-fn read_fails_without_failover_if_merging_replica_data_fails_on_a_healthy_store() {
+fn a_read_does_not_fail_over_if_the_local_vnode_is_too_busy_to_merge_the_fetched_rows() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, &has(2));
@@ -232,7 +232,7 @@ fn two_incomplete_replicas(version: Option<u64>) -> TestPort {
 }
 
 #[test]
-fn incomplete_replicas_do_not_prove_that_a_key_is_absent() {
+fn read_fails_if_only_incomplete_replicas_report_a_key_absent_and_another_replica_is_busy() {
     let mut port = two_incomplete_replicas(None);
     port.answer(1, b"-BUSY\r\n");
     assert!(
@@ -243,14 +243,14 @@ fn incomplete_replicas_do_not_prove_that_a_key_is_absent() {
 }
 
 #[test]
-fn read_succeeds_on_incomplete_replicas_if_one_of_them_has_the_key() {
+fn a_read_succeeds_on_partly_synced_replicas_if_one_of_them_has_the_key() {
     let mut port = two_incomplete_replicas(Some(1));
     port.answer(1, b"-BUSY\r\n");
     assert_eq!(take_queued(&mut port), [Work::Command]);
 }
 
 #[test]
-fn quorum_read_treats_a_key_as_absent_if_no_replica_has_it_even_if_all_are_incomplete() {
+fn a_key_is_absent_if_every_replica_replies_without_it_even_if_none_is_fully_synced() {
     let mut port = two_incomplete_replicas(None);
     port.answer(1, &answer(INCOMPLETE, Fetched::Nothing));
     assert_eq!(take_queued(&mut port), [Work::Command]);
@@ -289,7 +289,7 @@ fn page(hashes: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn read_fetches_no_tag_rows_if_the_remote_digest_is_equal_empty_or_missing() {
+fn read_fetches_no_rows_of_its_hash_tag_if_the_remote_digest_is_equal_empty_or_missing() {
     for theirs in [&[TAG.digest][..], &[0], &[]] {
         let mut port = TestPort::new();
         get_with_tag(&mut port, theirs);
@@ -299,7 +299,7 @@ fn read_fetches_no_tag_rows_if_the_remote_digest_is_equal_empty_or_missing() {
 }
 
 #[test]
-fn tag_rows_fetched_after_a_digest_mismatch_are_not_fetched_again_by_the_next_read() {
+fn next_read_does_not_refetch_rows_that_were_fetched_after_a_digest_mismatch() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {
@@ -316,7 +316,7 @@ fn tag_rows_fetched_after_a_digest_mismatch_are_not_fetched_again_by_the_next_re
 }
 
 #[test]
-fn command_is_retried_if_fetching_the_rows_of_its_tag_from_a_replica_fails() {
+fn a_command_is_retried_if_the_rows_with_its_hash_tag_cannot_be_fetched_from_a_replica() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     port.answer(1, b"-BUSY\r\n");
@@ -325,7 +325,7 @@ fn command_is_retried_if_fetching_the_rows_of_its_tag_from_a_replica_fails() {
 }
 
 #[test]
-fn refilled_replica_runs_new_commands_only_after_its_forwarded_commands_are_answered() {
+fn replica_that_has_caught_up_delays_new_commands_until_those_it_forwarded_are_answered() {
     let mut port = TestPort::new();
     for has_gap in [true, false] {
         port.has_gap = has_gap;

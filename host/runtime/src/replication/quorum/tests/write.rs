@@ -108,7 +108,7 @@ fn write_fails_as_soon_as_the_write_quorum_becomes_impossible() {
 }
 
 #[test]
-fn write_is_rejected_before_it_runs_if_a_required_owner_is_down() {
+fn write_is_rejected_before_it_runs_if_too_few_partition_owners_are_up_for_its_quorum() {
     let mut port = TestPort::new();
     port.view = Arc::new(port.view_without(2));
     let mut command = port.command(SET);
@@ -133,7 +133,7 @@ fn a_write_times_out_at_its_deadline() {
 }
 
 #[test]
-fn late_replica_response_to_one_write_does_not_count_towards_the_next_writes_quorum() {
+fn a_late_replica_response_does_not_count_towards_the_quorum_of_the_next_write() {
     let mut port = TestPort::new();
     set(&mut port, |_| {});
     Replicator::expire_requests(&mut port, Instant::now() + TIMEOUT);
@@ -220,7 +220,7 @@ fn store_error_on_the_last_replica_in_the_preference_list_is_returned_without_fa
 }
 
 #[test]
-fn command_of_kind_each_returns_the_first_successful_reply_once_the_write_quorum_is_met() {
+fn command_run_on_each_replica_returns_the_first_success_once_the_write_quorum_is_met() {
     let mut port = TestPort::new();
     port.commands[usize::from(SET)].kind = CommandKind::Each;
     let command = port.command(SET);
@@ -246,7 +246,7 @@ fn replica_write_split_among_several_vnodes_is_answered_only_after_all_parts_fin
 }
 
 #[test]
-fn coordinating_replica_lets_the_replica_that_forwarded_a_write_reply_to_the_client() {
+fn coordinator_delegates_the_client_reply_to_the_replica_that_forwarded_the_write() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let (delegate, other) = (port.take_sent(1), port.take_sent(2));
@@ -260,7 +260,7 @@ fn coordinating_replica_lets_the_replica_that_forwarded_a_write_reply_to_the_cli
 }
 
 #[test]
-fn coordinator_replies_itself_despite_delegation_if_another_replica_acknowledges_first() {
+fn coordinator_replies_to_a_forwarded_write_if_a_third_replica_acknowledges_it_first() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     port.answer(2, DONE);
@@ -271,7 +271,7 @@ fn coordinator_replies_itself_despite_delegation_if_another_replica_acknowledges
 }
 
 #[test]
-fn coordinator_sends_the_reply_if_its_write_to_the_forwarding_replica_is_rerouted() {
+fn coordinator_answers_a_forwarded_command_itself_if_the_replica_write_is_rerouted() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let copy = port.take_sent(1).request;
@@ -282,7 +282,7 @@ fn coordinator_sends_the_reply_if_its_write_to_the_forwarding_replica_is_reroute
 }
 
 #[test]
-fn coordinator_delegates_the_reply_only_if_the_forwarding_replica_completes_the_quorum() {
+fn forwarding_replica_answers_the_client_directly_only_if_its_write_completes_the_quorum() {
     for (w, durability) in [(3, Verdict::Now), (2, Verdict::Wait)] {
         let mut port = TestPort::new();
         port.durability = durability;
