@@ -129,7 +129,8 @@ fn assert_services(node: &Node) {
     assert_eq!(run("store.ZSCORE ranks member").text(), "1.5");
     assert_eq!(run("store.EXPIRETIME expiring").int(), 4_102_444_800);
     assert_eq!(run("store.GET orders").text(), "1");
-    // Check that the repeating timer still fires, and that its messages arrive in order.
+    // Check that the repeating timer still fires, and that its messages continue their sequence
+    // without gaps or repeats.
     let received = || run("STATE receiver").items()[3].int();
     let before = received();
     eventually("the repeating timer to send more messages", || {

@@ -133,8 +133,8 @@ impl Deaths {
         }
     }
 
-    /// Simulates a crash: halts and snapshots the node's disk, and cuts its outgoing links, so that
-    /// nothing it does afterwards is visible.
+    /// Simulates a crash: halts the node's disk, snapshots its directory and cuts its outgoing
+    /// links, so that nothing it does afterwards is visible.
     fn die(&self, node: &'static str) {
         *self.dead.borrow_mut() = Some(node);
         self.disks[node].lock().unwrap().halt();

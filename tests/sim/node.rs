@@ -49,7 +49,7 @@ pub(crate) struct DesiredState {
     pub(crate) members: BTreeSet<&'static str>,
     /// The desired number of partitions in the ring.
     pub(crate) ring: u16,
-    /// The operator's current goal in the [`deploys`] simulation.
+    /// The simulated operator's current deployment goal; see [`deploys`].
     pub(crate) deploys: deploys::Goal,
 }
 

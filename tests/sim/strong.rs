@@ -23,7 +23,7 @@ use crate::{couriers, number};
 
 const STORM_MS: u64 = 12_000;
 /// The time allowed after the last fault for the cluster to reach the desired state, and for every
-/// object of the `vault` guest to be readable.
+/// vault to answer commands.
 const RECOVER_WITHIN: Duration = Duration::from_secs(90);
 const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The number of nodes that stay members for the whole run. Clients connect only to these nodes.

@@ -35,8 +35,8 @@ impl Turns {
         First(self.queue_of(user).lock_owned().await)
     }
 
-    /// Waits for this login's turn to verify its password. Logins of other users that were queued
-    /// earlier go first.
+    /// Waits for this login's turn to verify its password. Admins have a separate queue from other
+    /// users. Logins that entered the same queue earlier go first.
     pub(crate) async fn take(&self, first: First, is_admin: bool) -> Turn {
         let shared = if is_admin { &self.admins } else { &self.others };
         Turn {

@@ -156,7 +156,8 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaseStep {
-    /// Acquires a lease on the service, which blocks other operations on it during an import.
+    /// Acquires a lease on the service for an import. The lease blocks other administrative changes
+    /// to the service, but not its commands.
     Import {
         /// The service that receives the rows.
         service: String,

@@ -294,8 +294,9 @@ pub struct Gate {
     pub new: GateSample,
     /// The counters of the commands that the old version ran while the stage was observed.
     pub old: GateSample,
-    /// The results of comparing the new guest version with the old one. The old version runs the
-    /// canary partitions' commands too, and its results are used only for this comparison.
+    /// The results of comparing the new guest version with the old one. In a guarded rollout they
+    /// come from the guard. Otherwise they come from a shadow run of the old version on the
+    /// canaries.
     pub compared: GateComparison,
 }
 

@@ -320,7 +320,7 @@ mod tests {
             Err(Violation::Stale)
         );
         // Recording a third failed put evicts the first one from the history. Every put older than
-        // the evicted one must then be treated as possibly failed.
+        // the remaining ones must then be treated as possibly failed.
         history.fail(8);
         assert_eq!(history.pending.len(), 2);
         assert_eq!(get(&history, &refilled, 3, 5), Ok(None));

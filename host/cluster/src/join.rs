@@ -326,8 +326,8 @@ impl Cluster {
         agreed.chain(own).collect()
     }
 
-    /// Finds a local service that prevents the join because it was purged in only one of the two
-    /// clusters. The rows of such a service cannot be merged.
+    /// Finds a local service that prevents the join because either cluster has purged it, so that
+    /// its rows cannot be merged.
     fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {

@@ -50,8 +50,8 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 /// even though other nodes can reach it. The link to a restarted peer is restored much sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// The maximum round-trip time that is added to the failure detector's timeouts. The cap keeps one
-/// slow member from stalling failure detection.
+/// The failure detector's timeouts are extended by a multiple of the measured round-trip time. This
+/// caps that measurement, so that one slow member cannot stall failure detection.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The gossip interval and fan-out.

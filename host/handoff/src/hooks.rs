@@ -16,8 +16,8 @@ use crate::sending::Stop;
 
 /// Time limit for one hook call.
 const BUDGET: Duration = Duration::from_millis(100);
-/// How long a call to a guest's lifecycle hook waits for a busy vnode. After this time, the hook is
-/// skipped.
+/// How long `call_hook` waits for a busy vnode before it skips the guest's hook. `finish_handoff`
+/// tries again after this time instead.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Calls the handoff-starting hook of a partition's guests. Fails if any guest vetoes the handoff.

@@ -48,7 +48,8 @@ pub struct HandoffManager {
     carried: Mutex<HandoffProgress>,
     /// Signals that another partition has been copied to its next owner.
     partition_copied: Notify,
-    /// Set while the store has no room to copy rows between this node's replicas of a range.
+    /// Set while aliases cannot be filled, because the store has no room for their own copies of
+    /// the rows.
     lacks_room: AtomicBool,
     /// See [`unfilled_substitutes`](Self::unfilled_substitutes).
     unfilled: AtomicUsize,

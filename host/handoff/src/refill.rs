@@ -20,10 +20,11 @@ use crate::sending::Stop;
 use crate::survey::survey;
 use crate::{HandoffManager, restore};
 
-/// The delay before retrying when some incomplete replicas could not be refilled.
+/// The delay before retrying when some incomplete replicas could not be refilled, or a restored
+/// store could not be purged.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The time limit for one round of refilling incomplete replicas. The limit is checked before each
-/// partition, and applies only once the round has refilled at least one replica.
+/// The time limit for one round of refilling incomplete replicas. The limit is checked after each
+/// partition. It applies only once the round has refilled a replica or the view has changed.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
 type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;

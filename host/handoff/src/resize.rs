@@ -260,8 +260,8 @@ impl Resizer {
     }
 
     /// Whether the resize can proceed on this node. Every causal service must have the `n` that the
-    /// resize was planned for, and every local replica must have its own copy of the rows. If the
-    /// resize cannot proceed, records the reason for operators.
+    /// resize was planned for, the node must have no unserved service, and all aliases must have
+    /// been filled. If the resize cannot proceed, records the reason for operators.
     fn can_proceed(&self, resize: &Resize) -> bool {
         let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
@@ -308,7 +308,7 @@ impl Resizer {
         for source in resize.from.partitions() {
             for number in self.runtime.scheduler.cells_of(source) {
                 // Stop copying if the resize was cancelled, since the disk may be short of space.
-                // Also stop if the store was restored from an older copy and may still contain
+                // Also stop while the store may be a restored older copy that still contains
                 // deleted keys. The purge of those keys would miss the copied rows.
                 if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
                     return Ok(());

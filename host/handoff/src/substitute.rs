@@ -136,8 +136,8 @@ async fn copy(
     })
 }
 
-/// Lists the vnodes other than `target` that may have rows of a range. These are its owners, and
-/// the vnodes that earlier stood in for a dead owner.
+/// Lists the vnodes that may have rows of a range, except this node's `target`. These are the
+/// range's owners and its fallbacks, including earlier substitutes.
 fn sources(
     survey: &Survey,
     service: &Arc<Service>,

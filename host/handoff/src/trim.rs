@@ -26,8 +26,7 @@ use crate::{HandoffManager, aliases};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Periodically removes the rows of ranges that their vnode does not replicate. Runs until the node
-/// stops.
+/// Periodically removes surplus rows. Runs until the node stops.
 pub async fn run(handoff: Arc<HandoffManager>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -63,8 +62,8 @@ fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> 
     cell.is_some_and(|cell| cell.has_surplus())
 }
 
-/// Identifies the transfer that removes a vnode's rows of ranges that it does not replicate.
-/// Operators see this removal as a hinted handoff.
+/// Identifies the transfer that removes a vnode's surplus rows. Operators see this removal as a
+/// hinted handoff.
 pub(crate) fn transfer(service: &Service, partition: PartitionId) -> TransferKey {
     TransferKey {
         kind: Kind::Hinted,
@@ -134,7 +133,8 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
 ///
 /// A range's rows are removed if another replica on this node stores them in the partition's place
 /// (the partition is an idle alias). They are also removed if the partition is not among the
-/// range's first `n` replicas, but only if all members agree on the view and on `n` (`is_agreed`).
+/// range's first `n` replicas, but only if all members are up and agree on the view and on `n`
+/// (`is_agreed`).
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),

@@ -48,9 +48,9 @@ impl Unserved {
         found
     }
 
-    /// The services that this node stores rows for but does not currently run. These are the
-    /// services found at startup that have not been installed or purged since, plus those whose
-    /// guests the node is still fetching.
+    /// The services that are unserved now. These are the services found at startup that have not
+    /// been installed or purged since, plus those whose guests the node is still fetching, even if
+    /// it has no rows of them.
     pub(crate) fn now(&self, runtime: &Runtime) -> Unserved {
         let view = runtime.view();
         let services = view.map().services();
@@ -67,8 +67,8 @@ impl Unserved {
         &self.0
     }
 
-    /// Returns an error message if `node` cannot move its rows, because some belong to a service
-    /// that it does not run. Otherwise returns `None`.
+    /// Returns the error message that explains why `node` cannot move its rows, or `None` if it has
+    /// no unserved service.
     pub(crate) fn obstacle(&self, node: &NodeName) -> Option<String> {
         let service = self.0.first()?;
         Some(format!(
@@ -78,9 +78,9 @@ impl Unserved {
     }
 }
 
-/// Returns a reason to reject `plan` if it would move rows off a member that stores rows of a
-/// service that it does not run. Members that do not reply are skipped, since each node checks
-/// again before its own transfers.
+/// Returns a reason to reject `plan` if it would move rows off a member that has an unserved
+/// service. Members that do not reply are skipped, since each node checks again before its own
+/// transfers.
 pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
     let view = handoff.runtime.view();
     let resizes = plan

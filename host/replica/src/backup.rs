@@ -33,8 +33,8 @@ pub struct Read {
     pub from: Vec<u8>,
     /// The hash at which the span ends, inclusive.
     pub to_hash: u64,
-    /// The reader's id and the page number, counted from 0. If set, the replica tracks which rows
-    /// of the span change between page reads.
+    /// The reader's id and the page number. If set, the replica tracks which rows of the span
+    /// change between page reads. Page 0 starts the tracking.
     pub watch: Option<(u64, u64)>,
 }
 
@@ -57,7 +57,7 @@ struct Watch {
     noted_bytes: usize,
 }
 
-/// For each backup that is reading this replica, the rows that have changed since its previous
+/// For each backup reader that the replica tracks, the rows that have changed since its previous
 /// page. The least recently used entry comes first.
 #[derive(Default)]
 pub(crate) struct Watches(Vec<Watch>);

@@ -23,8 +23,8 @@ pub(crate) enum ChangeTracker {
     Rows {
         /// The cursors of the changed rows that the resize has not yet taken for copying.
         waiting: BTreeSet<Vec<u8>>,
-        /// The positions of the changed rows that the resize is copying, and that the target has
-        /// not yet confirmed as stored.
+        /// The cursors of the changed rows that the resize is copying, and that the target has not
+        /// yet confirmed as stored.
         taken: Vec<Vec<u8>>,
         /// The total size of `waiting`.
         bytes: usize,

@@ -53,7 +53,7 @@ impl ExpirySchedule {
 
 /// The result of one step of the scan for expired rows.
 pub(crate) struct Step {
-    /// The expired rows, with their objects.
+    /// The rows that have expired values to free, with their objects.
     due: Batch,
     reached: Vec<u8>,
     page: Page,

@@ -33,7 +33,8 @@ pub enum AliasState {
 }
 
 /// The replicas on this node that may lack rows: incomplete replicas, and aliases (which use the
-/// rows of another local replica). If there are none, a lookup costs only an atomic load.
+/// rows of another local replica). They are derived from the node's replica record. If there are
+/// none, a lookup costs only an atomic load.
 #[derive(Default)]
 pub struct Gaps {
     any_incomplete: AtomicBool,

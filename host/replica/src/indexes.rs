@@ -89,7 +89,8 @@ impl Indexes {
         }
     }
 
-    /// Clears the indexes. Call it before the rows are dropped without a commit.
+    /// Clears the hash trees, tag digests, key counters, task index, `WATCH` versions and backup
+    /// change trackers. Call it before the rows are dropped without a commit.
     pub(crate) fn clear(&mut self) {
         self.clear_digests();
         self.tasks.clear();

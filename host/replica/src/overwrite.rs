@@ -29,7 +29,9 @@ fn hash_span(first: u64, last: u64) -> Span {
     }
 }
 
-/// Atomically commits log entries, a page of rows, and the resulting log position.
+/// Atomically commits log entries, a page of rows, and the resulting log position. If the page
+/// removes too many rows for one commit, commits only some of the removals, and clears the
+/// position.
 pub(crate) fn install(
     store: &mut RowStore,
     log: &mut StrongLog,
@@ -83,8 +85,8 @@ pub(crate) fn compare(
     runs.map(span).collect()
 }
 
-/// Reads a page of rows, starting with the last span in `spans`. Removes the key ranges that the
-/// page covers from `spans`.
+/// Reads a page of rows, starting with the last span in `spans`. Removes the parts that the page
+/// covers from `spans`.
 pub(crate) fn read_page(store: &mut RowStore, spans: &mut Vec<Span>) -> Option<Page> {
     let (mut rows, mut covered) = (Batch::new(), Vec::new());
     while let Some(span) = spans.pop() {

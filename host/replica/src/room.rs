@@ -7,8 +7,8 @@
 use vnode_ring::ObjectRef;
 use vnode_store::{RowKey, Store, StoreError};
 
-/// The number of bytes by which a value may grow in a full store when its deadline is set. The
-/// allowance lets the guest also record the deadline inside the value.
+/// The number of bytes by which a value may grow in a full store when it goes from having no
+/// deadline to having one. The allowance lets the guest also record the deadline inside the value.
 const DEADLINE_BYTES: usize = 32;
 
 /// Whether storing these objects would add data.

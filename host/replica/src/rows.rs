@@ -389,8 +389,8 @@ impl RowStore {
     }
 
     /// Swaps this replica's stored rows with those of `other`. If this replica is used for a dry
-    /// run, also copies from `other` its actor, sequence number, clock and set of stored ranges
-    /// (`holdings`).
+    /// run, also copies from `other` its actor, sequence number and clock, and the `surplus` and
+    /// `idle` state of its `holdings`.
     pub(crate) fn swap(&mut self, other: &mut RowStore) {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);

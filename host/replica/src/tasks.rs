@@ -75,7 +75,8 @@ pub enum Settlement {
     /// The task ran successfully.
     Succeeded,
     /// An attempt failed. The first field is the error. The second is set only if the task itself
-    /// caused the failure: it is the number of failures after which the task becomes a dead letter.
+    /// caused the failure: it is the number of such failures after which the task becomes a dead
+    /// letter.
     Failed(String, Option<u32>),
     /// An operator retries a dead letter. A message goes to the end of its queue.
     Revived,
@@ -98,7 +99,8 @@ fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
 /// A task read from the store, plus metadata that is used only inside the replica.
 struct Found {
     stored: StoredTask,
-    /// The id from which the ids of the tasks that this task creates are derived; see [`Cause`].
+    /// The task's identity, from which the identities of the tasks that it causes are derived; see
+    /// [`Cause`].
     identity: u64,
     written_ms: u64,
     bytes: usize,
@@ -109,8 +111,8 @@ fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
 }
 
 impl Found {
-    /// Builds the row for the next run of a repeating timer. A run's id is derived from its
-    /// position in the schedule, so the id is the same even if earlier runs were skipped.
+    /// Builds the row for the next run of a repeating timer. A run's identity is derived from its
+    /// position in the schedule, so it is the same even if earlier runs were skipped.
     fn succeeded(self, now_ms: u64) -> Option<Row> {
         let (task, periods) = self.stored.task.succeeded(now_ms)?;
         let identity = Some(self.identity.wrapping_add(periods));
@@ -124,7 +126,8 @@ pub(crate) fn is_task(row: RowKey<'_>) -> bool {
     TaskId::of_row(row).is_some()
 }
 
-/// Whether a write batch changes a task, or stores the record that a message was delivered.
+/// Whether a write batch changes a task or stores a message's receipt (the result of an attempt to
+/// deliver it).
 pub(crate) fn are_changed_by(batch: &Batch) -> bool {
     let mut rows = batch.changes().map(|change| change.row);
     rows.any(|row| is_task(row) || inbox::is_receipt(row.key))

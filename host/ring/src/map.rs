@@ -161,8 +161,8 @@ pub enum MapEvent {
     },
     /// A change to the services. Release 0.1.0 cannot decode this event.
     Service(Box<ServiceEvent>),
-    /// A node changes the primary or the in-sync set of some ranges of strong services. Outdated
-    /// changes are ignored.
+    /// A node starts a new term for some ranges of strong services, for example to change the
+    /// primary or the in-sync set. Outdated changes are ignored.
     Reconfigured(Vec<Proposal>),
     /// A change to the named user.
     User(String, Box<UserEvent>),

@@ -47,8 +47,9 @@ pub struct Entry {
     /// Whether an operator has set the service's settings. If not, they follow the command-line
     /// flags of the nodes that were started with the service.
     pub pinned: bool,
-    /// The service's replica count `n` at its creation, before any write. It is 0 if the service
-    /// already ran on a node before it was added to the cluster map.
+    /// The number of replicas per key that have existed since before the service's first write.
+    /// This is `n` at the service's creation, or less if an operator has lowered `n` since. It is 0
+    /// if the service already ran on a node before it was added to the cluster map.
     pub founding_replicas: u16,
     /// Whether any version of the guest was able to create timers or messages. If so, the service's
     /// rows may contain pending ones.

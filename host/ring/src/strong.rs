@@ -71,7 +71,7 @@ pub trait Rows {
 /// The outcome of [`Rows::install`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// The whole page was applied.
+    /// All the log entries and the whole page were applied.
     Done,
     /// Only some of the old rows were deleted, because the page replaces more rows than fit in one
     /// write batch. The stored log position was cleared.

@@ -31,7 +31,7 @@ pub struct Gate {
     /// The id of the rollout that was assessed. A newer rollout may have begun since.
     pub rollout: u64,
     /// The state of the checks that the rollout must pass to advance: `waiting`, `watching`,
-    /// `too little traffic`, `guarding` or `good`.
+    /// `too little traffic`, `guarding`, `good` or `breach`.
     pub state: String,
     /// A human-readable explanation of `state`.
     pub text: String,
@@ -41,8 +41,9 @@ pub struct Gate {
     pub new: Sample,
     /// The old version's counters during the observation period.
     pub old: Sample,
-    /// The results of comparing the two guest versions since the rollout began. For this
-    /// comparison, the canary vnodes also run the old version and discard its output.
+    /// The counts from comparing the two guest versions since the rollout began. In a guarded
+    /// rollout, they come from the guarded vnodes. Otherwise they come from the canary vnodes,
+    /// which also run the old version and discard its output.
     pub compared: Tally,
 }
 

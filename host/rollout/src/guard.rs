@@ -68,9 +68,9 @@ impl RolloutManager {
         divergence.or_else(|| slower(&findings.commands, limits.time_percent))
     }
 
-    /// Evaluates a stage of a guarded rollout, in which each vnode runs both guest versions. Only
-    /// the command counts and memory use in `samples` are considered, because such a vnode's errors
-    /// and latencies cannot be attributed to the new version.
+    /// Evaluates a stage of a guarded rollout, in which each switched vnode runs both guest
+    /// versions. Only the command counts and memory use in `samples` are considered, because such a
+    /// vnode's errors and latencies cannot be attributed to the new version.
     pub(crate) async fn judge_guarded(
         &self,
         view: &View,

@@ -328,7 +328,7 @@ impl RolloutManager {
         self.await_vnode(number)
             .await
             .map_err(|why| why.to_string())?;
-        // Use the blocking pool, because guest code must not block a control thread.
+        // Run on a blocking thread, because guest code must not block a control thread.
         let acted = run_blocking(move || runtime.scheduler.cells().with(number, act));
         let acted = acted.await;
         drop(held);

@@ -85,7 +85,7 @@ impl RolloutManager {
         let held = CommandHold::new(self, number);
         self.await_vnode(number).await?;
         failpoint("swap-held");
-        // Switch the guest version on the blocking pool, because the switch runs guest code, which
+        // Switch the guest version on a blocking thread, because the switch runs guest code, which
         // must not block a control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();

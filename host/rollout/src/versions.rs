@@ -20,8 +20,9 @@ use vnode_wasm::Guest;
 
 use crate::{RolloutManager, schemas};
 
-/// The delay before retrying a failed switch of guest versions, and between checks of a shadow run.
-/// A change of the cluster view ends the delay early.
+/// The delay before retrying a failed switch of guest versions, and between checks while a rollout
+/// or a shadow run is in progress. A change of the cluster view or of the requested shadow runs
+/// ends the delay early.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a vnode does not run its assigned version.
@@ -254,8 +255,8 @@ impl RolloutManager {
         if let Some(rollout) = versions.under_way()
             && rollout.to.digest == **version.digest()
             && needs_dry_run(rollout, &version.guest)
-            // Skip the migration dry run if the vnode already serves this guest version, so that
-            // only its rollout guard or its settings change.
+            // Skip the migration dry run if the vnode already serves this guest version. In that
+            // case only its rollout guard or its settings are changing.
             && !cell().is_some_and(|cell| is_serving(cell.figures()))
         {
             let mut views = self.runtime.router.views();

@@ -32,7 +32,7 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Returns the buffer to append the next reply to. Starts a new chunk first if the current
-    /// chunk is full.
+    /// chunk is full, so the reply is not split across chunks.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         if self.last.len() >= CHUNK_BYTES {
             let chunk = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES));

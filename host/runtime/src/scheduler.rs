@@ -44,7 +44,8 @@ impl Topology {
     }
 
     /// Removes from the frozen set each partition for which `stays` returns false. Called when
-    /// partitions change owner, because that change unfreezes their vnodes.
+    /// partitions change owner or the ring is resized, because that ends the pause of the affected
+    /// vnodes.
     pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
         self.frozen.retain(|partition| stays(*partition));
     }

@@ -11,10 +11,10 @@ use super::StoreError;
 /// The limits on the total size of the `memory` backend's rows, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// The memory limit for rows that commands write.
+    /// The total memory use at which commands can no longer add data.
     pub commands: u64,
-    /// The memory limit for rows that arrive from other replicas. It is higher than the limit for
-    /// rows that commands write.
+    /// The total memory use at which rows from other replicas can no longer add data either. It is
+    /// higher than the limit for commands.
     pub replicas: u64,
 }
 

@@ -296,7 +296,8 @@ impl Engine {
         matches!(&self.backend, Backend::Disk(disk) if disk.failure() != Health::Good)
     }
 
-    /// Whether the store is so full that it refuses replicated rows as well as client writes.
+    /// Whether the store is so full that it refuses new data from other replicas as well as from
+    /// commands.
     #[doc(hidden)]
     pub fn is_exhausted(&self) -> bool {
         match &self.backend {

@@ -32,8 +32,8 @@ const GARBAGE_PERCENT: u64 = 25;
 /// The percentage of garbage that triggers space reclamation under heavy writes. It is higher than
 /// `GARBAGE_PERCENT`, because leveled compaction removes garbage anyway under such load.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// How long the store counts as busy after heavy writes are detected, measured in runs of the
-/// periodic garbage estimate.
+/// The number of garbage estimates for which a sign of heavy writes is remembered. The signs are a
+/// flush that writers triggered, and a quickly growing journal.
 const BUSY_ESTIMATES: u32 = 3;
 /// The journal is considered fast-growing if it would reach its size limit within this many
 /// intervals. One interval is the time between two estimates of the store's garbage.

@@ -55,7 +55,7 @@ pub(super) fn free_bytes(path: &Path) -> u64 {
 }
 
 /// Reduces the buffer, journal and table sizes on a small disk, so that flushes and merges fit in
-/// the free space that the store reserves.
+/// the headroom (the free space that is kept for deletes).
 pub(super) fn fit_to_disk(settings: DiskSettings, path: &Path) -> DiskSettings {
     let size = file_system(path).map_or(u64::MAX, |(size, _)| size);
     let most = (size / TABLES_PER_DISK).max(TABLE_BYTES_MIN);

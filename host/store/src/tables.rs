@@ -69,8 +69,7 @@ pub(super) struct Tables {
     /// Whether a failed table write has left a partial file. The file takes up space until the
     /// tables are reopened.
     has_partial_files: AtomicBool,
-    /// The free space needed to retry a compaction that failed on a full disk; 0 if none has
-    /// failed.
+    /// The free space needed to retry the last merge, if it failed on a full disk; otherwise 0.
     retry_room: AtomicU64,
     /// Whether a full compaction is running, or tables are being rewritten one by one to remove
     /// garbage.

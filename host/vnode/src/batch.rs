@@ -237,8 +237,8 @@ impl Call {
         std::mem::take(&mut self.requests)
     }
 
-    /// Handles the failure of a call that had only one vnode's commands: counts the failure, and
-    /// drops the vnode's own instance and the shared instance.
+    /// Handles a failure that is attributed to one vnode's commands: counts the failure, and drops
+    /// the vnode's own instance and the shared instance.
     pub(crate) fn abort(&mut self, runner: &mut GuestRunner, error: &GuestError, budget: Duration) {
         self.shared_instances.forget(runner.serving());
         runner.drop_instance(error, budget);

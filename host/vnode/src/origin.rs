@@ -16,9 +16,9 @@ pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 
 impl Origin {
-    /// Checks whether the command must be skipped, because its message was already delivered or its
-    /// task has changed. If so, returns the result to report instead. `hash` is the hash of the
-    /// command's first key.
+    /// Checks whether the command must be skipped, because it has already run or its task has
+    /// changed. If so, returns the receipt to report instead. `hash` is the hash of the command's
+    /// first key.
     pub(crate) fn earlier_receipt(
         self,
         replica: &mut Replica,

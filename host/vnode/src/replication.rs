@@ -67,8 +67,8 @@ impl Replication {
         }
     }
 
-    /// Whether the vnode belongs to a causal service and has no replication log left from strong
-    /// mode.
+    /// Whether the vnode takes no part in strong replication, and has no replication log left from
+    /// it.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Replication::Causal { has_log: false })

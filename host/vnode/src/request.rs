@@ -414,8 +414,9 @@ impl Request {
         self.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
     }
 
-    /// Removes all [`Detour`] wrappers from the reply address, so that the command is no longer
-    /// counted as in flight on another replica. Called when the command is routed again.
+    /// Removes all [`Detour`] wrappers from the reply address and drops their ordering tokens, so
+    /// that later commands no longer wait for this command. Called when the command is routed
+    /// again.
     #[inline]
     pub fn end_detours(&mut self) {
         while let ReplyTo::Detour(detour) = &mut self.reply_to {
@@ -505,8 +506,8 @@ pub enum ReplyTo {
     },
     /// The reply is discarded.
     Nobody,
-    /// The reply comes from a follower, and goes to the primary vnode of a strong range on this
-    /// node.
+    /// The primary vnode of a strong range on this node, which waits for a follower's reply or for
+    /// its own disk sync.
     Primary(Box<Exchange>),
     /// Wraps the reply address of a command that later commands must not overtake; see [`Detour`].
     Detour(Box<Detour>),

@@ -20,8 +20,8 @@ use crate::runner::GuestRunner;
 
 /// The maximum number of rows merged in one write batch, unless a single request has more.
 const MERGE_ROWS_MAX: usize = 256;
-/// The maximum total size of the requests that are merged in one write batch. A single request may
-/// exceed it. The value is well below the journal's size limit.
+/// The total size of merge requests at which a write batch takes no further request. The last
+/// request may take the batch past this size. The value is well below the journal's size limit.
 const MERGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of rows prefetched per request. More would evict each other from the CPU
 /// cache.
@@ -207,8 +207,9 @@ fn merge(
                 .changes()
                 .any(|change| hashes.contains(&change.row.hash))
         {
-            // This request merges a row that is already in the batch. It must read the result of
-            // the earlier merge, so it waits for the next write batch.
+            // This request waits for the next write batch. Either this batch is full, or the
+            // request merges a row that is already in it, and must read the result of that earlier
+            // merge.
             mailbox.push_front(request);
             break;
         }

@@ -73,8 +73,8 @@ pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     listing.ok_or_else(|| Failure::of_answer(answer))
 }
 
-/// Decodes a list of tasks and their ids. The ids are empty unless the request included
-/// [`IDENTITIES`] and the vnode's node supports that argument.
+/// Decodes a list of tasks and their identities. There are no identities unless the request
+/// included [`IDENTITIES`] and the vnode's node supports that argument.
 #[doc(hidden)]
 pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<u64>>), Failure> {
     match answer.strip_prefix(DONE).and_then(decode) {

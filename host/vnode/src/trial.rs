@@ -27,8 +27,8 @@ use crate::runner::{GuestRunner, Stopped};
 /// on one vnode.
 #[derive(Default)]
 pub(crate) struct Trial {
-    /// The state for comparing the old and new guest versions during a guarded rollout. `None` once
-    /// the rollout has finished.
+    /// The guard of the rollout that deployed the assigned version. It is kept until the rollout
+    /// finishes, even after the two versions are no longer compared.
     guard: Option<Arc<Guard>>,
     shadow: Option<Box<Shadow>>,
 }
@@ -72,8 +72,8 @@ impl Trial {
         self.shadow = None;
     }
 
-    /// Whether a command must run through the typed interface instead of the batch interface,
-    /// because of a rollout that compares the two guest versions.
+    /// Whether the rollout guard requires a command to run through the typed interface instead of
+    /// the batch interface.
     #[inline]
     pub(crate) fn needs_typed(&self, runner: &GuestRunner, command: u16) -> bool {
         self.guard.as_ref().is_some_and(|guard| {

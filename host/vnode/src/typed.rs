@@ -31,9 +31,9 @@ pub(crate) enum Retry {
 /// A command's reply and commit.
 type Reply = Result<(Vec<u8>, Option<Commit>), Failure>;
 
-/// Runs a command or transaction and commits its writes. If its idempotency token shows that it has
-/// already run, returns the stored reply instead. The second value is the outcome to count in the
-/// metrics; `None` for a stored reply.
+/// Runs a command or transaction and commits its writes, unless it has already run. In that case,
+/// returns the reply stored for its idempotency token, or its task's receipt. The second value is
+/// the outcome to count in the metrics; `None` for a reply stored for a token.
 pub(crate) fn invoke(
     (runner, trial): (&mut GuestRunner, &mut Trial),
     request: &Request,

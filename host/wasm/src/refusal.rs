@@ -133,7 +133,8 @@ pub enum Refusal {
         /// The error from `migrate`.
         error: GuestError,
     },
-    /// The host refused the guest's request to set a timer, send a message, publish or block.
+    /// The host refused the guest's request to set a timer, send a message or an HTTP request,
+    /// publish or block.
     #[error("{0}")]
     Effect(#[from] EffectError),
 }

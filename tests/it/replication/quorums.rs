@@ -341,8 +341,8 @@ fn a_write_reported_as_undelivered_is_not_applied() {
     let mut client = cluster.node(1).client();
     cluster.kill(2);
     cluster.kill(3);
-    // Until the killed nodes are detected as down, a write fails either because its coordinating
-    // replica is unreachable or because too few replicas respond.
+    // Until the killed nodes are detected as down, a write can fail in two ways: its coordinating
+    // replica is unreachable, or too few replicas respond.
     let mut refused = Vec::new();
     for n in 0..300 {
         match client.run(&format!("SET early{n} v")) {

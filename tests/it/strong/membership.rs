@@ -1,4 +1,4 @@
-//! Tests that a strong service keeps serving while the cluster's membership changes.
+//! Tests that a strong service keeps serving while the cluster's membership or ring size changes.
 
 use tests::checkers::Verdict;
 use tests::resp::Reply;

@@ -11,7 +11,8 @@ use std::fmt::{self, Display};
 use super::history::{Action, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// The result of checking that every grow-only set kept its acknowledged elements.
+/// The result of checking that every grow-only set kept its acknowledged elements, and has no
+/// element that was rejected or never added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AckedSet {
     /// The number of keys checked.

@@ -27,8 +27,8 @@ pub struct Counter {
     pub end: u64,
     /// Counters below their acknowledged total, which means that increments were lost.
     pub low: Vec<OutOfBounds>,
-    /// Counters whose final value exceeds the sum of the attempted increments. Either an increment
-    /// ran twice, or a failed increment took effect.
+    /// Counters whose final value exceeds the sum of the acknowledged increments and those of
+    /// unknown outcome. Either an increment ran twice, or a rejected increment took effect.
     pub high: Vec<OutOfBounds>,
     /// Replies whose count exceeds the sum of all increments invoked before the reply.
     pub too_high: Vec<TooHigh>,
@@ -49,7 +49,8 @@ pub struct OutOfBounds {
     pub most: u64,
 }
 
-/// A counter value in a reply that exceeds the sum of all increments invoked before that reply.
+/// A counter value in a reply that exceeds the sum of the increments invoked before that reply, not
+/// counting rejected ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TooHigh {
     /// The operation that returned the count.

@@ -314,8 +314,8 @@ fn ltrim(command: &Command) -> Result<Reply> {
     } else {
         list.elements().remove_range(kept.end..len)?;
         list.elements().remove_range(0..kept.start)?;
-        // Mark the key as modified even if nothing was removed. In Redis, LTRIM always aborts a
-        // transaction that watches the key.
+        // Mark the key as modified. In Redis, LTRIM aborts a transaction that watches the key even
+        // if it removes nothing.
         list.touch();
     }
     list.save()?;

@@ -140,8 +140,8 @@ impl Cluster {
         }
     }
 
-    /// Writes the record to disk on the blocking pool. A slow disk would otherwise stall the
-    /// control runtime, and make the node seem dead.
+    /// Writes the record to disk on one of Tokio's blocking threads. A slow disk would otherwise
+    /// stall the control runtime, and make the node seem dead.
     #[allow(
         clippy::disallowed_methods,
         reason = "`spawn_blocking` is called only outside the simulator"

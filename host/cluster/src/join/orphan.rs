@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// The node's member file says that it belongs to a cluster, but the data directory has no
-    /// record of that cluster.
+    /// record of that membership.
     MemberFile,
     /// A member of the cluster with this id has connected to this node. Deleting the member file
     /// does not clear this evidence.
@@ -42,8 +42,8 @@ impl OrphanState {
         self.evidence.subscribe()
     }
 
-    /// Records whether the data directory has lost its membership: the member file, stored next to
-    /// the directory, names a cluster that the directory does not mention.
+    /// Records whether the member file, which is stored next to the data directory, shows a
+    /// membership that the directory has lost.
     pub(super) fn note_member_file(&self, is_lost: bool) {
         self.update(|known| match known {
             Some(Evidence::Call(_)) => known,
@@ -78,8 +78,9 @@ impl OrphanState {
 }
 
 impl Cluster {
-    /// Whether another cluster lists this node as a member, although the node has no record of that
-    /// membership. Stays true until the node joins a cluster or restarts.
+    /// Whether another cluster lists this node as a member, although the data directory has no
+    /// record of that membership. Joining a cluster clears this state. A restart clears it only if
+    /// no member file records the membership.
     #[inline]
     pub fn is_orphaned(&self) -> bool {
         self.orphan.is_orphaned.load(Ordering::Relaxed)

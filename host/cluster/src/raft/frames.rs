@@ -234,7 +234,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, FrameError> {
     }
 }
 
-/// The result of scanning a frame file: the location of each valid frame.
+/// The valid part of a frame file: where its payloads are, and where it ends.
 struct Scan {
     payloads: Vec<(usize, Range<usize>)>,
     end: usize,

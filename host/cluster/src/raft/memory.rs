@@ -125,7 +125,7 @@ impl Memory {
     }
 
     /// Resets the restore-detection state for a new Raft log. If the member number has changed, the
-    /// record of the previous membership is discarded too.
+    /// stored record is discarded too, because a new member has no earlier state to lose.
     pub(crate) fn begin(&mut self, number: u64) {
         if number != self.record.number {
             (self.record, self.found) = (Record::new(number), None);
@@ -183,7 +183,8 @@ impl Memory {
     }
 
     /// Whether this node has exchanged progress counters with `peer`. That exchange detects a data
-    /// directory that was restored from an older copy.
+    /// directory that was restored from an older copy. Always true if the node became a member
+    /// after startup.
     pub(crate) fn has_compared_with(&self, peer: &NodeName) -> bool {
         self.reports.contains_key(peer) || self.found.is_none()
     }

@@ -112,8 +112,9 @@ impl Resizer {
         }
     }
 
-    /// Merges rows of the partition `source` into the vnodes that store them on the resized ring.
-    /// Returns the last commit that those vnodes made.
+    /// Merges rows of the partition `source` into the vnodes that store them on the resized ring,
+    /// and returns the last commit that those vnodes made. For a strong service, overwrites the
+    /// rows instead and returns `None`.
     async fn merge_into_targets(
         &self,
         number: usize,

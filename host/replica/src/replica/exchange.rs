@@ -98,7 +98,7 @@ impl Replica {
     }
 
     /// Whether the store may hold surplus rows: rows of ranges that this partition does not
-    /// replicate.
+    /// replicate, or for which it is an idle alias.
     pub fn has_surplus(&self) -> bool {
         self.rows.holdings().has_surplus()
     }

@@ -108,9 +108,9 @@ impl Replica {
         overwrite::whole_range(&self.rows)
     }
 
-    /// Stages the rows of `batches` and `page` that belong to this replica's range. Applying `page`
-    /// also deletes the local rows that it lacks. If there are too many of them for one commit,
-    /// stages only some of the deletions and returns false.
+    /// Stages the rows of `batches` and `page` that belong to this replica's range, and the removal
+    /// of all other local rows in the page's spans. If there are too many removals for one commit,
+    /// stages only some of the removals and returns false.
     pub fn stage_overwrite(
         &mut self,
         batches: &[strong::Batch],

@@ -83,8 +83,9 @@ impl Replica {
         tasks::stage_hold(&mut self.rows, range, (id, step), now_ms)
     }
 
-    /// Checks whether a message to the tag with this hash is a duplicate. If so, returns the result
-    /// to send without running the message's command. Returns `None` if the command has to run.
+    /// Checks whether a message to the tag with this hash is a duplicate, or was overtaken by a
+    /// later message. If so, returns the result to send without running the message's command.
+    /// Returns `None` if the command has to run.
     pub fn earlier_receipt(
         &mut self,
         hash: u64,

@@ -64,8 +64,8 @@ impl RowStore {
         Ok(SchemasSeen(theirs))
     }
 
-    /// Stages the removal of a row if it still has this digest. Also switches the replica to a new
-    /// actor id for later writes.
+    /// Stages the removal of a row if it still has this digest. In that case, also switches the
+    /// replica to a new actor id for later writes.
     pub(crate) fn forget(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;

@@ -117,7 +117,7 @@ impl Schedule {
         (taken, idle.map(|(_, due_ms)| *due_ms).min())
     }
 
-    /// Waits until the next task of some range becomes due earlier than previously scheduled.
+    /// Waits until a check of some range is newly scheduled or moved earlier.
     pub async fn advanced(&self) {
         self.has_advanced.notified().await;
     }

@@ -41,8 +41,8 @@ impl Descendants {
         }
     }
 
-    /// Derives a deterministic id for the next task that the command adds to the given queue.
-    /// Returns `None` if the caller must generate a unique id instead.
+    /// Derives a deterministic identity for the next task that the command adds to the given queue.
+    /// Returns `None` if the caller must generate a unique identity instead.
     pub(super) fn next(&mut self, TaskId { kind, queue, .. }: TaskId) -> Option<u64> {
         let Cause(cause) = self.cause?;
         let count = self.counts.entry((kind, queue)).or_default();

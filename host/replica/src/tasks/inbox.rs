@@ -62,8 +62,9 @@ impl Ticket {
     }
 }
 
-/// Checks whether a message was already delivered, and if so returns the stored result of that
-/// delivery. `hash` is the hash of the receiver's tag.
+/// Returns the result to send for a delivery attempt that must not run: the stored result for a
+/// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt has to
+/// run. `hash` is the hash of the receiver's tag.
 pub(crate) fn earlier_receipt(
     store: &mut RowStore,
     hash: u64,

@@ -99,7 +99,8 @@ pub enum Denied {
     /// The grant is limited to some key prefixes, but the action accesses other keys or all keys.
     #[error("is limited to keys that start with one of {0:?}, but the command accesses other keys")]
     Key(BTreeSet<String>),
-    /// The channel matches none of the grant's channel prefixes.
+    /// The channel or pattern is outside the grant's channel prefixes, or outside its key prefixes
+    /// if the grant has no channel prefixes.
     #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
     Channel(BTreeSet<String>),
 }

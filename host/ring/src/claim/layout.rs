@@ -29,9 +29,9 @@ pub(super) enum Pattern {
 /// Builds a ring on which every node owns its quota of partitions.
 ///
 /// Each of `groups` is a set of nodes that may fail together. `apart` is the desired minimum
-/// distance between two partitions of one group. The ring is filled in blocks of consecutive
-/// partitions. If the blocks are longer than `apart`, each block gets the groups in a different
-/// order, so that the load of a failed group is spread over many nodes.
+/// distance between two partitions of one group. Except with `Pattern::Even`, the ring is filled in
+/// blocks of consecutive partitions. If the blocks are longer than `apart`, the order of the groups
+/// is shuffled from block to block, so that the load of a failed group is spread over many nodes.
 pub(super) fn layout(
     groups: &[Vec<usize>],
     quotas: &[usize],

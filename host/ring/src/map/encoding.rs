@@ -50,7 +50,8 @@ enum Tail {
     Extended(Box<Level3>),
 }
 
-/// The trailing fields that feature level 3 adds to a serialized cluster map.
+/// The trailing fields of a serialized cluster map that uses feature level 3. Only `extended` is
+/// new at that level.
 #[derive(Serialize, Deserialize)]
 struct Level3 {
     resize: Option<Resize>,

@@ -62,7 +62,7 @@ pub enum MapError {
         /// The node's hash function.
         hash: HashId,
     },
-    /// The change would remove the last member that may own partitions.
+    /// The node cannot be marked down, because no other valid member has a weight above 0.
     #[error("{node} is the only member that may own partitions; let another node join first")]
     OnlyMember {
         /// The node.

@@ -20,9 +20,9 @@ impl ClusterMap {
         if !finds_rows || !knows_copies {
             return Some("a resize of the ring".into());
         }
-        // Look for a backup restore that this map has finished but the recovered map has not.
-        // Adopting the recovered map would delete the restored rows, or reuse their storage name
-        // for other rows.
+        // Look for a backup restore that is in progress here but unknown to the recovered map, or
+        // that has finished here but not in the recovered map. Adopting the recovered map would
+        // delete the restored rows, or reuse their storage name for other rows.
         let is_unknown_restore = |(name, entry): &(&str, &Entry)| {
             let stored = storage_name(name, entry.generation);
             let is_known = recovered.services.stored_as(&stored).is_some()

@@ -13,7 +13,7 @@ use super::{Dot, ObjectRef, VersionRef, codec};
 /// The outcome of [`merge_encoded`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// The merge result equals our copy: their copy adds nothing.
+    /// The merge result equals our copy: their copy adds nothing, or the two copies are equal.
     Ours,
     /// The merge result equals their copy: our copy adds nothing.
     Theirs,

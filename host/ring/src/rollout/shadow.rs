@@ -78,7 +78,7 @@ pub struct Difference {
     pub what: Side,
     /// The running version's result.
     pub running: String,
-    /// The result from the guest version under test (the shadow).
+    /// The result from the shadow version. During a rollout, that is the old version.
     pub shadow: String,
 }
 
@@ -88,7 +88,7 @@ pub struct Difference {
 pub enum Side {
     /// The command's reply.
     Reply,
-    /// The command's writes.
+    /// The command's writes, or its effects such as timers and messages.
     Effects,
 }
 
@@ -97,8 +97,8 @@ pub enum Side {
 pub struct Compared {
     /// The outcome counts.
     pub tally: Tally,
-    /// The call durations of the guest version that serves commands. Only calls that both versions
-    /// finished are counted.
+    /// The call durations of the running version, which during a rollout is the new one. Only calls
+    /// that both versions finished are counted.
     pub running: Times,
     /// Durations in the shadow version, for calls that both versions finished.
     pub shadow: Times,
@@ -237,7 +237,7 @@ impl Default for FailureBudget {
 }
 
 impl FailureBudget {
-    /// Records a failure of the guest version under test.
+    /// Records a failure of the shadow version.
     pub fn fail(&mut self) {
         self.left = self.left.saturating_sub(1);
         self.good = 0;

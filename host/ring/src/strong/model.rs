@@ -257,7 +257,7 @@ impl State {
         } = self.node(id);
         machine.advance(store, effects);
         // Drop the pending requests of earlier terms. The model delivers such a request late only
-        // if it injects a delay fault.
+        // if it injects a `Fault::TimeOut`.
         effects.retain(|effect| match effect {
             Effect::Send(_, Request { term, .. }) | Effect::Sync { term, .. } => {
                 *term == machine.context().group.term

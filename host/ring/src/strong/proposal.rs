@@ -15,8 +15,8 @@ pub(super) enum Intent {
     /// Propose this reconfiguration, which names another primary, once all running commands have
     /// been replied to.
     HandOver(Reconfiguration),
-    /// Propose to stop writes to the range for a ring resize, once every member has every log
-    /// entry.
+    /// Propose that the range stops serving commands for a ring resize, once every member has every
+    /// log entry.
     Seal,
 }
 

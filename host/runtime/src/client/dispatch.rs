@@ -315,7 +315,8 @@ impl Task {
         }
     }
 
-    /// Rewrites a `CLUSTERDOWN` error reply as `TRYAGAIN` if the client is a Redis Cluster client.
+    /// Rewrites a `CLUSTERDOWN` error reply as `TRYAGAIN` if the client is a Redis Cluster client
+    /// and the ring uses Redis hash slots.
     pub(super) fn reword(&self, reply: &mut Vec<u8>) {
         let session = &self.connection.state.borrow().session;
         if let Some(reworded) = connection::reword(&self.runtime, session, reply) {

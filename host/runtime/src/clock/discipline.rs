@@ -59,7 +59,7 @@ impl Basis {
 pub(super) struct Discipline {
     time: i64,
     basis: Basis,
-    /// The node's uptime when its clock last jumped, or when the node last changed clusters.
+    /// The node's uptime when it last adopted a jump in time, or when it last changed clusters.
     since_ms: u64,
     /// The time that a majority of clocks had confirmed before the last clock jump, if any.
     previous: Option<i64>,

@@ -28,7 +28,8 @@ use crate::router::retry;
 const HELD_BYTES_MAX: usize = 16 * 1024;
 /// Reading pauses while a connection has more than this many request bytes in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The maximum capacity, in bytes, that an idle connection keeps in its reply buffer.
+/// The maximum capacity, in bytes, that an idle connection keeps in its buffer of out-of-order
+/// replies.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 /// The assumed reply size of a new connection, until real replies arrive.
 const FIRST_REPLY_BYTES: usize = 1024 * 1024;

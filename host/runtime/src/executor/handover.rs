@@ -83,8 +83,8 @@ impl Handover {
         *blocked = peer.map(|peer| (peer.clone(), since));
     }
 
-    /// Whether this node has stopped serving peers. They then send commands to other replicas, and
-    /// must not open new links to this node.
+    /// Whether this node has handed its ranges over for a graceful stop. Peers then send commands
+    /// to other replicas, and must not open new links to this node.
     pub(crate) fn has_stopped(&self) -> bool {
         self.has_stopped.load(Ordering::Acquire)
     }

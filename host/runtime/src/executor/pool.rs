@@ -110,8 +110,8 @@ impl Queues {
 }
 
 impl BlockingPool {
-    /// Starts a pool of `threads` threads, with a minimum of two. In the simulator the pool has no
-    /// threads.
+    /// Starts `threads` threads for slow guest calls (at least two), and as many for disk reads (at
+    /// least `DISK_THREADS`). In the simulator the pool has no threads.
     pub fn start(threads: usize) -> std::io::Result<BlockingPool> {
         BlockingPool::with_stack(
             threads,

@@ -195,9 +195,9 @@ impl Runner {
         self.members = members;
     }
 
-    /// Runs the vnode's queued commands that cannot be batched into a shared guest call:
-    /// typed-interface commands and single-key reads. Running them consecutively lets their writes
-    /// be replicated in one request.
+    /// Runs more of a vnode's commands that cannot share a guest call (typed-interface commands and
+    /// single-key reads), up to the limits of one turn. Running them consecutively lets their
+    /// writes be replicated in one request.
     fn finish_turn(
         &mut self,
         dispatcher: &mut Dispatcher,

@@ -81,7 +81,7 @@ pub(crate) enum RequestFrame {
     Command(Command),
 }
 
-/// A response frame, sent by the node that a command was forwarded to.
+/// A response frame, sent by the node that received a forwarded command or a replication request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
     /// The reply to a command.

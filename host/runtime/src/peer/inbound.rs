@@ -214,9 +214,9 @@ impl InboundLinks {
         self.live.get(place).filter(|link| link.id == id)
     }
 
-    /// Adds a command to its link's count of unanswered commands. `address` is the link id in the
-    /// command's reply address. The `COUNTED` bit is set in it, so that the command is counted only
-    /// once.
+    /// Counts a command until it is answered, separately from the link's other requests. `address`
+    /// is the link id in the command's reply address. The `COUNTED` bit is set in it, so that the
+    /// command is counted only once.
     pub(crate) fn count_command(&self, address: &mut u64) {
         if let Some(link) = self.get(*address).filter(|_| *address & COUNTED == 0) {
             link.counted.set(link.counted.get() + 1);

@@ -69,7 +69,7 @@ pub(crate) enum Resumed {
     Unchanged,
     /// The link was broken, so commands were sent to other nodes instead.
     AfterFailure,
-    /// The peer restarted gracefully. Some of its commands were sent to other nodes, and others
+    /// The peer restarted gracefully. Some commands for it were sent to other nodes, and others
     /// were delayed while it was stopping.
     AfterRestart,
 }

@@ -270,8 +270,8 @@ impl Pair<'_> {
         }
     }
 
-    /// Repairs one page of the rows under a hash tree leaf. Returns the number of repaired rows and
-    /// the cursor of the next page.
+    /// Repairs one page of the rows under a hash tree leaf. Returns how many rows the first replica
+    /// received, and the cursor of the next page.
     async fn repair_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
         let (own, other, next) = self.rows(leaf, from).await?;
         let (first, second) = ((self.first, &own), (self.other, &other));

@@ -76,8 +76,8 @@ fn status(runtime: &Runtime) -> Option<MemberStatus> {
     member.map(|member| member.status)
 }
 
-/// Lists the non-empty local partitions that this node does not own. Their rows are hints for the
-/// owners.
+/// Lists the non-empty local partitions of causal services that this node does not own. Their rows
+/// are hints for the owners, or copies that were kept after a handoff.
 fn not_owned(runtime: &Runtime) -> Vec<Hint> {
     let view = runtime.view();
     let foreign = view.ring().size().partitions();

@@ -144,7 +144,7 @@ impl Replicator {
     }
 
     /// Records the members that have come back up. For a limited time, each write to their ranges
-    /// is preceded by a quorum read.
+    /// is preceded by a quorum read, unless one replica suffices for the read quorum.
     pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {
         self.rejoin_window.open_for_rejoined(old, new);
         self.fanout.on_view_changed(old, new);

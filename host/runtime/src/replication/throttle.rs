@@ -91,7 +91,7 @@ impl Throttle {
 /// The minimum sleep. Shorter pauses are added up until they reach it, because timers fire up to a
 /// millisecond late.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
-/// The longest pause after one step of background work.
+/// The most that one step of background work can add to a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Makes background work yield to clients, by pausing for as long as each step took. The busier the
@@ -102,8 +102,8 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Adds the duration of a work step to the accumulated pause time, and sleeps for that time
-    /// once it reaches `PAUSE_MIN`.
+    /// Adds the duration of a work step, up to `PAUSE_MAX`, to the accumulated pause time. Sleeps
+    /// for that time once it reaches `PAUSE_MIN`.
     pub async fn after(&mut self, step: Duration) {
         if let Some(pause) = self.due(step) {
             tokio::time::sleep(pause).await;

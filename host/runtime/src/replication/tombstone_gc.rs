@@ -83,7 +83,7 @@ fn pause(grace: Duration) -> Duration {
     (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
-/// One tombstone GC pass over the ranges of a service that this node stores.
+/// One tombstone GC pass over a service. It covers the ranges whose first partition this node owns.
 struct Pass<'a> {
     runtime: &'a Runtime,
     service: &'a Arc<Service>,
@@ -158,8 +158,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns the tombstones in `keys` that are safe to remove: every replica holds the tombstone,
-    /// and no other vnode stores its key.
+    /// Returns the tombstones in `keys` that may be removed after the next checkpoint: every node
+    /// with a replica holds the tombstone, and no other vnode stores its key.
     async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
         let service = self.service;
         let candidate_vnodes = candidate_vnodes(&self.view, range, service.n());
@@ -229,8 +229,8 @@ fn may_collect(view: &View, range: PartitionId) -> bool {
 enum Holds {
     /// The vnode is the first of the range's replicas on its node, so it must have the tombstone.
     Tombstone,
-    /// The vnode is not the first of the range's replicas on its node, so it may store no rows of
-    /// its own. It must have either the tombstone or no row for the key.
+    /// The vnode is not the first of the range's replicas on its node, so it may be an alias, which
+    /// stores no rows. It must have either the tombstone or no row for the key.
     TombstoneOrNothing,
     /// The vnode is not a replica of the range, so it must have nothing under the key.
     Nothing,

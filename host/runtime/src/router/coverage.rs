@@ -33,7 +33,8 @@ use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::Message;
 use crate::{Runtime, join_all};
 
-/// A `SCAN` reply is filled from further ranges until it has at least this many items.
+/// When a `SCAN` reply reaches the end of a range with fewer items than this, it continues into the
+/// next range.
 const PAGE_ITEMS_MIN: usize = 10;
 /// How long a page is retried while its range is moving, before the command fails.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);

@@ -27,8 +27,9 @@ const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause before retrying an error that a failover may have caused.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Calls `run`, and calls it again each time the blocked command is woken, until the command no
-/// longer blocks. `hashes` are the hashes of the command's tags.
+/// Calls `run` repeatedly until the command no longer blocks or its timeout expires. Between calls,
+/// it waits for a wake-up, a view change or a periodic recheck. `hashes` are the hashes of the
+/// command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
     identity: Identity,

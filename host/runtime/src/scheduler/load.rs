@@ -46,7 +46,7 @@ const SATURATED_SAMPLES_LONG: u32 = 3;
 /// in thousandths.
 const HALF: u32 = 500;
 /// An executor that has not read its message queue for this long is considered stuck, and is
-/// assigned no new clients.
+/// avoided when clients are assigned.
 const STUCK: Duration = Duration::from_millis(50);
 
 /// The fraction of time in which an executor's thread ran or waited for a core. Other threads read

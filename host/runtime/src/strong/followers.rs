@@ -157,7 +157,7 @@ impl Followers {
         !self.answers.is_empty()
     }
 
-    /// Moves the followers' responses to the empty queue `into`, grouped by range.
+    /// Moves the responses from followers and the disk to the empty queue `into`, grouped by range.
     pub(crate) fn take_answers(&mut self, into: &mut Answers) {
         std::mem::swap(&mut self.answers, into);
         into.make_contiguous().sort_by_key(|(range, _)| *range);

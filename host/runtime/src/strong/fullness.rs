@@ -15,7 +15,7 @@ use vnode_ring::strong::MemberId;
 use crate::Runtime;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A strong range can exclude its nodes that have a full store, provided that at least this many of
+/// A strong range can continue without its nodes that have a full store if at least this many of
 /// its other nodes are up and have free space.
 const ENOUGH: usize = 2;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 /// The maximum number of requests in progress to one endpoint.
 const ENDPOINT_SLOTS: usize = 32;
-/// The maximum number of requests in progress across all endpoints. An endpoint with no request in
-/// progress may start one even at this limit.
+/// The maximum number of requests in progress across all endpoints of one service. An endpoint with
+/// no request in progress may start one even at this limit.
 const SHARED_SLOTS: usize = 128;
 
 /// An allowed URL prefix.
@@ -49,8 +49,9 @@ impl<K, T> Default for Endpoints<K, T> {
 }
 
 /// Whether an HTTP endpoint may start another request. `own` is the number of request slots that it
-/// holds, and `all` is the number that all endpoints hold. An endpoint must hold fewer slots than
-/// are free, so that one that hangs leaves slots for the others. It may always take its first slot.
+/// holds, and `all` is the number that all endpoints hold. An endpoint must hold fewer than
+/// `ENDPOINT_SLOTS`, and fewer slots than are free, so that one that hangs leaves slots for the
+/// others. It may always take its first slot.
 fn may_start(own: usize, all: usize) -> bool {
     own == 0 || own < ENDPOINT_SLOTS.min(SHARED_SLOTS.saturating_sub(all))
 }

@@ -99,7 +99,7 @@ impl Slots {
     }
 
     /// Re-reads a task that was delayed by the limit on concurrent attempts. Returns `None` if the
-    /// task has changed, or if this node no longer dispatches it.
+    /// task has changed or cannot be read, or if this node no longer dispatches it.
     async fn read_again(&self, version: TaskVersion) -> Option<StoredTask> {
         let Slots {
             runtime, service, ..

@@ -64,7 +64,8 @@ impl Identity {
     }
 }
 
-/// The HTTP middleware that runs [`check`] on each request.
+/// The router's middleware that runs [`check`]. Small command requests bypass the router, so
+/// `dispatch` runs the check for them.
 pub(super) async fn layer(
     State(node): Node,
     route: MatchedPath,

@@ -80,8 +80,9 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
-    // Look for pending tasks that call a command which the new version removes. Skip the search if
-    // `needs_force` is empty, because a removed command would be listed there.
+    // Look for pending tasks that the new version cannot run, because it removes their command or
+    // changes its kind or arity. Skip the search if `needs_force` is empty, because such a change
+    // would be listed there.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; these tasks would become dead letters");

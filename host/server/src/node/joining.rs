@@ -24,7 +24,7 @@ use vnode_runtime::peer::net;
 use self::seeds::Seeds;
 use super::{Addresses, NodeError, Shared, membership, system};
 
-/// The pause between two rounds of probing other nodes to find the cluster.
+/// The pause between two rounds of probing other nodes, and between two attempts to join.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause between probe rounds while a member is unreachable. It must be short: a member
 /// that restarts with an empty data directory creates a new cluster unless it is probed within

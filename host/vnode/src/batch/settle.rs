@@ -25,8 +25,8 @@ pub(crate) enum Settled {
     /// The guest has declined to run a command in the batch. That command is back at the head of
     /// the mailbox.
     Deferred,
-    /// The guest call failed. None of these commands was applied, and each must run again in its
-    /// own call.
+    /// The guest's answers could not be staged, for example because converting their values ran out
+    /// of time. None of these commands was applied, and each must run again alone.
     Failed(Vec<Box<Request>>, GuestError),
 }
 

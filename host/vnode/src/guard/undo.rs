@@ -32,16 +32,16 @@ pub struct UndoLog {
     unrecorded: u64,
 }
 
-/// The data needed to undo the latest recorded writes to a key. It covers only the writes made
-/// since the key's last unrecorded write.
+/// The data needed to undo the latest consecutive recorded writes to a key. The sequence starts
+/// again after an unrecorded or irreversible write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
     before: Option<Vec<u8>>,
     /// The digest of the object after the last write.
     after: u64,
-    /// The replica's count of deleted private rows before the first recorded write to this key. If
-    /// the count has grown since, the saved old value may refer to private rows that have been
+    /// The replica's count of deleted private rows before the first write that this entry covers.
+    /// If the count has grown since, the saved old value may refer to private rows that have been
     /// deleted.
     private_deletions: u64,
     /// Whether the writes can no longer be undone, because something irreversible depends on them.
@@ -204,8 +204,9 @@ pub(crate) fn commit<T>(
     done
 }
 
-/// Stages writes that restore the earlier values of these keys. If a key has been written again
-/// since, its whole all-or-nothing group of keys is skipped.
+/// Stages writes that restore the earlier values of these keys. A group of rows that must be
+/// restored atomically is skipped if one of its keys has been written again since, or if the
+/// replica has deleted private rows since.
 pub(crate) fn stage_restore(
     replica: &mut Replica,
     (placement, is_strong): (&Placement, bool),

@@ -187,8 +187,8 @@ impl Origin {
 pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
 
 impl EncodedOrigin<'_> {
-    /// Decodes the origin. If the origin is a message, also returns the [`Cause`] that is recorded
-    /// with the command's effects.
+    /// Decodes the origin. For a message with a ticket or an appended cause, also returns the
+    /// [`Cause`] that is recorded with the command's effects.
     pub(crate) fn decode(self) -> Option<(Origin, Option<Cause>)> {
         match decode(self.0) {
             Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
@@ -276,8 +276,8 @@ pub fn checksum_matches(words: &CommandArgs) -> bool {
     Rows(words).is_intact()
 }
 
-/// The arguments of a fetch request: pairs of a key and the requester's digest of it ([`Held`]). A
-/// [`query`] for the digests of whole tags may follow.
+/// The arguments of a fetch, forget or reap request: pairs of a key and the requester's digest of
+/// it ([`Held`]). In a fetch, a [`query`] for the digests of whole tags may follow.
 #[derive(Clone, Copy)]
 pub(crate) struct Digests<'a>(&'a CommandArgs);
 

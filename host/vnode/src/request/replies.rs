@@ -29,8 +29,8 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that were queued after one of the refused writes in `unstored`. They must run on
-    /// the same replica as that write, so that they see its result.
+    /// Commands that follow a refused write in `unstored`, and have the same sender and tag. They
+    /// must run on the same replica as that write, so that they see its result.
     #[doc(hidden)]
     pub behind_unstored: Vec<Box<Request>>,
     /// Encoded requests that a strong range's primary sends to its followers.

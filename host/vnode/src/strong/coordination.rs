@@ -150,9 +150,10 @@ impl Coordination {
         self.is_restored.load(Ordering::Relaxed)
     }
 
-    /// Whether `term` is the current term of `range` on this node. A primary needs this
-    /// confirmation before it answers a read. Only this node's snapshot of the cluster map
-    /// (`layout`) is checked, because no local vnode can have seen a later term.
+    /// Whether `term` is the current term of `range` on this node, and began after the node
+    /// started. A primary needs this confirmation before it answers a read. Only this node's
+    /// snapshot of the cluster map (`layout`) is checked, because no local vnode can have seen a
+    /// later term.
     pub(crate) fn confirms(&self, range: PartitionId, term: u64) -> bool {
         self.layout.read().as_ref().is_some_and(|layout| {
             let group = layout.group(range);

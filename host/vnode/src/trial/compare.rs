@@ -21,7 +21,7 @@ pub(super) enum Verdict {
     Unknown,
 }
 
-/// The differing results of the serving version (`old`) and the candidate version (`new`).
+/// The differing results of the serving version (`old`) and the version under test (`new`).
 pub(super) struct Mismatch {
     pub(super) old: Outcome,
     pub(super) new: Outcome,

@@ -73,8 +73,8 @@ impl Vnode {
         )
     }
 
-    /// Runs commands from the front of the mailbox, as many as fit into one guest call or one
-    /// scheduling turn of the vnode.
+    /// Runs commands from the front of the mailbox, as many as fit into one guest call or one turn
+    /// (a series of commands that share a commit).
     pub fn run(
         &mut self,
         call: &mut Call,

@@ -9,8 +9,7 @@ use vnode_store::RowKey;
 
 use super::VnodeState;
 
-/// The size limit for the writes of commands that share one commit. Once it is reached, no further
-/// command joins that commit.
+/// The size limit for the writes of a turn. Once it is exceeded, the turn takes no further command.
 const TURN_BYTES_MAX: usize = 256 * 1024;
 /// A placeholder key, used to check whether the store has space for a new row.
 const NO_ROW: RowKey<'_> = RowKey { hash: 0, key: b"" };
@@ -55,7 +54,7 @@ impl VnodeState {
         }
     }
 
-    /// Sets a savepoint before the next of several commands that share one commit. That command's
+    /// Sets a savepoint before the next command of a turn. Unlike in a transaction, that command's
     /// writes are counted separately against the limits.
     #[doc(hidden)]
     pub fn begin_in_turn(&mut self) {

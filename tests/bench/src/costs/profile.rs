@@ -64,7 +64,8 @@ impl Profile {
         self.0.iter().filter(is_wanted).map(cost).sum()
     }
 
-    /// Totals the instructions, allocations, system calls and socket writes of all executors.
+    /// Totals the instructions, allocations, system calls and socket writes of all executors. The
+    /// instructions exclude polling and yielding.
     pub(super) fn total(profiles: &[Profile]) -> [f64; 4] {
         let count = |calls: &Calls| calls.count;
         let mut total = [0.0; 4];

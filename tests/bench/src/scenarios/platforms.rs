@@ -52,8 +52,9 @@ pub(super) fn run(bench: &Bench) {
     let hosts = Hosts::new(|build| build.start(3, &["wallet"], ""));
     let etcd = LazyCell::new(Peer::etcd);
     let replicated = loads.map(|(name, load)| {
-        // With a single key, use one etcd connection. Concurrent compare-and-set operations would
-        // only conflict, so more clients would not raise the rate.
+        // With a single wallet, give etcd one connection. The benchmark sends plain puts, but a
+        // real deposit needs compare-and-set, which on one key succeeds at most at the rate of one
+        // client.
         let in_etcd = if load.keys == 1 {
             load.connections(1)
         } else {

@@ -74,7 +74,7 @@ impl Generator {
         if self.dice.percent(30) {
             commands.push(vec![b"DEL".to_vec(), start[1].clone()]);
         }
-        // Split large inserts into several requests, because a request may have at most 1024
+        // Split the largest size into several requests, because a request may have at most 1024
         // arguments.
         let (requests, items) = [(1, 30), (1, 300), (4, 500)][self.dice.index(3)];
         for _ in 0..requests {

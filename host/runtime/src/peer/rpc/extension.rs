@@ -1,5 +1,5 @@
-//! RPCs that were added after [`Rpc`](super::Rpc) was released. That enum's wire format cannot gain
-//! variants.
+//! RPCs that were added after [`Rpc`](super::Rpc) was released. That enum is part of the public
+//! API, so it cannot gain variants.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub enum Notice {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
     /// The sender has restarted. The peer responds with true once it has links to the sender, and
-    /// once all commands that it routed to the sender's substitutes are answered.
+    /// once all commands that it routed to other replicas in place of the sender are answered.
     Returned,
     /// The sender is about to stop, so the peer must delay new commands that it would route to the
     /// sender. The peer responds with true once all commands that it has already sent are answered.

@@ -14,8 +14,8 @@ use super::Port;
 /// backing replica receives the same command.
 pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
 
-/// If the local `partition` is an alias, returns the partition that stores its rows and handles the
-/// request in its place.
+/// If the local `partition` is an alias, returns the backing partition that handles the request in
+/// its place. Returns `None` if `partition` must handle the request itself.
 pub(super) fn keeper(
     port: &impl Port,
     request: &Request,

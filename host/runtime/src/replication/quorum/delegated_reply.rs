@@ -21,9 +21,9 @@ use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, SendOptions};
 use crate::peer::frame;
 
-/// Decides which replies to a write can be sent by the node that the client is connected to,
-/// without waiting for this node. Returns the send options for each replica, or an empty list if
-/// the defaults apply. The local replica is at position `local` of `holders`.
+/// Where possible, delegates each reply of a write to the node that the client is connected to,
+/// which can then send it without waiting for this node. Returns the send options for each replica,
+/// or an empty list if the defaults apply. The local replica is at position `local` of `holders`.
 pub(super) fn plan(
     port: &impl Port,
     request: &mut QuorumRequest,

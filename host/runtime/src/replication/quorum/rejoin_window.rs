@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId, View};
 
-/// The period after a member rejoins during which each write is preceded by a quorum read. It gives
-/// hinted handoff time to finish, which may take seconds.
+/// The period after a member rejoins during which each write to its ranges is preceded by a quorum
+/// read. It gives hinted handoff time to finish, which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
 /// The members that have rejoined recently, with the time at which each rejoined.

@@ -75,7 +75,7 @@ impl Purpose {
 /// A replica's response that is not counted towards its quorum yet.
 pub(super) struct ReplicaAnswer {
     pub(super) request: RequestId,
-    /// The replica's index among the replicas that the request was sent to.
+    /// The replica's index among all replicas of the quorum request.
     pub(super) replica: u8,
     pub(super) bytes: AnswerBytes,
     /// The version of the replica's guest, if the request was traced.
@@ -285,8 +285,8 @@ impl QuorumRequest {
     }
 
     /// Whether the responses so far are insufficient to conclude that a key is absent. That
-    /// conclusion needs a response from one owner that has all of the range's data, or else from
-    /// all `n` replicas.
+    /// conclusion needs a response from one owner whose replica is complete, or from all `n`
+    /// replicas if they are all incomplete.
     pub(super) fn is_inconclusive(&self, n: u16) -> bool {
         let is_evidence = |(position, replica): (usize, &Replica)| {
             replica.counts_as().is_primary()

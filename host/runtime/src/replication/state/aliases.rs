@@ -21,7 +21,7 @@ impl ReplicaState {
     /// Turns the `merged` replicas into aliases, which store no rows because another replica on
     /// this node has them. Skips replicas that are no longer redundant, and does nothing if the
     /// loss generation is no longer `era`. The caller must have copied all their rows to those
-    /// other replicas during that epoch.
+    /// other replicas during that generation.
     pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
         self.change(|state| {
             let (name, size) = (service.storage_name(), state.view.ring().size());

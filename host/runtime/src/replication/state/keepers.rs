@@ -69,8 +69,8 @@ impl Replicas<'_> {
     }
 
     /// Whether a replica must store its own rows instead of sharing those of another replica on
-    /// this node. It must if it is about to move, or if all replicas that it could share with are
-    /// about to move.
+    /// this node. It must during a resize, if it is about to move, or if all replicas that it could
+    /// share with are about to move.
     fn needs_rows(self, replica: ReplicaId) -> bool {
         let map = self.view.map();
         let moves = |one: ReplicaId| map.transfers().contains_key(&one.partition);

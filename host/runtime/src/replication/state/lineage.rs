@@ -29,7 +29,8 @@ impl Checkpoint {
     }
 }
 
-/// The kind of data that a store lost when it was restored from an older copy.
+/// The kind of data that a store has lost, according to a peer's lineage. A typical cause is that
+/// the store was restored from an older copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// The store has lost writes, which other replicas can supply. It has not missed any delete

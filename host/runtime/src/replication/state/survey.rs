@@ -100,7 +100,7 @@ impl Survey {
     ///
     /// The sources are all vnodes that are up and have rows of the range. The refill may proceed if
     /// one source is complete. It may also proceed if all owners are available, as at the cold
-    /// start of a cluster, because no other vnode can then have rows of the range.
+    /// start of a cluster, because the sources then have all existing rows of the range.
     pub fn sources(
         &self,
         service: &str,

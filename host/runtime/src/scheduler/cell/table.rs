@@ -142,8 +142,8 @@ impl VnodeTable {
             .collect()
     }
 
-    /// Discards the vnode slots (cells) of the ring with this size. A later ring gets new slots,
-    /// even if it reuses the generation number.
+    /// Retires the ring of this size, so that its partitions no longer map to cells. The cells are
+    /// not freed. A later ring gets new cells, even if it reuses the generation number.
     pub fn retire(&self, size: RingSize) {
         if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
             known.store(NO_RING, Ordering::Release);
