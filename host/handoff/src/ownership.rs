@@ -1,12 +1,12 @@
 //! Ownership handoff: copies a partition to its next owner while this node keeps serving it.
 //!
 //! First all rows are sent in pages (*copying*). Then hash trees find the rows that changed
-//! meanwhile, and those are sent (*dual*: both nodes have the rows). Then `vnode_cluster`'s
-//! handover briefly freezes the partition, the last changes are sent in the same way, and the
-//! ownership change (*flip*) is committed. The receiver merges rows, so sending a row twice is
-//! harmless. An interrupted copy resumes at its last page, and the trees find any rows that either
-//! node has lost since. After the flip, the local rows are kept for a while and then removed
-//! (*cleanup*); see `hinted`.
+//! meanwhile, and those are sent (*dual*: both nodes have the rows). Then the `vnode_cluster` crate
+//! briefly freezes the partition, the last changes are sent in the same way, and the ownership
+//! change (*flip*) is committed. The receiver merges rows, so sending a row twice is harmless. An
+//! interrupted copy resumes at its last page, and the trees find any rows that either node has lost
+//! since. After the flip, the local rows are kept for a while and then removed (*cleanup*); see
+//! `hinted`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

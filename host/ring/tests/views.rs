@@ -59,8 +59,8 @@ fn view() -> impl Strategy<Value = View> {
         let nodes = owners + idle;
         let ring = proptest::collection::vec(0..owners, partitions as usize);
         let up = proptest::collection::vec(proptest::bool::weighted(0.6), usize::from(nodes));
-        // If `me` equals `nodes`, the viewing node is not a member. That covers a node that has
-        // only asked to join.
+        // `me` is the index of the node that has the view. The highest index belongs to no member,
+        // which tests the view of a node that has only asked to join.
         (ring, up, 0..=nodes).prop_map(move |(ring, up, me)| {
             let size = RingSize::new(partitions).unwrap();
             let ring = ring.into_iter().map(node).collect();

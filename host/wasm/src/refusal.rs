@@ -48,8 +48,8 @@ pub enum Refusal {
         /// The key's range.
         there: PartitionId,
     },
-    /// The prefix of a range read or delete does not determine one tag, so its keys would not be
-    /// stored together.
+    /// The prefix of a range read or delete contains no complete hash tag, so the keys that it
+    /// matches would not be stored together.
     #[error(
         "the prefix {prefix:?} of a key range must contain a whole {{tag}}; key ranges are not \
          supported if the cluster uses --hash etf-sha1"

@@ -209,7 +209,7 @@ fn a_slower_guest_version_is_still_compared_with_the_serving_version_on_live_com
 }
 
 #[test]
-fn a_guest_version_in_a_trial_run_returns_the_same_causal_contexts_as_the_serving_version() {
+fn a_guest_version_in_a_shadow_run_returns_the_same_causal_contexts_as_the_serving_version() {
     let cluster = cluster(1, &[]);
     let node = cluster.node(1);
     let path = "/v1/services/kv/shadow";

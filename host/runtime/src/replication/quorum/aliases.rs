@@ -10,8 +10,8 @@ use vnode_ring::{PartitionId, Role};
 
 use super::Port;
 
-/// An alias's response to a command that runs on every replica. The alias has no rows, and its
-/// backing replica receives the same command.
+/// The response of a replica that shares another local replica's rows, when a command runs on every
+/// replica. It tells the coordinating replica to count the other replica's response for both.
 pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
 
 /// If the local `partition` is an alias, returns the backing partition that handles the request in
