@@ -113,7 +113,9 @@ impl<'a> Counted<'a> {
         // does not depend on the disk's speed.
         let data = tempfile::tempdir_in("/dev/shm").expect("a folder in /dev/shm");
         // Use a small ring, because Valgrind has address space for only a few guest instances.
-        let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s";
+        // Keep commands out of the slow log, whose cost would depend on the machine's speed.
+        let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s \
+            --slowlog-threshold 1h";
         let nodes = bench.build().cluster(&["redis", "wallet", "kv"], flags);
         let nodes = nodes.wrapped(wrapper, data).grown_to(count);
         let counted = Counted {
