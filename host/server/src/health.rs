@@ -311,8 +311,9 @@ fn membership_lost() -> Problem {
          membership: the directory was emptied, is not mounted, or is a copy from before the other \
          members joined",
         "restart the node on its old data directory, or rejoin with --join or `host cluster join \
-         ADDR` to copy its data from other replicas; if the cluster no longer exists, delete the \
-         `.member` file next to the data directory",
+         ADDR` to copy its data from other replicas (if the cluster has another ring size, use \
+         --join on an empty directory); if the cluster no longer exists, delete the `.member` file \
+         next to the data directory",
     )
     .stopping(true)
 }

@@ -10,11 +10,17 @@
 //! stores that forward to each other would deadlock.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::request::{ReplyTo, Request};
 
 use super::{Port, Replicator, duty, failover, incomplete, write};
+
+/// The minimum time for which later commands follow a forwarded one. A local write after that has a
+/// later timestamp than the forwarded write.
+const FOLLOW_MIN: Duration = Duration::from_millis(2);
 
 /// A client connection or an incoming peer link, by its id on its executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,19 +56,29 @@ pub(crate) enum Progress {
 /// One executor's ordering barriers, by sender (a client connection or a peer link). A barrier
 /// holds a sender's commands back until its earlier commands have been answered or forwarded.
 #[derive(Default)]
-pub(super) struct Barriers(BTreeMap<Sender, Vec<(Box<Request>, Progress)>>);
+pub(super) struct Barriers {
+    waiting: BTreeMap<Sender, Vec<(Box<Request>, Progress)>>,
+    /// The tags, by sender and hash, whose commands follow a refused write to the next replica even
+    /// if the store accepts other writes. Each has the time of its last forwarded command, and an
+    /// `Arc` of which every unanswered forwarded command holds a clone.
+    moved: BTreeMap<(Sender, u64), (Instant, Arc<()>)>,
+}
 
 impl Barriers {
     /// Whether any command is waiting for its sender's earlier commands before it can be forwarded.
     #[inline]
     pub(super) fn has_waiting(&self) -> bool {
-        !self.0.is_empty()
+        !self.waiting.is_empty()
     }
 
-    /// Removes and returns the waiting commands that have timed out.
+    /// Removes and returns the waiting commands that have timed out. Also lets a tag's commands run
+    /// locally again once its forwarded commands are answered.
     pub(super) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
+        self.moved.retain(|_, (last, forwarded)| {
+            Arc::strong_count(forwarded) > 1 || now < *last + FOLLOW_MIN
+        });
         let mut late = Vec::new();
-        self.0.retain(|_, waiting| {
+        self.waiting.retain(|_, waiting| {
             let expired = waiting.extract_if(.., |(request, _)| request.is_late(now));
             late.extend(expired.map(|(request, _)| request));
             !waiting.is_empty()
@@ -72,12 +88,16 @@ impl Barriers {
 }
 
 impl Replicator {
-    /// Whether earlier commands from the same sender are waiting at that sender's ordering barrier.
+    /// Whether a command must go to its sender's barrier, because earlier commands are waiting
+    /// there or have been forwarded in place of the local replica.
     #[inline]
     pub(super) fn is_behind_barrier(&self, request: &Request) -> bool {
-        self.barriers.has_waiting()
+        let Barriers { waiting, moved } = &self.barriers;
+        !(waiting.is_empty() && moved.is_empty())
             && sender_of(request).is_some_and(|(executor, sender)| {
-                executor == self.executor && self.barriers.0.contains_key(&sender)
+                executor == self.executor
+                    && (waiting.contains_key(&sender)
+                        || moved.contains_key(&(sender, request.hash)))
             })
     }
 
@@ -88,7 +108,8 @@ impl Replicator {
         match sender_of(&request) {
             None => proceed(port, request, progress),
             Some((executor, sender)) if executor == port.replicator().executor => {
-                let waiting = port.replicator_mut().barriers.0.entry(sender).or_default();
+                let barriers = &mut port.replicator_mut().barriers;
+                let waiting = barriers.waiting.entry(sender).or_default();
                 waiting.push((request, progress));
             }
             Some((executor, _)) => port.send_to_barrier(executor, request, progress),
@@ -102,13 +123,13 @@ impl Replicator {
             return;
         }
         let forwarded = port.forwarded();
-        let mut barriers = std::mem::take(&mut port.replicator_mut().barriers.0);
+        let mut barriers = std::mem::take(&mut port.replicator_mut().barriers.waiting);
         let open = barriers.extract_if(.., |sender, waiting| {
             let elsewhere = waiting.len() + forwarded.get(sender).unwrap_or(&0);
             port.unanswered(*sender).is_none_or(|all| all <= elsewhere)
         });
         let open = Vec::from_iter(open);
-        port.replicator_mut().barriers.0 = barriers;
+        port.replicator_mut().barriers.waiting = barriers;
         for (sender, mut waiting) in open {
             // The ids of one connection's commands increase, and forwarding does not change them.
             waiting.sort_by_key(|(request, _)| request.id);
@@ -126,7 +147,8 @@ impl Replicator {
 }
 
 /// Forwards a command to another replica once the sender's earlier commands allow it. Runs the
-/// command locally instead if the store accepts writes again, or if no other replica is left.
+/// command locally instead if neither the store nor a refused write of its tag requires forwarding,
+/// or if no other replica is left.
 fn proceed(port: &mut impl Port, mut request: Box<Request>, progress: Progress) {
     if progress == Progress::Arrived {
         let Some(kept) = duty::divert(port, request) else {
@@ -135,9 +157,17 @@ fn proceed(port: &mut impl Port, mut request: Box<Request>, progress: Progress) 
         request = kept;
     }
     let is_read_only = port.replicator().read_only;
-    let must_move = is_read_only || progress == Progress::Returned;
-    match failover::next_node(port, &request).filter(|_| must_move) {
+    let tag = sender_of(&request).map(|(_, sender)| (sender, request.hash));
+    let has_moved = progress == Progress::Returned
+        || tag.is_some_and(|tag| port.replicator().barriers.moved.contains_key(&tag));
+    match failover::next_node(port, &request).filter(|_| is_read_only || has_moved) {
         Some(holder) => {
+            if let Some(tag) = tag.filter(|_| has_moved) {
+                let (moved, now) = (&mut port.replicator_mut().barriers.moved, Instant::now());
+                let (last, forwarded) = moved.entry(tag).or_insert((now, Arc::default()));
+                *last = now;
+                request.begin_detour(Arc::clone(forwarded));
+            }
             // The next replica may not have received the sender's last local write yet. This write
             // would then be concurrent with it, and must win by its timestamp.
             request.now_ms = request.now_ms.max(port.now_ms()).saturating_add(1);

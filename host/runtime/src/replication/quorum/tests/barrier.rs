@@ -48,9 +48,27 @@ fn a_command_is_forwarded_without_waiting_for_replies_to_earlier_forwarded_comma
 }
 
 #[test]
-fn write_refused_by_the_local_store_is_forwarded_while_other_writes_still_run_locally() {
+fn commands_follow_a_refused_write_of_their_tag_until_it_is_answered() {
     let mut port = TestPort::new();
-    let [refused, other] = [SET, SET].map(|one| next(&mut port, one));
+    let refused = next(&mut port, SET);
+    Replicator::on_store_refused(&mut port, refused, FULL);
+    assert_eq!(forwarded(&mut port), [1]);
+    Replicator::expire_requests(&mut port, Instant::now() + TIMEOUT / 2);
+    let read = next(&mut port, GET);
+    Replicator::on_command(&mut port, read);
+    assert_eq!(forwarded(&mut port), [1, 2]);
+    port.sent.clear();
+    Replicator::expire_requests(&mut port, Instant::now() + TIMEOUT / 2);
+    let write = next(&mut port, SET);
+    Replicator::on_command(&mut port, write);
+    assert_eq!(port.queued.len(), 1);
+}
+
+#[test]
+fn write_refused_by_the_local_store_is_forwarded_while_other_tags_still_run_locally() {
+    let mut port = TestPort::new();
+    let [refused, mut other] = [SET, SET].map(|one| next(&mut port, one));
+    other.hash += 1;
     let received_ms = refused.now_ms;
     Replicator::on_store_refused(&mut port, refused, FULL);
     Replicator::on_command(&mut port, other);
