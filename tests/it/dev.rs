@@ -260,7 +260,7 @@ fn host_dev_watches_a_component_file_and_exits_when_a_node_crashes() {
         1,
         &[
             "mine.wasm changed",
-            "service name kv, not counter",
+            "service name kv, but the service is named counter",
             "not reloaded",
         ],
     );

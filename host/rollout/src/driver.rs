@@ -377,7 +377,8 @@ impl RolloutManager {
             (figures.digest == *guest_version.digest()).then_some(figures.memory_bytes)
         });
         let most = guest_version.guest.limits().memory_bytes_max.max(1) as u64;
-        (bytes.max().unwrap_or_default() as u64 * 100).div_ceil(most)
+        let largest = bytes.fold(guest_version.take_shared_memory_bytes(), usize::max);
+        (largest as u64 * 100).div_ceil(most)
     }
 }
 

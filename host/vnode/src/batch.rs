@@ -208,6 +208,9 @@ impl Call {
         let begun = is_timed.then(Instant::now);
         let answers = instance.handle_batch((self.frames.bytes(), self.staged.len()), budget);
         instance.state().set_shared(false);
+        if !is_own {
+            site.serving.note_shared_memory(instance.memory_bytes());
+        }
         if let Some(begun) = begun {
             let commands = self.staged.iter().map(|request| request.command);
             site.service

@@ -5,7 +5,7 @@
 //! the typed interface. An upgrade or a change of settings replaces it with a new one.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use vnode_config::Replication;
@@ -26,6 +26,8 @@ pub struct GuestVersion {
     /// have that command.
     commands: Vec<Option<CommandInfo>>,
     counters: Arc<Counters>,
+    /// The largest linear memory of an instance that vnodes share, since it was last read.
+    shared_memory_bytes: AtomicUsize,
 }
 
 /// A guest version's command counters. They outlive the version, so that metrics never decrease.
@@ -78,6 +80,7 @@ impl GuestVersion {
             guest,
             commands,
             counters,
+            shared_memory_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -106,8 +109,24 @@ impl GuestVersion {
             // the address of its digest.
             digest: guest.digest().into(),
             counters: Arc::clone(&self.counters),
+            shared_memory_bytes: AtomicUsize::new(0),
             guest,
         }
+    }
+
+    /// Records the memory of an instance that vnodes share, which no vnode reports as its own.
+    #[inline]
+    pub(crate) fn note_shared_memory(&self, bytes: usize) {
+        // Loading first keeps the executors from writing to one cache line after every call.
+        if self.shared_memory_bytes.load(Ordering::Relaxed) < bytes {
+            self.shared_memory_bytes.fetch_max(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// The largest linear memory of a shared instance that has run since the last call, in bytes.
+    #[doc(hidden)]
+    pub fn take_shared_memory_bytes(&self) -> usize {
+        self.shared_memory_bytes.swap(0, Ordering::Relaxed)
     }
 
     /// The human-readable version from the guest's descriptor.
