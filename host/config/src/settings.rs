@@ -214,8 +214,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,
         "Accept guests that use WebAssembly's garbage collection proposal"),
     setting!("dead_node_timeout", "dead-node-timeout", "VNODE_DEAD_NODE_TIMEOUT", Time<0, YEAR>, "TIME", dead_node_timeout,
-        "Time that a node must be down before other nodes take over its replicas and its Raft \
-         vote until it returns; 0s disables the takeover"),
+        "Replace the replicas and the Raft vote of a node that has been down for this long, until \
+         it returns; 0s disables this"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,
