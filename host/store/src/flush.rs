@@ -235,14 +235,14 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether the unflushed rows fit on the disk. If they do not fit at first, releases the disk space
-/// that is reserved for emergencies and checks again.
+/// Whether the unflushed rows fit in level 0 and on the disk. If the disk is too full, releases the
+/// space that is reserved for emergencies and checks again.
 fn make_room(shared: &Shared) -> bool {
     let slots = shared.slots();
     let sizes = slots.iter().map(|(_, slot)| slot.lock().active.bytes());
     let bytes = sizes.sum::<usize>() as u64;
     let fits = || shared.tables.room() > bytes + bytes / 4;
-    fits() || shared.space.release_reserve() && fits()
+    shared.tables.takes_flush() && (fits() || shared.space.release_reserve() && fits())
 }
 
 /// The merge thread's main loop: compacts tables and reclaims disk space.

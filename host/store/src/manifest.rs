@@ -1,4 +1,4 @@
-//! Validates the tables' metadata before fjall opens them.
+//! Validates and edits the list of tables while fjall has it closed.
 //!
 //! fjall verifies every block of rows on read, but not the file that lists the tables, although it
 //! stores a checksum for it. A flipped bit there would silently bring back old rows. fjall also
@@ -6,19 +6,28 @@
 //! abort the process. Both are checked here, in the format of fjall 3 (lsm-tree
 //! `version/persist.rs`, sfa `trailer` and `toc`); all numbers are little-endian.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Cursor, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::StoreError;
+use lsm_tree::TableId;
+use xxhash_rust::xxh3::xxh3_128;
+
 use super::error::io_error;
+use super::{StoreError, sealed};
 
 /// The size of a file's trailer: magic, version, checksum type, checksum, offset of the table of
 /// contents, reserved.
 const TRAILER: u64 = 4 + 1 + 1 + 16 + 8 + 8;
 /// The minimum size of an entry in the table of contents: position, length, name length.
 const ENTRY_MIN: u64 = 8 + 8 + 2;
+/// The size of an entry in the list of tables: id, checksum type, checksum, sequence number.
+const TABLE_ENTRY: usize = 8 + 1 + 16 + 8;
+/// The most sorted runs that a level may have. The list of tables stores their number in one byte.
+/// fjall truncates a higher number, and then cannot read the list again.
+pub(super) const RUNS_PER_LEVEL_MAX: usize = u8::MAX as usize;
 
 /// Fails if the metadata in the tables directory is damaged.
 pub(super) fn check(tables: &Path) -> Result<(), StoreError> {
@@ -52,7 +61,7 @@ fn check_current(directory: &Path) -> Result<(), StoreError> {
     };
     let version = directory.join(format!("v{id}"));
     match fs::read(&version) {
-        Ok(bytes) => Intact(xxhash_rust::xxh3::xxh3_128(&bytes) == sum).or_damaged(&version),
+        Ok(bytes) => Intact(xxh3_128(&bytes) == sum).or_damaged(&version),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Intact(false).or_damaged(&version),
         Err(error) => Err(io_error("read", &version)(error)),
     }
@@ -62,6 +71,65 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     let (id, rest) = bytes.split_first_chunk()?;
     let (sum, kind) = rest.split_first_chunk()?;
     (kind == [0]).then(|| (u64::from_le_bytes(*id), u128::from_le_bytes(*sum)))
+}
+
+/// Atomically removes tables from the list of the keyspace in `directory`. fjall deletes their
+/// files when it next opens the keyspace.
+pub(super) fn remove_tables(directory: &Path, ids: &BTreeSet<TableId>) -> Result<(), StoreError> {
+    check_current(directory)?;
+    let current = directory.join("current");
+    let bytes = fs::read(&current).map_err(io_error("read", &current))?;
+    let Some((id, _)) = parse_current(&bytes) else {
+        return Intact(false).or_damaged(&current);
+    };
+    let old = directory.join(format!("v{id}"));
+    let list = list_without(&old, ids).map_err(io_error("read", &old))?;
+    let id = id + 1;
+    sealed::replace(&directory.join(format!("v{id}")), &list)?;
+    let pointer = [&id.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[0]].concat();
+    sealed::replace(&current, &pointer)
+}
+
+/// The contents of the list of tables at `path`, without the tables in `ids`.
+fn list_without(path: &Path, ids: &BTreeSet<TableId>) -> io::Result<Vec<u8>> {
+    let reader = sfa::Reader::new(path).map_err(io::Error::other)?;
+    let mut writer = sfa::Writer::from_writer(Cursor::new(Vec::new()));
+    for section in reader.toc().iter() {
+        let mut bytes = Vec::new();
+        section.reader(path)?.read_to_end(&mut bytes)?;
+        if section.name() == b"tables" {
+            bytes = levels_without(&bytes, ids).ok_or(io::ErrorKind::InvalidData)?;
+        }
+        writer.start(section.name())?;
+        writer.write_all(&bytes)?;
+    }
+    Ok(writer.into_inner().map_err(io::Error::other)?.into_inner())
+}
+
+/// Filters the `tables` section. It holds levels, which hold runs, which hold tables, and each
+/// sequence starts with its length. Runs that become empty are removed.
+fn levels_without(mut section: &[u8], ids: &BTreeSet<TableId>) -> Option<Vec<u8>> {
+    let levels = *section.split_off_first()?;
+    let mut filtered = vec![levels];
+    for _ in 0..levels {
+        let mut runs = Vec::new();
+        for _ in 0..*section.split_off_first()? {
+            let count = u32::from_le_bytes(section.split_off(..4)?.try_into().ok()?);
+            let entries = section.split_off(..count as usize * TABLE_ENTRY)?;
+            let is_kept = |entry: &&[u8]| {
+                let id = entry.first_chunk().map(|id| u64::from_le_bytes(*id));
+                id.is_none_or(|id| !ids.contains(&id))
+            };
+            let kept = Vec::from_iter(entries.chunks(TABLE_ENTRY).filter(is_kept));
+            if !kept.is_empty() {
+                let count = u32::try_from(kept.len()).ok()?;
+                runs.push([&count.to_le_bytes()[..], &kept.concat()].concat());
+            }
+        }
+        filtered.push(u8::try_from(runs.len()).ok()?);
+        filtered.extend(runs.concat());
+    }
+    section.is_empty().then_some(filtered)
 }
 
 /// Checks that the file is large enough for the entry count in its table of contents. A file

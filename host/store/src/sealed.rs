@@ -18,10 +18,15 @@ const BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Atomically replaces the file at `path` with `text` and its checksum. A failed write never leaves
 /// a partial file at `path`.
 pub fn write(path: &Path, text: &str) -> Result<(), StoreError> {
+    let sealed = format!("{text}{SEAL}{:016x}\n", checksum(0, text.as_bytes()));
+    replace(path, sealed.as_bytes())
+}
+
+/// Atomically and durably replaces the file at `path`.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary).map_err(io_error("create", &temporary))?;
-    let sealed = format!("{text}{SEAL}{:016x}\n", checksum(0, text.as_bytes()));
-    file.write_all(sealed.as_bytes())
+    file.write_all(bytes)
         .map_err(io_error("write", &temporary))?;
     file.sync_all().map_err(io_error("sync", &temporary))?;
     fs::rename(&temporary, path).map_err(io_error("rename a temporary file to", path))?;

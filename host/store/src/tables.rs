@@ -7,6 +7,7 @@
 
 mod blocks;
 mod cancel;
+mod fold;
 mod keys;
 mod sample;
 mod snapshot;
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use lsm_tree::BoxedIterator;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -50,6 +51,9 @@ const RUNS_MAX: usize = 24;
 /// the disk has no space for the next compaction. It is higher because slower reads are better than
 /// refused writes.
 const RUNS_MAX_UNMERGED: usize = 128;
+/// The number of level 0 runs at which flushes stop even on a full disk. The remainder of the
+/// format's limit is kept for [`Tables::fold`], which adds a run before it removes others.
+const RUNS_MAX_FLUSHED: usize = manifest::RUNS_PER_LEVEL_MAX - 8;
 /// How long a compaction waits for reads to finish with the tables that it has replaced.
 const READS_WITHIN: Duration = Duration::from_millis(200);
 /// A garbage collection watermark that lets a compaction drop every replaced row and delete its
@@ -66,6 +70,8 @@ pub(super) struct Tables {
     settings: DiskSettings,
     /// The open tables; `None` only while they are being reopened.
     open: RwLock<Option<Open>>,
+    /// Held while a run is added, so that the run of a fold cannot hide a newer one.
+    adding_run: Mutex<()>,
     /// Whether a failed table write has left a partial file. The file takes up space until the
     /// tables are reopened.
     has_partial_files: AtomicBool,
@@ -198,6 +204,7 @@ impl Tables {
             path: path.to_path_buf(),
             settings: *settings,
             open: RwLock::new(Some(open)),
+            adding_run: Mutex::new(()),
             has_partial_files: AtomicBool::new(false),
             retry_room: AtomicU64::new(0),
             compacting: AtomicBool::new(false),
@@ -258,7 +265,7 @@ impl Tables {
         (place, row): (PartitionKey, RowKey<'_>),
         scratch: &mut Vec<u8>,
         io: Io,
-    ) -> Result<Option<fjall::Slice>, StoreError> {
+    ) -> Result<Option<Slice>, StoreError> {
         encode_key(place, row, scratch);
         self.call("read a row from", |open| {
             Ok(open.snapshot().get(scratch, io)?)
@@ -318,17 +325,38 @@ impl Tables {
         runs: impl Iterator<Item = (PartitionKey, Totals, &'a Rows)> + Clone,
     ) -> Result<(), StoreError> {
         self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
+        let _adding = self.adding_run.lock();
+        let entries = runs.flat_map(|(place, totals, rows)| {
+            let totals = (prefix(place).into(), Some(encode_totals(totals).into()));
+            let mut key = Vec::new();
+            let rows = rows.range(Bound::Unbounded).map(move |(row, object)| {
+                encode_key(place, row, &mut key);
+                (key.as_slice().into(), object.map(Slice::from))
+            });
+            std::iter::once(totals).chain(rows)
+        });
+        self.add_run(entries.map(Ok), RUNS_MAX_FLUSHED)
+    }
+
+    /// Adds a sorted run of keys with their values, unless level 0 already has `runs_max` runs. A
+    /// key without a value becomes a tombstone. The caller must hold `adding_run`.
+    fn add_run(
+        &self,
+        entries: impl Iterator<Item = lsm_tree::Result<(Slice, Option<Slice>)>>,
+        runs_max: usize,
+    ) -> Result<(), StoreError> {
+        if self.flushed_runs() >= runs_max {
+            return Err(self.failed(
+                "the disk has too little room left to merge tables; free some space, and writes \
+                 will resume automatically",
+            ));
+        }
         let written = self.call("write rows to", |open| {
             let mut ingestion = open.rows.start_ingestion()?;
-            let mut key = Vec::new();
-            for (place, totals, rows) in runs {
-                ingestion.write(prefix(place), encode_totals(totals))?;
-                for (row, object) in rows.range(Bound::Unbounded) {
-                    encode_key(place, row, &mut key);
-                    match object {
-                        Some(object) => ingestion.write(key.as_slice(), object)?,
-                        None => ingestion.write_tombstone(key.as_slice())?,
-                    }
+            for entry in entries {
+                match entry? {
+                    (key, Some(value)) => ingestion.write(key, value)?,
+                    (key, None) => ingestion.write_tombstone(key)?,
                 }
             }
             ingestion.finish()?;
@@ -344,6 +372,17 @@ impl Tables {
         open.publish();
         let snapshot = open.snapshot.read();
         self.bytes.store(snapshot.disk_bytes(), Ordering::Relaxed);
+    }
+
+    /// The number of sorted runs in level 0.
+    fn flushed_runs(&self) -> usize {
+        let open = self.read();
+        open.as_ref().map_or(0, |open| open.rows.tree.l0_run_count())
+    }
+
+    /// Whether level 0 can take another flush.
+    pub(super) fn takes_flush(&self) -> bool {
+        self.flushed_runs() < RUNS_MAX_FLUSHED
     }
 
     /// Whether compaction has fallen behind: level 0 has so many sorted runs that another flush
@@ -379,13 +418,12 @@ impl Tables {
             let table_bytes = open.table_bytes(&self.settings);
             Ok((table_bytes, open.merge_bytes(table_bytes)))
         })?;
-        // Skip the merge if the disk has too little free space, because a full disk would make
-        // journal writes fail.
+        // A merge that filled the disk would make journal writes fail.
         let needed = (merge_bytes / 3 * 4).max(self.retry_room.load(Ordering::Relaxed));
         let lacks_room = self.room() < needed;
         self.lacks_merge_room.store(lacks_room, Ordering::Relaxed);
         if lacks_room {
-            return Ok(false);
+            return self.fold(self.room() / 2);
         }
         // Builds a new compaction strategy, because the one stored with the keyspace still has the
         // table size from when the keyspace was created.
@@ -507,7 +545,7 @@ pub(super) struct Cursor<'t> {
 
 impl Cursor<'_> {
     /// The next row, as its encoded key and its object.
-    pub(super) fn next(&mut self) -> Result<Option<(fjall::Slice, fjall::Slice)>, StoreError> {
+    pub(super) fn next(&mut self) -> Result<Option<(Slice, Slice)>, StoreError> {
         let Some(entries) = &mut self.entries else {
             return Err(self.tables.not_open());
         };
@@ -660,6 +698,61 @@ mod tests {
             drop(cursor);
             tables.compact_fully().unwrap();
         }
+    }
+
+    /// Flushes a run that deletes row `nth` and overwrites the last row.
+    fn flush_small_run(tables: &Tables, nth: u64) -> Result<(), StoreError> {
+        let mut rows = Rows::default();
+        let row = |hash| RowKey { hash, key: b"k" };
+        rows.put(row(ROWS / 2 + nth), None);
+        rows.put(row(ROWS - 1), Some(&nth.to_le_bytes()));
+        tables.ingest([(PLACE, Totals::default(), &rows)].into_iter())
+    }
+
+    /// Reopens the tables, and checks their rows after `runs` calls of `flush_small_run`.
+    fn check_small_runs(tables: Tables, runs: u64) {
+        let path = tables.path.clone();
+        drop(tables);
+        let tables = Tables::open(&path, &DiskSettings::default()).unwrap();
+        let all = tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking);
+        assert_eq!(count(all), ROWS / 2 - runs);
+        let last = RowKey {
+            hash: ROWS - 1,
+            key: b"k",
+        };
+        let found = tables.get((PLACE, last), &mut Vec::new(), Io::Blocking);
+        assert_eq!(*found.unwrap().unwrap(), (runs - 1).to_le_bytes());
+    }
+
+    #[test]
+    fn flushes_are_refused_before_level_0_has_more_runs_than_its_format_can_store() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let flushed = (0..300).take_while(|nth| flush_small_run(&tables, *nth).is_ok());
+        let flushed = flushed.count() as u64;
+        assert!(!tables.takes_flush());
+        assert!(!tables.fold(0).unwrap());
+        check_small_runs(tables, flushed);
+    }
+
+    #[test]
+    fn flushes_continue_without_limit_on_a_disk_that_has_no_room_for_a_merge() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let files = || {
+            let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
+            Vec::from_iter(files.unwrap().map(|file| file.unwrap().path()))
+        };
+        let size = |path: &PathBuf| path.metadata().unwrap().len();
+        let largest = files().into_iter().max_by_key(size).unwrap();
+        for nth in 0..300 {
+            flush_small_run(&tables, nth).unwrap();
+            tables.fold(size(&largest) / 2).unwrap();
+            assert!(tables.flushed_runs() <= RUNS_MAX);
+        }
+        assert_eq!(files().len(), tables.flushed_runs());
+        assert!(largest.exists());
+        check_small_runs(tables, 300);
     }
 
     #[test]

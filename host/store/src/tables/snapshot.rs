@@ -52,6 +52,16 @@ impl Snapshot {
         runs.flat_map(|(position, run)| run.iter().map(move |table| (position, table)))
     }
 
+    /// The number of sorted runs, from the newest on, whose total size is at most `bytes`.
+    pub(super) fn runs_within(&self, bytes: u64) -> usize {
+        let mut total = 0;
+        let exceeding = self.tables().find(|(_, table)| {
+            total += table.metadata.file_size;
+            total > bytes
+        });
+        exceeding.map_or(self.runs.len(), |(run, _)| run)
+    }
+
     /// The newest value of a key.
     pub(super) fn get(&self, key: &[u8], io: Io) -> Result<Option<Slice>> {
         let entry = self.newest(self.runs.len(), key, io)?;
@@ -152,6 +162,20 @@ impl Snapshot {
         Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
     }
 
+    /// Iterates in order over the newest value or tombstone of each key in the `runs` newest sorted
+    /// runs.
+    pub(super) fn newest_entries(
+        self: &Arc<Self>,
+        runs: usize,
+    ) -> impl Iterator<Item = Result<InternalValue>> + use<> {
+        let last_keys = self.tables().map(|(_, one)| one.metadata.key_range.max());
+        let span = Span {
+            start: Slice::from([]),
+            end: key_after(last_keys.max().map_or(&[], |key| key)),
+        };
+        MvccStream::new(self.entries(runs, &span, Io::Blocking))
+    }
+
     /// Iterates in order over the entries within `table`'s key range, from the sorted runs that are
     /// newer than `run`.
     pub(super) fn newer_entries(
@@ -162,7 +186,7 @@ impl Snapshot {
         let keys = &table.metadata.key_range;
         let span = Span {
             start: keys.min().clone(),
-            end: [&**keys.max(), &[0]].concat().into(),
+            end: key_after(keys.max()),
         };
         self.entries(run, &span, Io::Blocking)
     }
@@ -188,6 +212,11 @@ impl Snapshot {
         });
         Merger::new(runs.collect())
     }
+}
+
+/// The lowest key that is greater than `key`.
+fn key_after(key: &[u8]) -> Slice {
+    [key, &[0]].concat().into()
 }
 
 /// The tables of a sorted run, starting with the first table whose last key is at least `key`.
