@@ -251,13 +251,11 @@ impl Peers {
             .map_err(|error| call_error(node, error))
     }
 
-    /// Sends a one-way message if the link is open and has room, and otherwise drops it. Dials the
-    /// link if this is its first use.
+    /// Sends a one-way message if the link is open and has room. While the link is being dialled,
+    /// the latest message waits for it. Other messages are dropped.
     pub fn tell(&self, node: &NodeName, message: &[u8]) {
-        let Some(peer) = self.peer(node) else { return };
-        match peer.open_link() {
-            Some(link) => drop(link.tell(message)),
-            None => peer.want(),
+        if let Some(peer) = self.peer(node) {
+            peer.tell(message);
         }
     }
 

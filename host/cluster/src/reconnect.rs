@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -40,6 +41,10 @@ pub(super) struct Peer {
     /// Signals that the link is needed for the first time, or that the backoff should be skipped.
     dial_now: Notify,
     is_down: AtomicBool,
+    /// The latest one-way message, which waits for the dial in progress. A restarted node announces
+    /// itself with it. Until that arrives, peers may declare the node's previous run down, and fail
+    /// the commands that they have already sent to the new one.
+    unsent: Mutex<Option<Vec<u8>>>,
 }
 
 #[derive(Clone)]
@@ -61,6 +66,7 @@ impl Peer {
             state: watch::Sender::new(State::Unused),
             dial_now: Notify::new(),
             is_down: AtomicBool::new(false),
+            unsent: Mutex::new(None),
         }
     }
 
@@ -87,9 +93,28 @@ impl Peer {
     }
 
     /// Starts the link's first connection attempt, unless one has already been made.
-    pub(super) fn want(&self) {
+    fn want(&self) {
         if matches!(*self.state.borrow(), State::Unused) {
             self.dial_now.notify_one();
+        }
+    }
+
+    /// Sends a one-way message, or keeps it until the dial in progress ends.
+    pub(super) fn tell(&self, message: &[u8]) {
+        self.want();
+        match &*self.state.borrow() {
+            State::Open(link) => drop(link.tell(message)),
+            State::Unused | State::Dialling => *self.unsent.lock() = Some(message.to_vec()),
+            State::Broken(_) => {}
+        }
+    }
+
+    /// Records the result of a dial, and sends or drops the message that waited for it.
+    fn end_dial(&self, state: State) {
+        self.state.send_replace(state);
+        let unsent = self.unsent.lock().take();
+        if let Some(message) = unsent {
+            self.tell(&message);
         }
     }
 
@@ -177,7 +202,7 @@ impl ReconnectLoop {
                 Ok(link) => {
                     let since = Instant::now();
                     (self.quiet_until, self.logged) = (None, None);
-                    self.peer.state.send_replace(State::Open(Arc::clone(&link)));
+                    self.peer.end_dial(State::Open(Arc::clone(&link)));
                     let ended = tokio::select! { biased;
                         ended = link.ended() => Some(ended),
                         _ = moved.changed() => None,
@@ -217,7 +242,7 @@ impl ReconnectLoop {
 
     fn mark_broken(&mut self, error: DialError) {
         let why = error.to_string().into();
-        self.peer.state.send_replace(State::Broken(why));
+        self.peer.end_dial(State::Broken(why));
         let is_quiet = self.quiet_until.is_some_and(|until| Instant::now() < until);
         if !is_quiet && self.logged.as_ref() != Some(&error) {
             tracing::warn!(node = %self.peer.name, %error, "cannot connect to the node; retrying");
