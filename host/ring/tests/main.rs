@@ -1,5 +1,6 @@
 //! Property tests of the ring crate, through its public API.
 
+mod catch_up;
 mod claim;
 mod handover;
 mod map;

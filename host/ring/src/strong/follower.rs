@@ -4,6 +4,10 @@
 use super::window::Window;
 use super::{Answer, Body, Position, Report, Rows, Rule, Span, applies};
 
+/// The number of ticks for which commands wait for one answer of a follower that is catching up.
+/// After that, the follower counts as stalled and has to start over.
+const CATCH_UP_TICKS_MAX: u8 = 4;
+
 /// A follower in the in-sync set, or a copy that is catching up to join the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
@@ -21,6 +25,9 @@ pub(super) struct Follower {
     pub(super) is_newcomer: bool,
     /// The number of ticks for which the primary has been waiting for this follower.
     waited: u16,
+    /// The number of ticks for which commands have waited for this follower's next answer, so that
+    /// it can catch up.
+    delayed: u8,
     /// The last request failed, so the next request is delayed until the next tick.
     is_paused: bool,
 }
@@ -93,8 +100,14 @@ impl Follower {
         }
     }
 
-    pub(super) fn tick(&mut self, patience: u16) {
+    /// Whether the follower needs the log entries in the window to catch up, and keeps answering.
+    pub(super) fn is_gaining(&self) -> bool {
+        !self.is_in_sync() && self.at().is_some() && self.delayed < CATCH_UP_TICKS_MAX
+    }
+
+    pub(super) fn tick(&mut self, patience: u16, window: &Window) {
         self.is_paused = false;
+        self.delayed += u8::from(window.is_long() && self.is_gaining());
         if !self.is_idle() && self.stage != Stage::Reported {
             self.waited = patience.min(self.waited + 1);
         }
@@ -169,6 +182,7 @@ impl Follower {
         let Some(sent) = self.in_flight.take_if(|_| self.seq == seq) else {
             return;
         };
+        self.delayed = 0;
         self.stage = match (answer, std::mem::take(&mut self.stage), sent.position) {
             (Answer::Report(report), Stage::Unknown, _) => {
                 self.report = Some(report);

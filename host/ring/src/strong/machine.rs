@@ -177,7 +177,10 @@ impl<R> Machine<R> {
         let is_blocked = is_cut_off || self.is_draining || self.window.is_full();
         match &self.primary {
             Some(one) if one.is_open && !one.is_sealing && !is_blocked => {
-                Admission::Run(group.term)
+                match one.throttles(&self.window) {
+                    true => Admission::Wait,
+                    false => Admission::Run(group.term),
+                }
             }
             _ if group.primary() == Some(*me) => Admission::Wait,
             _ => Admission::Redirect,
@@ -223,7 +226,7 @@ impl<R> Machine<R> {
     /// slow.
     pub fn tick(&mut self) {
         if let Some(primary) = &mut self.primary {
-            primary.tick(self.context.patience);
+            primary.tick(self.context.patience, &self.window);
         }
     }
 

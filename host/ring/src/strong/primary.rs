@@ -148,11 +148,16 @@ impl Primary {
         is_synced && self.awaited(context).all(Follower::is_idle)
     }
 
-    pub(super) fn tick(&mut self, patience: u16) {
+    /// Whether commands must wait, so that a follower that is catching up can gain on them.
+    pub(super) fn throttles(&self, window: &Window) -> bool {
+        window.is_long() && self.followers.values().any(Follower::is_gaining)
+    }
+
+    pub(super) fn tick(&mut self, patience: u16, window: &Window) {
         self.age = patience.min(self.age + 1);
         self.followers
             .values_mut()
-            .for_each(|one| one.tick(patience));
+            .for_each(|one| one.tick(patience, window));
         if std::mem::take(&mut self.disk.has_failed) || self.disk.syncing.is_some() {
             self.disk.waited = patience.min(self.disk.waited + 1);
         }
@@ -235,12 +240,12 @@ impl Primary {
             .map(number)
             .min()
             .unwrap_or(0);
-        // Keep the log entries that lagging followers still need, but only while the log buffer is
-        // less than half full. A full buffer would block commands, so beyond that a slow follower
-        // has to restart its catch-up.
-        let others = self.followers.values().filter_map(Follower::at);
-        let others = others.filter(|_| !window.is_half_full());
-        window.trim(others.fold(settled, |least, at| least.min(at.number)));
+        // A stalled follower outside the in-sync set must not fill the window and block commands.
+        let is_kept = |one: &&Follower| !window.is_long() || one.is_gaining();
+        let others = self.followers.values().filter(is_kept);
+        let others = others.filter_map(Follower::at);
+        let needed = others.fold(settled, |least, at| least.min(at.number));
+        window.trim(needed);
         settled
     }
 }

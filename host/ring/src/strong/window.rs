@@ -7,6 +7,9 @@ use super::{Batch, Position};
 
 /// The maximum size of the retained log entries. Above it, the primary accepts no new commands.
 const BYTES_MAX: usize = 4 << 20;
+/// While a follower is catching up, the primary accepts no new commands above this size. Writers
+/// then add about as much per round trip as a page of rows transfers.
+const CATCH_UP_BYTES_MAX: usize = 1 << 20;
 /// Bytes charged per log entry in addition to its rows, which bounds the number of entries.
 const BATCH_OVERHEAD: usize = 256;
 
@@ -69,9 +72,9 @@ impl Window {
         self.bytes > BYTES_MAX
     }
 
-    /// Whether the retained log entries exceed half of their size limit. If so, entries are not
-    /// retained for followers that are out of sync.
-    pub(super) fn is_half_full(&self) -> bool {
-        self.bytes > BYTES_MAX / 2
+    /// Whether more log entries are retained than a follower that is catching up should get with
+    /// one page.
+    pub(super) fn is_long(&self) -> bool {
+        self.bytes > CATCH_UP_BYTES_MAX
     }
 }
