@@ -159,11 +159,8 @@ impl<'a> Counted<'a> {
             .load(pipeline, KEYS)
             .connections(1)
             .connect(target);
-        let commands = if pipeline == 1 {
-            KEYS
-        } else {
-            self.bench.size(8, 1) * KEYS
-        };
+        // A round is long enough that the executors' periodic work during a dump hardly counts.
+        let commands = self.bench.size(if pipeline == 1 { 4 } else { 8 }, 1) * KEYS;
         let kept = self
             .bench
             .dir
