@@ -121,7 +121,9 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own - down,
         own,
         node.started_in().as_millis(),
-        if down > 0 {
+        if coordinator.runtime.cluster.is_orphaned() {
+            "   note: commands are refused, because the cluster membership is lost; run `host status`"
+        } else if down > 0 {
             "   note: some vnodes failed to start; run `host status` for the cause"
         } else {
             ""
