@@ -183,6 +183,7 @@ impl Replicator {
     /// failed. Afterwards, the caller must retry its deferred commands.
     pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
         port.replicator_mut().handed_on.forget_answered();
+        port.replicator_mut().barriers.forget_answered(now);
         for request in port.replicator_mut().barriers.take_late(now) {
             port.time_out(request);
         }

@@ -71,12 +71,15 @@ impl Barriers {
         !self.waiting.is_empty()
     }
 
-    /// Removes and returns the waiting commands that have timed out. Also lets a tag's commands run
-    /// locally again once its forwarded commands are answered.
-    pub(super) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
+    /// Lets a tag's commands run locally again once its forwarded commands are answered.
+    pub(super) fn forget_answered(&mut self, now: Instant) {
         self.moved.retain(|_, (last, forwarded)| {
             Arc::strong_count(forwarded) > 1 || now < *last + FOLLOW_MIN
         });
+    }
+
+    /// Removes and returns the waiting commands that have timed out.
+    pub(super) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
         let mut late = Vec::new();
         self.waiting.retain(|_, waiting| {
             let expired = waiting.extract_if(.., |(request, _)| request.is_late(now));
