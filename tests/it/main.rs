@@ -43,6 +43,7 @@ mod manual;
 mod memory_max;
 mod observability;
 mod openapi;
+mod overload;
 mod ping;
 mod pipeline;
 mod protocol;

@@ -121,6 +121,14 @@ groups:
           summary: Ranges of {{ $labels.service }} have fewer in-sync copies than they should.
           description: Stop no other node until this alert has cleared.
 
+      - alert: VnodeOverloaded
+        expr: rate(vnode_mailbox_rejected_total[1m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Vnodes on {{ $labels.instance }} keep refusing commands with BUSY.
+          description: '`host status` names the service, and `host hot-keys` its busiest keys.'
+
       - alert: VnodeGuestTraps
         expr: sum by (job, service) (rate(vnode_guest_traps_total[5m])) > 0
         for: 10m

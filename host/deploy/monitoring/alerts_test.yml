@@ -336,3 +336,17 @@ tests:
             exp_annotations:
               summary: A background task of a has panicked.
               description: 'This is a bug: report it with the log.'
+
+  - interval: 15s
+    input_series:
+      - series: vnode_mailbox_rejected_total{job="vnode",instance="a"}
+        values: 0x39 1+100x80
+    alert_rule_test:
+      - {alertname: VnodeOverloaded, eval_time: 14m}
+      - alertname: VnodeOverloaded
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: vnode, instance: a, severity: warning}
+            exp_annotations:
+              summary: Vnodes on a keep refusing commands with BUSY.
+              description: '`host status` names the service, and `host hot-keys` its busiest keys.'

@@ -2,6 +2,8 @@
 
 pub mod counters;
 pub mod hot_keys;
+#[doc(hidden)]
+pub mod overloads;
 pub mod slow_log;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 pub(crate) mod clocks;
 mod effects;
 pub mod gossip;
+mod overload;
 pub(crate) mod readiness;
 mod strong;
 
@@ -246,6 +247,7 @@ impl HealthReport {
         problems.extend(clocks::own_problem(&self.runtime));
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
+        problems.extend(overload::problems(&self.runtime));
         if let Some(certificates) = self.certificates.get() {
             problems.extend(certificates.problems(self.runtime.clock.now_ms()));
         }

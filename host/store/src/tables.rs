@@ -377,7 +377,8 @@ impl Tables {
     /// The number of sorted runs in level 0.
     fn flushed_runs(&self) -> usize {
         let open = self.read();
-        open.as_ref().map_or(0, |open| open.rows.tree.l0_run_count())
+        open.as_ref()
+            .map_or(0, |open| open.rows.tree.l0_run_count())
     }
 
     /// Whether level 0 can take another flush.

@@ -388,7 +388,8 @@ impl Task {
     /// Whether a command must wait, because it could overtake an earlier command on the same key.
     ///
     /// A command that need not wait is recorded if later commands could overtake it. They could if
-    /// it starts with a quorum read, or if its partition is moving to another owner.
+    /// it starts with a quorum read, if its partition is moving to another owner, or if its keys
+    /// have several tags, since a mailbox keeps only the order within a tag.
     fn overtakes(
         &self,
         command_table: &CommandTable,
@@ -408,20 +409,23 @@ impl Task {
             return true;
         }
         let service = self.runtime.service_at(target.service);
-        if service.is_some_and(|service| service.is_strong()) {
+        let Some(service) = service.filter(|service| !service.is_strong()) else {
             return false;
-        }
+        };
         let (range, consistency) = (place.partition, &place.consistency);
         let is_moving = executor.routes().is_moving(range, consistency.n.into());
+        let mut other_keys = command_table.keys(target, spec, words).skip(1).peekable();
         let key_use = KeyUse {
             is_exclusive: spec.writes() || is_moving,
             read_quorum: consistency.read_quorum(),
-            several: spec.key_positions(words.len()).nth(1).is_some(),
+            several: other_keys.peek().is_some(),
         };
-        if state.key_order.blocks(place.hash, key_use) {
+        let spans_tags = other_keys
+            .any(|key| !service.keeps_together(place.hash, service.placement.hash_of(key)));
+        if state.key_order.blocks(place.hash, key_use) || spans_tags && !state.slots.is_empty() {
             return true;
         }
-        if is_moving || executor.reads_first(spec, range, consistency) {
+        if is_moving || spans_tags || executor.reads_first(spec, range, consistency) {
             state.key_order.add(place.hash, key_use);
         }
         false

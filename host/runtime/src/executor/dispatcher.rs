@@ -20,7 +20,7 @@ use vnode_store::Acknowledge;
 
 use super::delivery::Delivery;
 use super::parked::Parked;
-use super::run_queue::{RunQueue, Unstaged};
+use super::run_queue::RunQueue;
 use crate::Runtime;
 use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
@@ -28,7 +28,7 @@ use crate::router::deferred::Deferred;
 use crate::router::reply::encode;
 use crate::router::routes::Routes;
 use crate::router::witness::Witnesses;
-use crate::scheduler::cell::NO_CELL;
+use crate::scheduler::cell::{NO_CELL, Rejected};
 use crate::scheduler::inbox::Inbox;
 use crate::strong::confirmation;
 use crate::strong::followers::{Followers, Locate};
@@ -107,10 +107,26 @@ impl Dispatcher {
             self.runtime.scheduler.cells(),
             self.runtime.limits.mailbox_commands_max,
         );
-        match self.queue.stage((cells, number), request, max) {
-            Ok(()) => {}
-            Err(Unstaged::Full(request)) => self.refuse_busy(request),
-            Err(Unstaged::NoSuchCell(request)) => self.refuse_no_vnode(request),
+        match self.queue.stage((cells, number), request) {
+            // The mailbox decides whom to refuse, so it gets a long queue before the next pass.
+            Ok(staged) if staged.len() > max => {
+                let cell = cells.lock(number);
+                let rejected = cell.map(|mut cell| cell.enqueue_commands(staged, max));
+                self.on_rejected(rejected.unwrap_or_default());
+            }
+            Ok(_) => {}
+            Err(request) => self.refuse_no_vnode(request),
+        }
+    }
+
+    /// Refuses or reroutes the commands that a mailbox did not take.
+    #[inline]
+    pub(super) fn on_rejected(&mut self, rejected: Rejected) {
+        for request in rejected.too_many {
+            self.refuse_busy(request);
+        }
+        for request in rejected.elsewhere {
+            self.reroute(request);
         }
     }
 
@@ -261,8 +277,9 @@ impl Dispatcher {
     }
 
     /// Fails a command for which its vnode's mailbox has no room.
-    pub(super) fn refuse_busy(&mut self, request: Box<Request>) {
+    fn refuse_busy(&mut self, request: Box<Request>) {
         self.runtime.observations.refusals.count_full_mailbox();
+        self.runtime.observations.refusals.overloads.note(&request);
         let failure = Failure::Busy {
             partition: request.partition,
             queued: self.runtime.limits.mailbox_commands_max,

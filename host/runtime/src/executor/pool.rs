@@ -223,6 +223,7 @@ fn run(loan: PoolJob) {
                 && let Some(request) = rest.pop_front()
             {
                 if request.is_late(Instant::now()) {
+                    loan.runtime.observations.refusals.overloads.note(&request);
                     refuse_late(vnode.guest_version(), request, &mut replies, &loan.stats);
                     continue;
                 }

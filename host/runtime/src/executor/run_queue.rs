@@ -41,12 +41,6 @@ impl StagedByCell {
     }
 }
 
-/// Why a command could not be added to the run queue.
-pub(super) enum Unstaged {
-    Full(Box<Request>),
-    NoSuchCell(Box<Request>),
-}
-
 /// The vnodes that one executor has work for, by cell number.
 #[derive(Default)]
 pub(super) struct RunQueue {
@@ -64,24 +58,20 @@ impl RunQueue {
         self.due.is_empty()
     }
 
-    /// Queues a request and schedules its vnode, unless `max` requests are already queued for that
-    /// vnode. Strong replication messages are exempt from this limit, because they have their own.
+    /// Queues a request and schedules its vnode. Returns the requests that are staged for that
+    /// vnode, or the request itself if there is no such cell.
     #[inline]
     pub(super) fn stage(
         &mut self,
         (cells, number): (&VnodeTable, usize),
         request: Box<Request>,
-        max: usize,
-    ) -> Result<(), Unstaged> {
+    ) -> Result<&mut Requests, Box<Request>> {
         let Some(staged) = self.staged.of(number, cells) else {
-            return Err(Unstaged::NoSuchCell(request));
+            return Err(request);
         };
-        if staged.commands.len() >= max && !request.work.is_protocol() {
-            return Err(Unstaged::Full(request));
-        }
         staged.commands.push_back(request);
         staged.schedule(number, &mut self.due);
-        Ok(())
+        Ok(&mut staged.commands)
     }
 
     pub(super) fn schedule(&mut self, cells: &VnodeTable, number: usize) {

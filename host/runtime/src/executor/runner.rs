@@ -107,12 +107,7 @@ impl Runner {
         for request in late {
             dispatcher.refuse_late(request);
         }
-        for request in rejected.too_many {
-            dispatcher.refuse_busy(request);
-        }
-        for request in rejected.elsewhere {
-            dispatcher.reroute(request);
-        }
+        dispatcher.on_rejected(rejected);
         match taken? {
             (vnode, CellJob::Run { commands, checked }) => {
                 let mut member = BatchMember {
@@ -152,7 +147,7 @@ impl Runner {
             self.run_call(dispatcher);
         }
         let stats = &member.vnode.guest_version().stats(self.index);
-        refuse_late_ones(&mut dispatcher.replies, &mut member, stats, now);
+        self.refuse_late(&mut dispatcher.replies, &mut member, stats, now);
         let BatchMember { vnode, mailbox, .. } = &mut member;
         let (call, replies) = (&mut self.call, &mut dispatcher.replies);
         match vnode.join(call, mailbox, replies, stats, INLINE_BUDGET) {
@@ -222,11 +217,25 @@ impl Runner {
                 dispatcher.settle_own();
             }
             left = member.mailbox.len();
-            refuse_late_ones(&mut dispatcher.replies, member, stats, now);
+            self.refuse_late(&mut dispatcher.replies, member, stats, now);
             self.run_alone(dispatcher, member, stats);
             now = Instant::now();
         }
         member.mailbox.append(&mut later);
+    }
+
+    /// Refuses the timed-out commands at the front of a vnode's mailbox.
+    fn refuse_late(
+        &self,
+        replies: &mut Replies,
+        member: &mut BatchMember,
+        stats: &[CommandStats],
+        now: Instant,
+    ) {
+        while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
+            self.runtime.observations.refusals.overloads.note(&late);
+            refuse_late(member.vnode.guest_version(), late, replies, stats);
+        }
     }
 
     /// Runs a vnode's next commands without sharing a guest call with other vnodes.
@@ -302,17 +311,5 @@ fn put_back(
     drop(cell);
     if again {
         dispatcher.schedule(number);
-    }
-}
-
-/// Refuses the timed-out commands at the front of a vnode's mailbox.
-fn refuse_late_ones(
-    replies: &mut Replies,
-    member: &mut BatchMember,
-    stats: &[CommandStats],
-    now: Instant,
-) {
-    while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
-        refuse_late(member.vnode.guest_version(), late, replies, stats);
     }
 }

@@ -1,8 +1,10 @@
-//! Data plane counters that are used only for metrics.
+//! Data plane counters that are used only for metrics and health reports.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use vnode_ring::Role;
+
+use super::overloads::{Overload, Overloads};
 
 /// Counts requests that were malformed, or failed for lack of mailbox space or replicas.
 #[derive(Default)]
@@ -10,6 +12,7 @@ pub struct Refusals {
     full_mailbox: AtomicU64,
     no_replicas: AtomicU64,
     protocol_errors: AtomicU64,
+    pub(crate) overloads: Overloads,
 }
 
 impl Refusals {
@@ -37,6 +40,12 @@ impl Refusals {
     /// Requests that found their vnode's mailbox full.
     pub fn full_mailbox(&self) -> u64 {
         self.full_mailbox.load(Ordering::Relaxed)
+    }
+
+    /// The vnodes that keep refusing requests, ordered by service.
+    #[doc(hidden)]
+    pub fn overloads(&self) -> Vec<Overload> {
+        self.overloads.current()
     }
 
     /// Commands that were answered with `NOREPLICAS`.

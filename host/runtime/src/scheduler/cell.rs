@@ -2,17 +2,19 @@
 //!
 //! A vnode belongs to no thread. An executor that has commands for it takes it out of its cell,
 //! runs them and puts it back. An executor that finds the cell empty leaves its commands in the
-//! mailbox, which is checked when the vnode returns. So a vnode's commands run serially in arrival
-//! order, no executor waits for another, and a command crosses threads only when two executors want
-//! the same vnode at once.
+//! mailbox, which is checked when the vnode returns. So a vnode's commands run serially, no executor
+//! waits for another, and a command crosses threads only when two executors want the same vnode at
+//! once.
 //!
 //! A cell's state has five independent parts: the vnode's `location`, the node's `ownership` of the
 //! partition, the `reservations`, the `mailbox`, and a `snapshot` of the vnode's status. This file
 //! has the rules that combine them.
 
+mod backlog;
 mod location;
 mod mailbox;
 mod ownership;
+mod quantum;
 mod reservations;
 mod snapshot;
 mod table;
@@ -88,7 +90,7 @@ pub(crate) enum CellJob {
 }
 
 impl VnodeCell {
-    /// Appends commands to the mailbox, up to `max` in total. Returns those that it rejects.
+    /// Appends commands to the mailbox, up to about `max` in total. Returns those that it rejects.
     pub(crate) fn enqueue_commands(&mut self, commands: &mut Requests, max: usize) -> Rejected {
         let elsewhere = if self.ownership.is_closed() {
             let mut all = self.mailbox.take_all();
@@ -110,7 +112,7 @@ impl VnodeCell {
             self.kept_until = None;
         }
         Rejected {
-            too_many: self.mailbox.append(commands, max),
+            too_many: self.mailbox.append(commands, max, self.snapshot.has_tags),
             elsewhere,
         }
     }
@@ -341,7 +343,7 @@ impl VnodeCell {
             return CellJob::Lend(Work::Commands(self.mailbox.take_first(LOAN_COMMANDS_MAX)));
         }
         self.offloaded_until = None;
-        let commands = self.mailbox.take_all();
+        let commands = self.mailbox.take_turn();
         CellJob::Run { commands, checked }
     }
 

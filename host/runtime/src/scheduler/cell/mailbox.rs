@@ -1,19 +1,31 @@
 //! The requests and coverage pages that wait for a vnode.
+//!
+//! Requests run in the order of their arrival while one turn can run them all. Further commands
+//! wait in the [`Backlog`], where the tags take turns. This only ever delays a command, and never
+//! reorders the commands of one tag.
 
 use std::collections::VecDeque;
 
 use vnode::failure::Failure;
 use vnode::request::Request;
 
+use super::backlog::Backlog;
+use super::quantum::Quantum;
 use crate::scheduler::blocking_pool::PageRequest;
 
 /// Requests in the order in which they must run.
 pub(crate) type Requests = VecDeque<Box<Request>>;
 
+/// This many requests bypass the backlog of an empty mailbox, however slow the guest is.
+const BURST_MAX: usize = 32;
+
 /// A vnode's queue of pending work. The next thread that acquires the vnode runs this work.
 #[derive(Default)]
 pub(super) struct Mailbox {
+    /// The requests for the next turn.
     requests: Requests,
+    backlog: Backlog,
+    quantum: Quantum,
     /// The number of requests at the front of the queue that are known not to need a disk read.
     checked: usize,
     /// How many requests wait for rows to be [loaded from disk](vnode::cold).
@@ -29,44 +41,91 @@ pub(super) struct Mailbox {
 impl Mailbox {
     /// The number of queued requests, without coverage pages.
     pub(super) fn len(&self) -> usize {
-        self.requests.len()
+        self.requests.len() + self.backlog.len()
     }
 
     /// Whether neither a request nor a coverage page is queued.
     pub(super) fn is_empty(&self) -> bool {
-        self.requests.is_empty() && self.pages.is_empty()
+        !self.has_requests() && self.pages.is_empty()
+    }
+
+    fn has_requests(&self) -> bool {
+        !self.requests.is_empty() || !self.backlog.is_empty()
     }
 
     /// Whether any queued request can run without waiting for a load from disk.
     pub(super) fn has_work(&self) -> bool {
         let cold = if self.has_loaded { 0 } else { self.cold };
-        self.requests.len() > cold || !self.pages.is_empty()
+        self.len() > cold || !self.pages.is_empty()
     }
 
     pub(super) fn any(&self, test: impl Fn(&Request) -> bool) -> bool {
-        self.requests.iter().any(|request| test(request))
+        self.iter().any(test)
+    }
+
+    /// The queued requests. Those of one tag are in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Request> {
+        let next = self.requests.iter().map(Box::as_ref);
+        next.chain(self.backlog.iter())
     }
 
     /// Appends `requests` to the mailbox, and returns the requests that exceed its capacity `max`.
-    /// Requests of the strong replication protocol are always kept, since that protocol has its own
-    /// limit.
-    pub(super) fn append(&mut self, requests: &mut Requests, max: usize) -> Requests {
+    /// `has_tags` is false if all rows form one atomic group, whose commands cannot be reordered.
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        requests: &mut Requests,
+        max: usize,
+        has_tags: bool,
+    ) -> Requests {
+        let direct_max = match has_tags {
+            false => max,
+            true if self.requests.is_empty() => self.quantum.get().max(BURST_MAX),
+            true => self.quantum.get(),
+        };
+        if !self.backlog.is_empty() || self.requests.len() + requests.len() > direct_max.min(max) {
+            return self.append_each(requests, max, has_tags);
+        }
         if self.requests.is_empty() {
             std::mem::swap(&mut self.requests, requests);
         } else {
             self.requests.append(requests);
         }
-        if self.requests.len() <= max {
-            return Requests::new();
+        Requests::new()
+    }
+
+    /// Appends requests to a mailbox that has more than one turn of work.
+    ///
+    /// A full mailbox refuses the heaviest tags first. It has a reserve beyond `max`, and a tag may
+    /// use that only while it has fewer commands queued than the reserve has places left. Requests
+    /// of the strong replication protocol are always kept, since that protocol has its own limit.
+    fn append_each(&mut self, requests: &mut Requests, max: usize, has_tags: bool) -> Requests {
+        let (mut refused, max_with_reserve) = (Requests::new(), max.saturating_add(max / 8));
+        for request in requests.drain(..) {
+            let is_queued_by_tag = has_tags && request.work.is_named();
+            let queued = || match is_queued_by_tag {
+                true => self.backlog.len_of(request.hash),
+                false => self.requests.len(),
+            };
+            let fits = self.len() < max || self.len() + queued() < max_with_reserve;
+            if !fits && !request.work.is_protocol() {
+                refused.push_back(request);
+            } else if is_queued_by_tag {
+                self.backlog.push(request);
+            } else {
+                self.requests.push_back(request);
+            }
         }
-        let mut beyond = self.requests.split_off(max);
-        let mut protocol = extract(&mut beyond, |request| request.work.is_protocol());
-        self.requests.append(&mut protocol);
-        beyond
+        refused
     }
 
     /// Moves requests that were not run back to the front of the mailbox.
     pub(super) fn requeue(&mut self, requests: &mut Requests) {
+        self.quantum.note_left(requests.len());
+        self.prepend(requests);
+    }
+
+    fn prepend(&mut self, requests: &mut Requests) {
         if !requests.is_empty() {
             requests.append(&mut self.requests);
             std::mem::swap(&mut self.requests, requests);
@@ -77,7 +136,7 @@ impl Mailbox {
     /// until a disk read has finished.
     pub(super) fn requeue_cold(&mut self, requests: &mut Requests) {
         self.cold = requests.len();
-        self.requeue(requests);
+        self.prepend(requests);
     }
 
     /// Requeues requests that are known to need no row from disk.
@@ -93,7 +152,7 @@ impl Mailbox {
     /// Removes the next request for a page of a coverage command. Returns `None` if an ordinary
     /// request should run first: the two kinds alternate, so that neither starves the other.
     pub(super) fn next_page(&mut self) -> Option<Box<PageRequest>> {
-        let is_due = self.requests.is_empty() || !self.was_page;
+        let is_due = !self.has_requests() || !self.was_page;
         let page = self.pages.pop_front_if(|_| is_due);
         self.was_page = page.is_some();
         page
@@ -102,21 +161,39 @@ impl Mailbox {
     /// Begins the vnode's next run of queued requests. Returns the number of requests at the front
     /// of the mailbox that are known to need no row from disk.
     pub(super) fn begin_turn(&mut self) -> usize {
+        self.quantum.begin_turn();
+        if !self.backlog.is_empty() {
+            let ready = self.requests.iter().filter(|one| one.work.is_named());
+            let room = (self.quantum.get() + self.cold).saturating_sub(ready.count());
+            let next = std::iter::from_fn(|| self.backlog.pop());
+            self.requests.extend(next.take(room));
+        }
         (self.cold, self.has_loaded) = (0, false);
         std::mem::take(&mut self.checked)
     }
 
-    pub(super) fn take_all(&mut self) -> Requests {
+    /// Removes the requests of the turn that has begun.
+    pub(super) fn take_turn(&mut self) -> Requests {
+        self.quantum.note_taken(self.requests.len());
         std::mem::take(&mut self.requests)
     }
 
+    /// Like [`Mailbox::take_turn`], but removes at most `max` requests.
     pub(super) fn take_first(&mut self, max: usize) -> Vec<Box<Request>> {
-        self.requests.drain(..self.len().min(max)).collect()
+        let count = self.requests.len().min(max);
+        self.quantum.note_taken(count);
+        self.requests.drain(..count).collect()
+    }
+
+    pub(super) fn take_all(&mut self) -> Requests {
+        self.take_if(|_| true)
     }
 
     /// Removes the requests that pass `test`.
     pub(super) fn take_if(&mut self, test: impl Fn(&Request) -> bool) -> Requests {
-        extract(&mut self.requests, test)
+        let mut taken = extract(&mut self.requests, &test);
+        self.backlog.take_if(test, &mut taken);
+        taken
     }
 
     /// Like [`Mailbox::take_if`], but for requests that are run out of order. Resets `cold` and
@@ -145,8 +222,8 @@ impl Mailbox {
     }
 
     #[cfg(test)]
-    pub(super) fn queued(&self) -> (&Requests, usize) {
-        (&self.requests, self.pages.len())
+    pub(super) fn pages(&self) -> usize {
+        self.pages.len()
     }
 }
 
@@ -160,3 +237,6 @@ pub(super) fn extract(requests: &mut Requests, test: impl Fn(&Request) -> bool) 
     *requests = rest;
     taken
 }
+
+#[cfg(test)]
+mod tests;

@@ -46,6 +46,10 @@ fn ids(requests: &VecDeque<Box<Request>>) -> Vec<u64> {
     requests.iter().map(|request| request.id).collect()
 }
 
+fn queued(cell: &VnodeCell) -> Vec<u64> {
+    cell.mailbox.iter().map(|request| request.id).collect()
+}
+
 proptest! {
     /// Order is preserved under any interleaving of enqueueing, running and requeueing.
     #[test]
@@ -66,7 +70,7 @@ proptest! {
             cell.requeue(&mut taken);
             prop_assert!(taken.is_empty());
         }
-        ran.extend(ids(cell.mailbox.queued().0));
+        ran.extend(queued(&cell));
         prop_assert_eq!(ran, (0..next).collect::<Vec<_>>());
     }
 }
@@ -81,7 +85,7 @@ fn full_mailbox_rejects_the_newest_commands() {
         ids(&cell.enqueue_commands(&mut commands, 4).too_many),
         [4, 5]
     );
-    assert_eq!(ids(cell.mailbox.queued().0), [0, 1, 2, 3]);
+    assert_eq!(queued(&cell), [0, 1, 2, 3]);
 }
 
 #[test]
@@ -97,7 +101,7 @@ fn commands_stay_queued_in_order_while_the_vnode_is_reserved_for_a_guest_swap() 
     assert!(cell.take().is_none());
     cell.set_held(false);
     assert!(cell.has_work());
-    assert_eq!(ids(cell.mailbox.queued().0), [1, 2]);
+    assert_eq!(queued(&cell), [1, 2]);
 }
 
 #[test]
@@ -119,7 +123,7 @@ fn queued_requests_time_out_while_the_vnode_is_receiving_rows_or_frozen_for_hand
         wait(&mut cell);
         assert!(cell.take_late(now).is_empty());
         assert_eq!(ids(&cell.take_late(later)), [1, 3]);
-        assert_eq!(ids(cell.mailbox.queued().0), [2]);
+        assert_eq!(queued(&cell), [2]);
     }
 }
 
@@ -152,7 +156,7 @@ fn cancelled_coverage_request_is_dropped_while_the_vnode_is_still_receiving_its_
     assert!(cell.add_page(gone).is_ok() && cell.add_page(stays).is_ok());
     drop(answer);
     cell.take_late(Instant::now());
-    assert_eq!(cell.mailbox.queued().1, 1);
+    assert_eq!(cell.mailbox.pages(), 1);
 }
 
 #[test]
@@ -177,7 +181,7 @@ fn vnode_accepts_only_fallback_commands_after_its_node_loses_the_partition() {
     assert_eq!(ids(&cell.disown()), [1]);
     let rejected = cell.enqueue_commands(&mut VecDeque::from([request(3), fallback(4)]), 10);
     assert_eq!(ids(&rejected.elsewhere), [3]);
-    assert_eq!(ids(cell.mailbox.queued().0), [2, 4]);
+    assert_eq!(queued(&cell), [2, 4]);
 }
 
 #[test]
@@ -358,7 +362,7 @@ proptest! {
             prop_assert_eq!(cell.is_reserved(), held || filling || closed);
             prop_assert_eq!(cell.serves(), owned && !frozen && !filling && !closed);
             prop_assert_eq!(cell.has_work(), model.has_work());
-            let queued = cell.mailbox.queued().0.iter().map(|one| (one.work, one.role));
+            let queued = cell.mailbox.iter().map(|one| (one.work, one.role));
             prop_assert_eq!(&queued.collect::<Vec<_>>(), &model.mailbox);
         }
     }
