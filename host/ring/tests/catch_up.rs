@@ -6,6 +6,7 @@ use vnode_ring::strong::{
 };
 
 const TERM: u64 = 5;
+const PATIENCE: u16 = 8;
 const PAGES: usize = 100;
 
 /// A range whose copies differ in `PAGES` pages. Counts how often they are compared.
@@ -60,7 +61,7 @@ impl Pair {
             can_reconfigure: true,
             is_resigning: false,
             is_sealing: false,
-            patience: 8,
+            patience: PATIENCE,
         };
         let position = Position { term: 1, number: 9 };
         let mut pair = Pair {
@@ -97,6 +98,7 @@ impl Pair {
                 self.position = self.position.next(TERM);
                 let (position, rows) = (self.position, vec![0; 256 << 10].into());
                 self.primary.wrote(Batch { position, rows });
+                self.primary.hold(());
                 self.advance();
             }
             is_admitted
@@ -117,10 +119,11 @@ impl Pair {
 #[test]
 fn a_follower_catches_up_in_one_pass_however_fast_clients_write() {
     let mut pair = Pair::new();
-    for _ in 0..PAGES + 3 {
+    for _ in 0..PAGES + 10 {
         pair.write();
         pair.primary.tick();
         pair.answer();
+        while pair.primary.release().is_some() {}
     }
     assert_eq!(pair.rows.comparisons, 1);
     let proposed = pair.primary.proposal().map(|one| one.members.clone());
@@ -129,10 +132,10 @@ fn a_follower_catches_up_in_one_pass_however_fast_clients_write() {
 }
 
 #[test]
-fn a_follower_that_stalls_while_it_catches_up_delays_commands_for_four_ticks() {
+fn a_follower_that_stalls_while_it_catches_up_delays_commands_no_longer_than_a_member() {
     let mut pair = Pair::new();
     (0..5).for_each(|_| pair.answer());
-    for _ in 0..4 {
+    for _ in 0..PATIENCE {
         assert!(!pair.write());
         pair.primary.tick();
         pair.advance();

@@ -4,10 +4,6 @@
 use super::window::Window;
 use super::{Answer, Body, Position, Report, Rows, Rule, Span, applies};
 
-/// The number of ticks for which commands wait for one answer of a follower that is catching up.
-/// After that, the follower counts as stalled and has to start over.
-const CATCH_UP_TICKS_MAX: u8 = 4;
-
 /// A follower in the in-sync set, or a copy that is catching up to join the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
@@ -27,7 +23,9 @@ pub(super) struct Follower {
     waited: u16,
     /// The number of ticks for which commands have waited for this follower's next answer, so that
     /// it can catch up.
-    delayed: u8,
+    delayed: u16,
+    /// Commands have waited as long as they would for a member, and wait no longer.
+    is_stalled: bool,
     /// The last request failed, so the next request is delayed until the next tick.
     is_paused: bool,
 }
@@ -102,12 +100,15 @@ impl Follower {
 
     /// Whether the follower needs the log entries in the window to catch up, and keeps answering.
     pub(super) fn is_gaining(&self) -> bool {
-        !self.is_in_sync() && self.at().is_some() && self.delayed < CATCH_UP_TICKS_MAX
+        !self.is_in_sync() && self.at().is_some() && !self.is_stalled
     }
 
     pub(super) fn tick(&mut self, patience: u16, window: &Window) {
         self.is_paused = false;
-        self.delayed += u8::from(window.is_long() && self.is_gaining());
+        if window.is_long() && self.is_gaining() {
+            self.delayed += 1;
+            self.is_stalled = self.delayed >= patience;
+        }
         if !self.is_idle() && self.stage != Stage::Reported {
             self.waited = patience.min(self.waited + 1);
         }
@@ -182,7 +183,7 @@ impl Follower {
         let Some(sent) = self.in_flight.take_if(|_| self.seq == seq) else {
             return;
         };
-        self.delayed = 0;
+        (self.delayed, self.is_stalled) = (0, false);
         self.stage = match (answer, std::mem::take(&mut self.stage), sent.position) {
             (Answer::Report(report), Stage::Unknown, _) => {
                 self.report = Some(report);

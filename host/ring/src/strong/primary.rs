@@ -205,6 +205,11 @@ impl Primary {
             effects.push(Effect::Sync { term });
         }
 
+        // Newcomers are marked first, so that the window keeps the log entries that they lack.
+        for (id, follower) in &mut self.followers {
+            let is_member = context.group.members.contains(id);
+            follower.is_newcomer |= !is_member && context.can_reconfigure && follower.is_in_sync();
+        }
         let settled = self.trim(context, window);
         let source = Source {
             window,
@@ -213,9 +218,6 @@ impl Primary {
             settled,
         };
         for (id, follower) in &mut self.followers {
-            let is_member = context.group.members.contains(id);
-            follower.is_newcomer |= !is_member && context.can_reconfigure && follower.is_in_sync();
-
             if !context.down.contains(id)
                 && let Some((seq, body)) = follower.next(&source, rows)
             {
