@@ -127,7 +127,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Vnodes on {{ $labels.instance }} keep refusing commands with BUSY.
-          description: '`host status` names the service, and `host hot-keys` its busiest keys.'
+          description: '`host status` shows the cause, and `host hot-keys` the busiest keys.'
 
       - alert: VnodeGuestTraps
         expr: sum by (job, service) (rate(vnode_guest_traps_total[5m])) > 0

@@ -349,4 +349,4 @@ tests:
           - exp_labels: {job: vnode, instance: a, severity: warning}
             exp_annotations:
               summary: Vnodes on a keep refusing commands with BUSY.
-              description: '`host status` names the service, and `host hot-keys` its busiest keys.'
+              description: '`host status` shows the cause, and `host hot-keys` the busiest keys.'

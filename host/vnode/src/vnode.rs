@@ -18,6 +18,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_ring::PartitionId;
 use vnode_wasm::{Hook, VnodeState};
 
 pub(crate) use self::batched::Failed;
@@ -76,6 +77,12 @@ impl Vnode {
     /// The service that the vnode belongs to.
     pub fn service(&self) -> &Arc<Service> {
         self.runner.service()
+    }
+
+    /// The vnode's partition.
+    #[doc(hidden)]
+    pub fn partition(&self) -> PartitionId {
+        self.runner.partition()
     }
 
     /// The guest version that the vnode runs.

@@ -19,7 +19,7 @@ use super::dispatcher::Dispatcher;
 use super::pool::{BlockingPool, PoolJob};
 use crate::Runtime;
 use crate::scheduler::blocking_pool::Work;
-use crate::scheduler::cell::{CellJob, VnodeCell};
+use crate::scheduler::cell::{CellJob, Requests, VnodeCell};
 use crate::scheduler::row_loads;
 use crate::strong::followers::Answers;
 use crate::strong::notification;
@@ -101,15 +101,24 @@ impl Runner {
         let (number, staged) = dispatcher.queue.pop(cells)?;
         let mut cell = cells.lock(number)?;
         let rejected = cell.enqueue_commands(staged, self.runtime.limits.mailbox_commands_max);
-        let late = cell.take_late(now);
-        let taken = cell.take();
+        let (paused, mut backlogged) = (cell.take_late(now), Requests::new());
+        let taken = cell.take(now, &mut backlogged);
         drop(cell);
-        for request in late {
+        for request in paused {
             dispatcher.refuse_late(request);
         }
         dispatcher.on_rejected(rejected);
-        match taken? {
-            (vnode, CellJob::Run { commands, checked }) => {
+        let (vnode, job) = taken?;
+        if !backlogged.is_empty() {
+            let (version, replies) = (vnode.guest_version(), &mut dispatcher.replies);
+            let stats = version.stats(self.index);
+            for late in backlogged {
+                self.runtime.observations.refusals.overloads.note(&late);
+                refuse_late(version, late, replies, &stats);
+            }
+        }
+        match job {
+            CellJob::Run { commands, checked } => {
                 let mut member = BatchMember {
                     seat: number,
                     vnode,
@@ -119,7 +128,7 @@ impl Runner {
                 self.set_aside_cold(&mut member, checked);
                 Some(member)
             }
-            (vnode, CellJob::Lend(work)) => {
+            CellJob::Lend(work) => {
                 self.lend(number, vnode, work);
                 None
             }
@@ -263,6 +272,7 @@ impl Runner {
             return;
         };
         cell.requeue_checked(&mut commands);
+        cell.redirect_rest(&vnode, &mut dispatcher.replies);
         dispatcher
             .queue
             .recycle((self.runtime.scheduler.cells(), number), commands);

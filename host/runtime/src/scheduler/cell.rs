@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::guard::Assignment;
-use vnode::request::{Request, Work as RequestWork};
+use vnode::request::{Replies, Request, Work as RequestWork};
 use vnode::strong::Status;
 use vnode::{Figures, Vnode};
 use vnode_ring::{NodeName, Role};
@@ -303,13 +303,17 @@ impl VnodeCell {
     }
 
     /// Removes the vnode from the cell, together with its next job. Returns `None` if the vnode is
-    /// absent or has no work.
-    pub(crate) fn take(&mut self) -> Option<(Box<Vnode>, CellJob)> {
+    /// absent or has no work. Commands that have timed out in the backlog go to `late`.
+    pub(crate) fn take(
+        &mut self,
+        now: Instant,
+        late: &mut Requests,
+    ) -> Option<(Box<Vnode>, CellJob)> {
         if self.is_reserved() || !self.has_work() {
             return None;
         }
         let vnode = self.location.take()?;
-        let job = self.next_job();
+        let job = self.next_job(now, late);
         if matches!(job, CellJob::Lend(_)) {
             self.location.lend();
         }
@@ -322,7 +326,7 @@ impl VnodeCell {
         (!self.is_reserved()).then(|| self.location.take())?
     }
 
-    fn next_job(&mut self) -> CellJob {
+    fn next_job(&mut self, now: Instant, late: &mut Requests) -> CellJob {
         if let Some(exempt) = self.exempt() {
             let commands = self
                 .mailbox
@@ -335,7 +339,7 @@ impl VnodeCell {
         if let Some(page) = self.mailbox.next_page() {
             return CellJob::Lend(Work::Page(page));
         }
-        let checked = self.mailbox.begin_turn();
+        let checked = self.mailbox.begin_turn(self.snapshot.has_tags, now, late);
         if self
             .offloaded_until
             .is_some_and(|until| Instant::now() < until)
@@ -378,6 +382,19 @@ impl VnodeCell {
     /// Requeues commands that were not run, ahead of newer ones. Leaves `commands` empty.
     pub(crate) fn requeue(&mut self, commands: &mut Requests) {
         self.mailbox.requeue(commands);
+    }
+
+    /// If `vnode` has just redirected commands to another primary, adds its queued commands to
+    /// them. They must leave through the same executor, or they could overtake the earlier ones.
+    #[inline]
+    pub(crate) fn redirect_rest(&mut self, vnode: &Vnode, replies: &mut Replies) {
+        let is_own = |last: &Request| {
+            (last.service, last.partition) == (vnode.service().index, vnode.partition())
+        };
+        if replies.redirected.last().is_some_and(|last| is_own(last)) {
+            let rest = self.mailbox.take_out_of_turn(|one| one.work.runs());
+            replies.redirected.extend(rest);
+        }
     }
 
     /// Records that the vnode is going to the blocking pool.

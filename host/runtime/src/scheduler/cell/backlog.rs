@@ -1,11 +1,12 @@
 //! The commands that a vnode cannot run in its next turn, in one queue for each tag.
 //!
-//! The queues are served round-robin, so a flood of commands for one tag delays the other tags by
-//! only one command each. Commands of one tag keep their order.
+//! The queues are served round-robin, so a flood of commands for one tag does not queue ahead of
+//! the other tags. Commands of one tag keep their order.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
+use tokio::time::Instant;
 use vnode::request::Request;
 
 use super::mailbox::{Requests, extract};
@@ -46,19 +47,38 @@ impl Backlog {
         self.len += 1;
     }
 
-    /// Removes the oldest command of the tag that is next in the rotation.
-    pub(super) fn pop(&mut self) -> Option<Box<Request>> {
-        let hash = self.rotation.pop_front()?;
-        let Entry::Occupied(mut queue) = self.queues.entry(hash) else {
-            return None;
-        };
-        let command = queue.get_mut().pop_front();
-        match queue.get().is_empty() {
-            true => drop(queue.remove()),
-            false => self.rotation.push_back(hash),
+    /// Queues a command that is older than the queued commands of its tag.
+    pub(super) fn push_front(&mut self, command: Box<Request>) {
+        let queue = self.queues.entry(command.hash).or_default();
+        if queue.is_empty() {
+            self.rotation.push_front(command.hash);
         }
-        self.len -= 1;
-        command
+        queue.push_front(command);
+        self.len += 1;
+    }
+
+    /// Removes the oldest command of the tag that is next in the rotation. Commands that have timed
+    /// out go to `late` instead, and do not use up their tag's turn.
+    pub(super) fn pop(&mut self, now: Instant, late: &mut Requests) -> Option<Box<Request>> {
+        while let Some(hash) = self.rotation.pop_front()
+            && let Entry::Occupied(mut entry) = self.queues.entry(hash)
+        {
+            let queue = entry.get_mut();
+            let before = queue.len();
+            late.extend(std::iter::from_fn(|| {
+                queue.pop_front_if(|one| one.is_late(now))
+            }));
+            let command = queue.pop_front();
+            self.len -= before - queue.len();
+            match queue.is_empty() {
+                true => drop(entry.remove()),
+                false => self.rotation.push_back(hash),
+            }
+            if command.is_some() {
+                return command;
+            }
+        }
+        None
     }
 
     /// Moves the commands that pass `test` to the end of `taken`.

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::request::Request;
 
@@ -159,17 +160,47 @@ impl Mailbox {
     }
 
     /// Begins the vnode's next run of queued requests. Returns the number of requests at the front
-    /// of the mailbox that are known to need no row from disk.
-    pub(super) fn begin_turn(&mut self) -> usize {
+    /// of the mailbox that are known to need no row from disk. Commands that have timed out in the
+    /// backlog go to `late`.
+    #[inline]
+    pub(super) fn begin_turn(
+        &mut self,
+        has_tags: bool,
+        now: Instant,
+        late: &mut Requests,
+    ) -> usize {
         self.quantum.begin_turn();
+        if has_tags && self.cold == 0 && self.requests.len() > self.quantum.get().max(BURST_MAX) {
+            self.spill();
+        }
         if !self.backlog.is_empty() {
-            let ready = self.requests.iter().filter(|one| one.work.is_named());
-            let room = (self.quantum.get() + self.cold).saturating_sub(ready.count());
-            let next = std::iter::from_fn(|| self.backlog.pop());
-            self.requests.extend(next.take(room));
+            self.refill(now, late);
         }
         (self.cold, self.has_loaded) = (0, false);
         std::mem::take(&mut self.checked)
+    }
+
+    /// Moves the commands that arrived before the guest was known to be slow to the backlog.
+    fn spill(&mut self) {
+        let commands = extract(&mut self.requests, |one| one.work.is_named());
+        let newest_first = commands.into_iter().rev();
+        newest_first.for_each(|one| self.backlog.push_front(one));
+        self.checked = 0;
+    }
+
+    /// Fills the next turn with commands from the backlog.
+    fn refill(&mut self, now: Instant, late: &mut Requests) {
+        // The commands that the last turn left over are not in the order of their deadlines.
+        late.append(&mut extract(&mut self.requests, |one| {
+            one.work.is_named() && one.is_late(now)
+        }));
+        if !late.is_empty() {
+            self.checked = 0;
+        }
+        let ready = self.requests.iter().filter(|one| one.work.is_named());
+        let room = (self.quantum.get() + self.cold).saturating_sub(ready.count());
+        let next = std::iter::from_fn(|| self.backlog.pop(now, late));
+        self.requests.extend(next.take(room));
     }
 
     /// Removes the requests of the turn that has begun.

@@ -98,7 +98,7 @@ fn commands_stay_queued_in_order_while_the_vnode_is_reserved_for_a_guest_swap() 
         !cell.has_work(),
         "a cell reserved for a guest swap must not be scheduled"
     );
-    assert!(cell.take().is_none());
+    assert!(cell.take(Instant::now(), &mut Requests::new()).is_none());
     cell.set_held(false);
     assert!(cell.has_work());
     assert_eq!(queued(&cell), [1, 2]);
@@ -163,7 +163,7 @@ fn cancelled_coverage_request_is_dropped_while_the_vnode_is_still_receiving_its_
 fn commands_stay_in_the_mailbox_while_the_vnode_is_not_available_to_the_scheduler() {
     let mut cell = cell();
     cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
-    assert!(cell.take().is_none());
+    assert!(cell.take(Instant::now(), &mut Requests::new()).is_none());
     assert!(cell.has_work());
 }
 

@@ -1,19 +1,22 @@
 //! Tests of the order in which a mailbox runs and refuses the commands of several tags.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proptest::prelude::*;
-use vnode::request::Work;
+use vnode::request::{Consistency, Work};
 
 use super::*;
 use crate::scheduler::cell::tests::request;
 
 const HOT: u64 = 7;
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 fn commands(hash: u64, ids: std::ops::Range<u64>) -> Requests {
     let command = |id| {
         Box::new(Request {
             hash,
+            consistency: Consistency::single(TIMEOUT),
             ..*request(id)
         })
     };
@@ -22,7 +25,7 @@ fn commands(hash: u64, ids: std::ops::Range<u64>) -> Requests {
 
 /// Runs a turn that has time for `count` requests, and returns them.
 fn turn(mailbox: &mut Mailbox, count: usize) -> Requests {
-    mailbox.begin_turn();
+    mailbox.begin_turn(true, Instant::now(), &mut Requests::new());
     let mut taken = mailbox.take_turn();
     let mut left = taken.split_off(count.min(taken.len()));
     mailbox.requeue_checked(&mut left);
@@ -31,13 +34,9 @@ fn turn(mailbox: &mut Mailbox, count: usize) -> Requests {
 
 #[test]
 fn a_flood_for_one_tag_delays_another_tag_by_at_most_three_turns() {
-    for per_turn in [1, 5, 128] {
+    for (per_turn, flood) in [(1, 200), (1, 5000), (5, 200), (5, 5000), (128, 5000)] {
         let mut mailbox = Mailbox::default();
-        mailbox.append(&mut commands(HOT, 0..5000), 10_000, true);
-        // The first turn is planned without knowing how slow the guest is.
-        for _ in 0..256 / per_turn {
-            turn(&mut mailbox, per_turn);
-        }
+        mailbox.append(&mut commands(HOT, 0..flood), 10_000, true);
         for light in 100..110 {
             mailbox.append(&mut commands(light, 0..1), 10_000, true);
             let mut turns = (0..3).map(|_| turn(&mut mailbox, per_turn));
@@ -61,6 +60,7 @@ fn a_full_mailbox_refuses_heavy_tags_and_admits_light_ones() {
         let (mut mailbox, mut refused) = (Mailbox::default(), 0);
         for hash in (0..heavy).cycle().take(100) {
             refused += mailbox.append(&mut commands(hash, 0..50), 1000, true).len();
+            turn(&mut mailbox, 1);
         }
         assert!(refused > 0);
         for light in 100..110 {
@@ -87,12 +87,25 @@ fn commands_of_a_service_without_tags_run_in_arrival_order_up_to_the_limit() {
             .len(),
         1
     );
-    assert!(
-        turn(&mut mailbox, 1000)
-            .iter()
-            .map(|one| one.id)
-            .eq(0..1000)
-    );
+    mailbox.begin_turn(false, Instant::now(), &mut Requests::new());
+    assert!(mailbox.take_turn().iter().map(|one| one.id).eq(0..1000));
+}
+
+#[test]
+fn commands_that_have_timed_out_leave_at_once_and_none_of_them_runs() {
+    let mut mailbox = Mailbox::default();
+    mailbox.append(&mut commands(HOT, 0..1000), 10_000, true);
+    turn(&mut mailbox, 250);
+    let mut patient = commands(1, 0..1);
+    patient.extend(commands(HOT, 1000..1001));
+    for one in &mut patient {
+        one.consistency = Consistency::single(3 * TIMEOUT);
+    }
+    mailbox.append(&mut patient, 10_000, true);
+    let mut late = Requests::new();
+    mailbox.begin_turn(true, Instant::now() + 2 * TIMEOUT, &mut late);
+    assert_eq!(late.len(), 750);
+    assert!(mailbox.take_turn().iter().map(|one| one.id).eq([1000, 0]));
 }
 
 #[test]
