@@ -325,6 +325,7 @@ impl Detector {
         mut leave: mpsc::Receiver<oneshot::Sender<()>>,
     ) {
         self.runtime.later(Duration::ZERO, Due::Announce);
+        let peers = Arc::clone(&self.runtime.peers);
         loop {
             let wake_at = self.runtime.wake_at().unwrap_or_else(Instant::now);
             // Handle packets before timers, so that after a stall the queued answers are read
@@ -337,6 +338,9 @@ impl Detector {
                 }
                 Some(packet) = packets.recv() => self.take(&packet),
                 Some(node) = gone.recv() => self.suspect_exited(&node),
+                // Until a peer hears from a restarted node, it may still declare the previous run
+                // down, and would then fail the commands that it has sent to the new one.
+                () = peers.link_opened() => self.announce(),
                 () = sleep_until(wake_at) => {}
             }
             let now = Instant::now();

@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
@@ -114,6 +114,7 @@ pub struct Peers {
     known: Mutex<BTreeMap<NodeName, Known>>,
     rng: Mutex<SmallRng>,
     gone: mpsc::Sender<NodeName>,
+    opened: Arc<Notify>,
 }
 
 struct Known {
@@ -147,6 +148,7 @@ impl Peers {
             known: Mutex::default(),
             rng: Mutex::new(rng),
             gone,
+            opened: Arc::default(),
         };
         (Arc::new(peers), gone_read)
     }
@@ -173,7 +175,7 @@ impl Peers {
         let reconnect_loop = reconnect::maintain(
             Arc::clone(&self.me),
             Arc::clone(&peer),
-            self.gone.clone(),
+            (self.gone.clone(), Arc::clone(&self.opened)),
             rng,
         );
         let task = tokio::spawn(essential("peer link", reconnect_loop)).abort_handle();
@@ -199,6 +201,11 @@ impl Peers {
     pub fn is_open(&self, node: &NodeName) -> bool {
         self.peer(node)
             .is_some_and(|peer| peer.open_link().is_some())
+    }
+
+    /// Waits until a link has opened since the last call returned. Only one task may call this.
+    pub(crate) async fn link_opened(&self) {
+        self.opened.notified().await;
     }
 
     /// Whether the link to the node has been dialled and is now down.
@@ -251,11 +258,13 @@ impl Peers {
             .map_err(|error| call_error(node, error))
     }
 
-    /// Sends a one-way message if the link is open and has room. While the link is being dialled,
-    /// the latest message waits for it. Other messages are dropped.
+    /// Sends a one-way message if the link is open and has room, and otherwise drops it. Dials the
+    /// link if this is its first use.
     pub fn tell(&self, node: &NodeName, message: &[u8]) {
-        if let Some(peer) = self.peer(node) {
-            peer.tell(message);
+        let Some(peer) = self.peer(node) else { return };
+        match peer.open_link() {
+            Some(link) => drop(link.tell(message)),
+            None => peer.want(),
         }
     }
 

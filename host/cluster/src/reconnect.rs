@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -41,10 +40,6 @@ pub(super) struct Peer {
     /// Signals that the link is needed for the first time, or that the backoff should be skipped.
     dial_now: Notify,
     is_down: AtomicBool,
-    /// The latest one-way message, which waits for the dial in progress. A restarted node announces
-    /// itself with it. Until that arrives, peers may declare the node's previous run down, and fail
-    /// the commands that they have already sent to the new one.
-    unsent: Mutex<Option<Vec<u8>>>,
 }
 
 #[derive(Clone)]
@@ -66,7 +61,6 @@ impl Peer {
             state: watch::Sender::new(State::Unused),
             dial_now: Notify::new(),
             is_down: AtomicBool::new(false),
-            unsent: Mutex::new(None),
         }
     }
 
@@ -93,28 +87,9 @@ impl Peer {
     }
 
     /// Starts the link's first connection attempt, unless one has already been made.
-    fn want(&self) {
+    pub(super) fn want(&self) {
         if matches!(*self.state.borrow(), State::Unused) {
             self.dial_now.notify_one();
-        }
-    }
-
-    /// Sends a one-way message, or keeps it until the dial in progress ends.
-    pub(super) fn tell(&self, message: &[u8]) {
-        self.want();
-        match &*self.state.borrow() {
-            State::Open(link) => drop(link.tell(message)),
-            State::Unused | State::Dialling => *self.unsent.lock() = Some(message.to_vec()),
-            State::Broken(_) => {}
-        }
-    }
-
-    /// Records the result of a dial, and sends or drops the message that waited for it.
-    fn end_dial(&self, state: State) {
-        self.state.send_replace(state);
-        let unsent = self.unsent.lock().take();
-        if let Some(message) = unsent {
-            self.tell(&message);
         }
     }
 
@@ -157,17 +132,18 @@ impl Peer {
 }
 
 /// Maintains the link to a peer until the future is dropped. Whenever the peer closes a stable
-/// link, sends the peer's name to `gone`.
+/// link, sends the peer's name to `gone`. Notifies `opened` whenever the link opens.
 pub(super) async fn maintain(
     me: Arc<Me>,
     peer: Arc<Peer>,
-    gone: mpsc::Sender<NodeName>,
+    (gone, opened): (mpsc::Sender<NodeName>, Arc<Notify>),
     rng: SmallRng,
 ) {
     let task = ReconnectLoop {
         me,
         peer,
         gone,
+        opened,
         rng,
         quiet_until: None,
         logged: None,
@@ -180,6 +156,7 @@ struct ReconnectLoop {
     me: Arc<Me>,
     peer: Arc<Peer>,
     gone: mpsc::Sender<NodeName>,
+    opened: Arc<Notify>,
     rng: SmallRng,
     /// Failed dials are not logged until this time.
     quiet_until: Option<Instant>,
@@ -202,7 +179,8 @@ impl ReconnectLoop {
                 Ok(link) => {
                     let since = Instant::now();
                     (self.quiet_until, self.logged) = (None, None);
-                    self.peer.end_dial(State::Open(Arc::clone(&link)));
+                    self.peer.state.send_replace(State::Open(Arc::clone(&link)));
+                    self.opened.notify_one();
                     let ended = tokio::select! { biased;
                         ended = link.ended() => Some(ended),
                         _ = moved.changed() => None,
@@ -242,7 +220,7 @@ impl ReconnectLoop {
 
     fn mark_broken(&mut self, error: DialError) {
         let why = error.to_string().into();
-        self.peer.end_dial(State::Broken(why));
+        self.peer.state.send_replace(State::Broken(why));
         let is_quiet = self.quiet_until.is_some_and(|until| Instant::now() < until);
         if !is_quiet && self.logged.as_ref() != Some(&error) {
             tracing::warn!(node = %self.peer.name, %error, "cannot connect to the node; retrying");
