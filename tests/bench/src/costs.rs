@@ -19,6 +19,7 @@ use crate::system::{self, Process, output, program};
 
 const BASELINE: &str = "host/benches/costs.txt";
 const KEYS: u64 = 64;
+const BALLAST_VALUE_BYTES: usize = 192 << 10;
 /// How long the benchmark waits after a node joins. For a while after a join, every write to a
 /// causal service does an extra read first.
 const JOIN_SETTLES: Duration = Duration::from_secs(16);
@@ -124,8 +125,20 @@ impl<'a> Counted<'a> {
             started: Instant::now(),
             dumps,
         };
+        counted.add_ballast();
         counted.control("instrumentation on");
         counted
+    }
+
+    /// Stores so much live data that the overwritten rows never make the store reclaim space. Its
+    /// flush would come at a time that varies, and would raise the cost of every later read.
+    fn add_ballast(&self) {
+        let (mut client, value) = (self.nodes[0].client(), "b".repeat(BALLAST_VALUE_BYTES));
+        for key in 0..KEYS {
+            let set = ["kv.SET", &format!("ballast{key}"), &value];
+            let succeeds = || (client.call(&set) == Reply::ok()).then_some(());
+            tests::eventually("a large write to succeed under valgrind", succeeds);
+        }
     }
 
     /// Runs a command on every key, writing the key first if needed. Returns the `Target` with
