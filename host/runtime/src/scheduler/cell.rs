@@ -2,9 +2,9 @@
 //!
 //! A vnode belongs to no thread. An executor that has commands for it takes it out of its cell,
 //! runs them and puts it back. An executor that finds the cell empty leaves its commands in the
-//! mailbox, which is checked when the vnode returns. So a vnode's commands run serially, no executor
-//! waits for another, and a command crosses threads only when two executors want the same vnode at
-//! once.
+//! mailbox, which is checked when the vnode returns. So a vnode's commands run serially, no
+//! executor waits for another, and a command crosses threads only when two executors want the same
+//! vnode at once.
 //!
 //! A cell's state has five independent parts: the vnode's `location`, the node's `ownership` of the
 //! partition, the `reservations`, the `mailbox`, and a `snapshot` of the vnode's status. This file

@@ -122,7 +122,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own,
         node.started_in().as_millis(),
         if coordinator.runtime.cluster.is_orphaned() {
-            "   note: commands are refused, because the cluster membership is lost; run `host status`"
+            "   note: the membership is lost, so commands are refused; run `host status`"
         } else if down > 0 {
             "   note: some vnodes failed to start; run `host status` for the cause"
         } else {
