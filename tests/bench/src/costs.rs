@@ -4,6 +4,7 @@
 mod baseline;
 mod profile;
 
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,11 @@ const BALLAST_VALUE_BYTES: usize = 192 << 10;
 /// How long the benchmark waits after a node joins. For a while after a join, every write to a
 /// causal service does an extra read first.
 const JOIN_SETTLES: Duration = Duration::from_secs(16);
+/// How long the nodes are left idle to measure their periodic work.
+const IDLE_FOR: Duration = Duration::from_secs(2);
+/// A causal read on several nodes queries further replicas if it takes this long, or if it follows
+/// a pause four times as long.
+const HEDGE_AFTER: Duration = Duration::from_millis(25);
 
 /// The benchmark cases. Each has a name, a service, a command and a pipeline depth.
 const ROWS: [(&str, &str, &str, u64); 9] = [
@@ -60,7 +66,12 @@ pub(crate) fn run(bench: &Bench) {
                 DEPOSIT_IN_HTTP => deposit_over_http(&counted.nodes),
                 _ => counted.prepare(service, command),
             };
-            let samples = counted.sample(&name, target, pipeline);
+            let hedges = (service, command) == ("kv", GET) && count > 1;
+            let samples = counted.sample(&name, target, pipeline, hedges && !bench.quick);
+            if samples.is_empty() {
+                println!("{name:30} not counted: this machine was slow enough to hedge reads");
+                continue;
+            }
             println!("{}", baseline.report(&name, &samples));
             risen.extend(baseline.risen(&name, &samples));
             baseline.record(&name, &samples);
@@ -87,6 +98,7 @@ struct Counted<'a> {
     nodes: Nodes,
     started: Instant,
     dumps: tempfile::TempDir,
+    idle: OnceCell<[f64; 2]>,
 }
 
 impl<'a> Counted<'a> {
@@ -124,6 +136,7 @@ impl<'a> Counted<'a> {
             nodes,
             started: Instant::now(),
             dumps,
+            idle: OnceCell::new(),
         };
         counted.add_ballast();
         counted.control("instrumentation on");
@@ -165,14 +178,14 @@ impl<'a> Counted<'a> {
     }
 
     /// Measures the costs per command for the report row `name`, with one sample per round. Keeps
-    /// the callgrind profiles of the last round.
-    fn sample(&self, name: &str, target: Target, pipeline: u64) -> Vec<Counts> {
+    /// the callgrind profiles of the last round. If the command `hedges`, leaves out the rounds
+    /// that were slow enough for that.
+    fn sample(&self, name: &str, target: Target, pipeline: u64, hedges: bool) -> Vec<Counts> {
         let mut session = self
             .bench
             .load(pipeline, KEYS)
             .connections(1)
             .connect(target);
-        // A round is long enough that the executors' periodic work during a dump hardly counts.
         let commands = self.bench.size(if pipeline == 1 { 4 } else { 8 }, 1) * KEYS;
         let kept = self
             .bench
@@ -180,11 +193,13 @@ impl<'a> Counted<'a> {
             .join("profiles")
             .join(name.replace(", ", "-").replace(' ', "-"));
         self.step_through(&mut session, 2 * KEYS, pipeline);
+        let idle = *self.idle.get_or_init(|| self.measure_idle(&kept));
         self.control("zero");
         let round = |_| {
-            let before = self.segments_to_clients();
-            self.step_through(&mut session, commands, pipeline);
+            let (begun, before) = (Instant::now(), self.segments_to_clients());
+            let is_prompt = self.step_through(&mut session, commands, pipeline);
             let profiles = self.dump(&kept);
+            let periodic = idle.map(|per_second| per_second * begun.elapsed().as_secs_f64());
             let [instructions, allocations, calls, writes] = Profile::total(&profiles);
             assert!(
                 instructions > 0.0 && allocations > 0.0,
@@ -192,22 +207,52 @@ impl<'a> Counted<'a> {
                  symbols"
             );
             let messages = writes - (self.segments_to_clients() - before);
-            [instructions, allocations, calls, messages].map(|count| count / commands as f64)
+            let own = [
+                instructions - periodic[0],
+                allocations - periodic[1],
+                calls,
+                messages,
+            ];
+            (is_prompt || !hedges).then(|| own.map(|count| count / commands as f64))
         };
-        (0..self.bench.rounds).map(round).collect()
+        (0..self.bench.rounds).filter_map(round).collect()
+    }
+
+    /// The instructions and allocations per second of idle executors. A slow machine would
+    /// otherwise charge more of this periodic work to each command.
+    fn measure_idle(&self, folder: &Path) -> [f64; 2] {
+        let measure = || {
+            self.control("zero");
+            let begun = Instant::now();
+            std::thread::sleep(IDLE_FOR);
+            let [instructions, allocations, ..] = Profile::total(&self.dump(folder));
+            [instructions, allocations].map(|count| count / begun.elapsed().as_secs_f64())
+        };
+        if self.bench.quick {
+            return [0.0; 2];
+        }
+        // The lower result is the one without occasional work, such as anti-entropy.
+        let (first, second) = (measure(), measure());
+        [first[0].min(second[0]), first[1].min(second[1])]
     }
 
     /// Sends each pipeline only after all nodes have finished the previous one. Two pipelines
-    /// therefore never share an executor pass, a disk sync or a message.
-    fn step_through(&self, session: &mut Session, commands: u64, pipeline: u64) {
+    /// therefore never share an executor pass, a disk sync or a message. Returns whether all were
+    /// too quick for a hedged read.
+    fn step_through(&self, session: &mut Session, commands: u64, pipeline: u64) -> bool {
+        let mut is_prompt = true;
         for _ in 0..commands / pipeline {
+            let begun = Instant::now();
             session.send_in_order(pipeline);
+            is_prompt &= begun.elapsed() < HEDGE_AFTER;
             // Check twice, because a thread may wake another thread that the first check has
             // already seen as idle.
             tests::eventually("the nodes to become idle", || {
                 (self.rests() && self.rests()).then_some(())
             });
+            is_prompt &= begun.elapsed() < 4 * HEDGE_AFTER;
         }
+        is_prompt
     }
 
     fn rests(&self) -> bool {
