@@ -179,6 +179,9 @@ pub fn call_http(request: Http) -> Result<()> {
 }
 
 /// Sends a message to the subscribers of `channel` on all nodes, after the commit and at most once.
+///
+/// # Errors
+/// `BUSY` while the channel's subscribers are far behind.
 pub fn publish(channel: impl AsRef<[u8]>, message: impl AsRef<[u8]>) -> Result<()> {
     apply(Effect::Publish(
         channel.as_ref().into(),

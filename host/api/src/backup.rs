@@ -87,6 +87,32 @@ pub struct ReadQuery {
     pub bytes: Option<u64>,
 }
 
+/// The query parameters for following the changes of a service during a backup.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct ChangesQuery {
+    /// A random id, the same for all steps.
+    pub reader: u64,
+    /// Whether to begin tracking changes, read the next ones, or end.
+    #[param(inline)]
+    pub step: ChangesStep,
+}
+
+/// A step in following the changes of a service.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ChangesStep {
+    /// Starts to track changes.
+    Begin,
+    /// Reads the next changed rows.
+    Next,
+    /// Stops tracking changes.
+    End,
+}
+
 /// The query parameters for loading rows during a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -20,6 +20,8 @@ pub mod node;
 pub mod observe;
 pub mod plan;
 pub mod problem;
+#[doc(hidden)]
+pub mod quotas;
 pub mod ring;
 pub mod rollout;
 pub mod service;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use vnode_api::backup::{Catalog, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest};
+use vnode_api::backup::{
+    Catalog, ChangesQuery, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest,
+};
 
 /// Why a request to the cluster failed, after any retries.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
@@ -36,6 +38,18 @@ pub trait Cluster: Sync {
         query: &ReadQuery,
         position: &[u8],
     ) -> Result<Option<Vec<u8>>, ClusterError>;
+    /// Takes a step in following the changes of a service, and returns an encoded
+    /// [`Page`](crate::format::Page). Returns `None` if the cluster cannot track the changes, or
+    /// has lost some.
+    #[doc(hidden)]
+    fn changes(
+        &self,
+        _service: &str,
+        _query: ChangesQuery,
+        _position: &[u8],
+    ) -> Result<Option<Vec<u8>>, ClusterError> {
+        Ok(None)
+    }
     /// Begins, renews or ends a hold, which pauses the delivery of messages.
     fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError>;
     /// Uploads a component for a restore.

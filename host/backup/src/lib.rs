@@ -9,7 +9,9 @@
 //! - [`lines`] is the JSON Lines format of exports.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
+mod changes;
 mod cluster;
+mod copy;
 mod create;
 mod error;
 pub mod format;

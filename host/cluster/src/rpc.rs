@@ -26,7 +26,7 @@ pub(crate) enum ControlRequest {
     /// Requests the cluster's state, before joining or after losing contact with the leader.
     About,
     /// A request for the vnodes, opaque to this crate.
-    Vnodes(Vec<u8>),
+    Vnodes(#[serde(with = "serde_bytes")] Vec<u8>),
     /// A proposal from a node that cannot reach the leader. The receiver forwards it to the leader.
     /// A proposal is forwarded at most once.
     PassOn(Box<Proposal>),
@@ -56,7 +56,7 @@ pub(crate) enum Answer {
     /// The cluster's state, as known to the responding node.
     About(About),
     /// An encoded response from the node's vnode layer.
-    Vnodes(Vec<u8>),
+    Vnodes(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The request failed, for this reason.
     Failed(String),
     /// The request was rejected because it comes from another recovery epoch (a number that each

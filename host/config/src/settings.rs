@@ -245,7 +245,8 @@ pub const SETTINGS: &[Setting] = &[
         "Maximum commands in flight per connection; above this limit the node stops reading from \
          that connection"),
     setting!("limits.mailbox_commands_max", "mailbox-commands-max", "VNODE_MAILBOX_COMMANDS_MAX", Count<1, 1_000_000>, "N", limits.mailbox_commands_max,
-        "Maximum commands queued for one vnode; exceeding it gives BUSY"),
+        "Maximum commands queued for one vnode, plus an eighth for tags that have few queued; \
+         exceeding it gives BUSY"),
     setting!("limits.reply_bytes_max", "reply-bytes-max", "VNODE_REPLY_BYTES_MAX", Bytes<{ KIB }, { GIB }>, "SIZE", limits.reply_bytes_max,
         "Maximum size of a guest's reply to one command; exceeding it gives TOOBIG"),
     setting!("limits.host_calls_max", "host-calls-max", "VNODE_HOST_CALLS_MAX", Count<1, 1_000_000_000>, "N", limits.host_calls_max,

@@ -122,12 +122,12 @@ groups:
           description: Stop no other node until this alert has cleared.
 
       - alert: VnodeOverloaded
-        expr: rate(vnode_mailbox_rejected_total[1m]) > 0
+        expr: max_over_time(vnode_overloaded[1m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Vnodes on {{ $labels.instance }} keep refusing commands with BUSY.
-          description: '`host status` shows the cause, and `host hot-keys` the busiest keys.'
+          summary: '{{ $labels.instance }} keeps refusing or delaying work ({{ $labels.problem }}).'
+          description: '`host status` on that node shows the cause and the next step.'
 
       - alert: VnodeGuestTraps
         expr: sum by (job, service) (rate(vnode_guest_traps_total[5m])) > 0

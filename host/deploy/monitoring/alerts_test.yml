@@ -339,14 +339,14 @@ tests:
 
   - interval: 15s
     input_series:
-      - series: vnode_mailbox_rejected_total{job="vnode",instance="a"}
-        values: 0x39 1+100x80
+      - series: vnode_overloaded{job="vnode",instance="a",problem="quota_reached"}
+        values: 0x39 1x80
     alert_rule_test:
       - {alertname: VnodeOverloaded, eval_time: 14m}
       - alertname: VnodeOverloaded
         eval_time: 17m
         exp_alerts:
-          - exp_labels: {job: vnode, instance: a, severity: warning}
+          - exp_labels: {job: vnode, instance: a, problem: quota_reached, severity: warning}
             exp_annotations:
-              summary: Vnodes on a keep refusing commands with BUSY.
-              description: '`host status` shows the cause, and `host hot-keys` the busiest keys.'
+              summary: a keeps refusing or delaying work (quota_reached).
+              description: '`host status` on that node shows the cause and the next step.'

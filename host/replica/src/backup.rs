@@ -1,35 +1,37 @@
 //! Reads rows for a backup.
 //!
 //! A span of rows that must be read atomically can be larger than one page. The reader therefore
-//! *watches* the span: each page then also contains the already-read rows that have changed since
-//! the previous page. After every page, the reader has the span's current state up to its cursor.
+//! *watches* the span. After the scan it also gets the rows that have changed since they were read,
+//! until none are left. It then has the state of the span at the time of its last page.
 
-use std::collections::BTreeSet;
-use std::ops::{Bound, ControlFlow, RangeInclusive};
+mod watch;
+
+use std::ops::{Bound, ControlFlow};
 
 use bincode::{Decode, Encode};
-use vnode_store::{Batch, Change, Scan, StoreError};
+use tokio::time::Instant;
+use vnode_ring::ObjectRef;
+use vnode_store::{Batch, Scan, StoreError};
 
+use self::watch::Watch;
 use crate::internal::is_internal;
 use crate::rows::RowStore;
 use crate::{cursor, memo, tasks};
 
 /// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
 const PAGE_BYTES: usize = 64 * 1024;
-/// The maximum bytes of changed rows in one page. If more rows have changed, the page contains only
-/// changed rows and the scan does not advance.
-const CHANGED_BYTES: usize = 1024 * 1024;
-/// The maximum number of backup readers for which a replica tracks changed rows at one time.
-const WATCHES_MAX: usize = 4;
-/// The maximum total size of the row cursors that one backup reader's change tracker may record
-/// between two pages, counting duplicates. A tracker that exceeds the limit is dropped, so an
-/// abandoned tracker cannot grow forever.
-const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// A page of a watched span grows up to this size with the writes since the last page. Each page
+/// waits behind those writes, so small ones would let the writers starve the backup.
+const BUSY_PAGE_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum number of watches of one replica. A backup needs one for each range that the replica
+/// stores, and one more for a large tag.
+const WATCHES_MAX: usize = 32;
 
 /// A request for a page of rows.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Read {
-    /// The cursor at which the page starts, inclusive.
+    /// The cursor at which the page starts, inclusive. With `watch` and from feature level 3 on, an
+    /// empty cursor reads only the changed rows of the whole range that ends at `to_hash`.
     pub from: Vec<u8>,
     /// The hash at which the span ends, inclusive.
     pub to_hash: u64,
@@ -43,38 +45,26 @@ pub struct Read {
 pub struct RowPage {
     /// The next rows, in order.
     pub rows: Vec<u8>,
-    /// The rows before [`Read::from`] that have been changed or deleted since the previous page.
+    /// Rows before [`Read::from`] that have been changed or deleted since they were read.
     pub changed: Vec<u8>,
     /// The cursor of the first row that was not read; `None` at the end of the span.
     pub next: Option<Vec<u8>>,
 }
 
-struct Watch {
-    reader: u64,
-    next_page: u64,
-    span: RangeInclusive<u64>,
-    changed: BTreeSet<Vec<u8>>,
-    noted_bytes: usize,
-}
-
-/// For each backup reader that the replica tracks, the rows that have changed since its previous
-/// page. The least recently used entry comes first.
+/// The watches of a replica. The least recently used comes first.
 #[derive(Default)]
 pub(crate) struct Watches(Vec<Watch>);
 
 impl Watches {
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
-        self.0.retain_mut(|watch| {
-            for Change { row, .. } in batch.changes() {
-                if watch.span.contains(&row.hash) {
-                    let at = cursor::encode(row.hash, row.key);
-                    watch.noted_bytes += at.len();
-                    watch.changed.insert(at);
-                }
-            }
-            watch.noted_bytes <= NOTED_BYTES_MAX
-        });
+        self.0.retain_mut(|watch| watch.note_batch(batch));
+    }
+
+    /// The time until which writers must wait for a backup to catch up with them.
+    #[inline]
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.0.iter().filter_map(Watch::throttled_until).max()
     }
 
     pub(crate) fn clear(&mut self) {
@@ -100,36 +90,26 @@ impl Watches {
         read: &Read,
     ) -> Result<Option<RowPage>, StoreError> {
         let Some((reader, number)) = read.watch else {
-            return scan_rows(store, read).map(Some);
+            return scan_rows(store, read, PAGE_BYTES).map(Some);
         };
         let watch = match (self.take(reader), number) {
-            (_, 0) => Some(Watch {
-                reader,
-                next_page: 0,
-                span: cursor::row(&read.from).hash..=read.to_hash,
-                changed: BTreeSet::new(),
-                noted_bytes: 0,
-            }),
+            (_, 0) => {
+                let size = store.ring_size();
+                let (of_range, _) = size.hash_range(size.range_of(read.to_hash));
+                let first = cursor::decode(&read.from).map_or(of_range, |row| row.hash);
+                Some(Watch::new(
+                    reader,
+                    first..=read.to_hash,
+                    read.from.is_empty(),
+                ))
+            }
             (watch, _) => watch,
         };
         let fits = |watch: &Watch| (watch.next_page, *watch.span.end()) == (number, read.to_hash);
         let Some(mut watch) = watch.filter(fits) else {
             return Ok(None);
         };
-        // Stop tracking the rows at or after `read.from`. The scan has yet to read them, so it will
-        // see their current state.
-        drop(watch.changed.split_off(&read.from));
-        let changed = take_changed_rows(store, &mut watch.changed)?;
-        let mut page = match watch.changed.is_empty() {
-            true => scan_rows(store, read)?,
-            false => RowPage {
-                next: Some(read.from.clone()),
-                ..RowPage::default()
-            },
-        };
-        page.changed = changed.as_bytes().to_vec();
-        watch.next_page += 1;
-        watch.noted_bytes = watch.changed.iter().map(Vec::len).sum();
+        let page = read_watched(store, &mut watch, read)?;
         self.put(watch);
         Ok(Some(page))
     }
@@ -146,21 +126,36 @@ fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
 }
 
-fn take_changed_rows(
-    store: &mut RowStore,
-    changed: &mut BTreeSet<Vec<u8>>,
-) -> Result<Batch, StoreError> {
-    let mut rows = Batch::new();
-    while rows.as_bytes().len() < CHANGED_BYTES
-        && let Some(at) = changed.pop_first()
-    {
-        let row = cursor::row(&at);
-        store.copy_changed(row, |object| !is_transient(row.key, object), &mut rows)?;
-    }
-    Ok(rows)
+fn is_tombstone(object: &[u8]) -> bool {
+    ObjectRef::parse(object).is_ok_and(|object| object.is_deleted())
 }
 
-fn scan_rows(store: &mut RowStore, read: &Read) -> Result<RowPage, StoreError> {
+/// Reads the next page of a watched span. Changed rows come as late as possible, so that a row that
+/// changes many times during the scan is read only once more.
+fn read_watched(
+    store: &mut RowStore,
+    watch: &mut Watch,
+    read: &Read,
+) -> Result<RowPage, StoreError> {
+    let page_bytes = watch.advance().clamp(PAGE_BYTES, BUSY_PAGE_BYTES_MAX);
+    let mut page = RowPage::default();
+    if !read.from.is_empty() {
+        watch.forget_from(&read.from);
+        page = scan_rows(store, read, page_bytes)?;
+    }
+    if page.next.is_some() && !watch.is_half_full() {
+        watch.release_writers();
+        return Ok(page);
+    }
+    page.changed = watch.take_changes(store)?.as_bytes().to_vec();
+    if page.next.is_none() && watch.has_changes() {
+        // The last rows of the span must come with the last changes.
+        (page.rows, page.next) = (Vec::new(), Some(read.from.clone()));
+    }
+    Ok(page)
+}
+
+fn scan_rows(store: &mut RowStore, read: &Read, page_bytes: usize) -> Result<RowPage, StoreError> {
     let scan = Scan {
         from: Bound::Included(cursor::row(&read.from)),
         to_hash: read.to_hash,
@@ -169,7 +164,7 @@ fn scan_rows(store: &mut RowStore, read: &Read) -> Result<RowPage, StoreError> {
     };
     let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
     store.scan(&scan, &mut |row, object| {
-        if bytes >= PAGE_BYTES {
+        if bytes >= page_bytes {
             next = Some(cursor::encode(row.hash, row.key));
             return ControlFlow::Break(());
         }

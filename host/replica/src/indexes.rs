@@ -10,12 +10,12 @@ use vnode_store::{Batch, Store, StoreError};
 use crate::backup::Watches;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
-use crate::internal::deletes_private;
+use crate::internal::{deletes_private, is_internal_key};
 use crate::key_counts::KeyCounters;
 use crate::rows::Observer;
 use crate::stamps::Stamps;
 use crate::tags::TagDigests;
-use crate::tasks::{TaskQueues, is_task};
+use crate::tasks::{TaskQueues, is_record, is_task};
 use crate::trees::Trees;
 use crate::watch::Watched;
 
@@ -34,7 +34,7 @@ pub(crate) struct Indexes {
     watched: Watched,
     /// The number of commits that have deleted private rows.
     private_deletions: u64,
-    /// Whether the batch that is being committed changes a task.
+    /// Whether the batch that is being committed changes a task, or a record of messages.
     changes_tasks: bool,
 }
 
@@ -50,7 +50,9 @@ impl Observer for Indexes {
         let (mut has_deletion, mut has_task) = (false, false);
         for change in batch.changes() {
             has_deletion |= deletes_private(&change);
-            has_task |= is_task(change.row);
+            has_task |= is_internal_key(change.row.key)
+                && (is_task(change.row)
+                    || (change.object).is_some_and(|object| is_record(change.row.key, object)));
             self.expiry.note_change(self.partition, &change);
         }
         self.private_deletions += u64::from(has_deletion);

@@ -61,6 +61,7 @@ pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::range_counters::{RangeCounters, RangeOperation, RangeTotals};
 pub use self::read::{Compared, Digests};
 pub use self::replica::Replica;
+pub use self::room::StorageGate;
 pub use self::rows::SchemasSeen;
 pub use self::stamps::Stamp;
 pub use self::writer::Update;

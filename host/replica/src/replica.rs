@@ -18,7 +18,7 @@ use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
 use crate::tasks::Publication;
-use crate::{KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, Update};
+use crate::{KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, StorageGate, Update};
 
 /// The rows of one partition of one service.
 ///
@@ -162,6 +162,19 @@ impl Replica {
     /// are not given counters.
     pub fn count_ranges_in(&mut self, counters: Arc<RangeCounters>) {
         self.range_counters = Some(counters);
+    }
+
+    /// Makes the replica refuse new data while its service is at its storage quota.
+    #[doc(hidden)]
+    pub fn limit_storage_by(&mut self, gate: Arc<StorageGate>) {
+        self.rows.set_gate(gate);
+    }
+
+    /// Whether the store and the service's quota have room for a row of this size.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_room(&self, row: RowKey<'_>, bytes: usize) -> bool {
+        self.rows.check_room(row, bytes).is_ok()
     }
 
     /// Counts one call that examined `examined` rows and returned or deleted `rows` of them.

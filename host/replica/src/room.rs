@@ -4,12 +4,35 @@
 //! Only value bytes count. If deadlines and causal contexts counted too, a full store would refuse
 //! to set an expiry, or to remove a short member from a collection.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use vnode_ring::ObjectRef;
 use vnode_store::{RowKey, Store, StoreError};
 
 /// The number of bytes by which a value may grow in a full store when it goes from having no
 /// deadline to having one. The allowance lets the guest also record the deadline inside the value.
 const DEADLINE_BYTES: usize = 32;
+
+/// Tells the replicas of a service on one node whether it has reached its storage quota. They then
+/// treat their stores as full.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct StorageGate(AtomicU64);
+
+impl StorageGate {
+    /// Sets the quota that the service has reached, in bytes, or `None` if it has room.
+    pub fn set_reached(&self, quota: Option<u64>) {
+        self.0.store(quota.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
+        match self.0.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            max => Err(StoreError::OverQuota { max }),
+        }
+    }
+}
 
 /// Whether storing these objects would add data.
 #[cold]

@@ -5,12 +5,14 @@
 mod merge;
 
 use std::mem;
+use std::sync::Arc;
 
 use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, VersionRef, encode_successor};
 use vnode_store::{Batch, Change, Commit, Liveness, Page, RowKey, Scan, Store, StoreError, Visit};
 
 pub use self::merge::SchemasSeen;
 use crate::internal::{self, SCHEMA, UNCOUNTED, counted};
+use crate::room::StorageGate;
 use crate::surplus::Holdings;
 use crate::writer::{Update, Writer};
 use crate::{ReplicaError, room};
@@ -40,6 +42,7 @@ pub(crate) struct RowStore {
     is_strong: bool,
     holdings: Holdings,
     store: Box<dyn Store>,
+    gate: Arc<StorageGate>,
     first_dot: vnode_store::Dot,
     writer: Writer,
     /// Changes for the next commit.
@@ -65,6 +68,7 @@ impl RowStore {
             is_strong: false,
             holdings: Holdings::new(ring_size, partition, n, store.as_mut()),
             store,
+            gate: Arc::default(),
             first_dot,
             writer: Writer::new(first_dot),
             staged: Batch::new(),
@@ -114,6 +118,23 @@ impl RowStore {
 
     pub(crate) fn backend(&self) -> &dyn Store {
         self.store.as_ref()
+    }
+
+    pub(crate) fn set_gate(&mut self, gate: Arc<StorageGate>) {
+        self.gate = gate;
+    }
+
+    /// Fails if the service is at its storage quota.
+    #[inline]
+    pub(crate) fn check_quota(&self) -> Result<(), StoreError> {
+        self.gate.check()
+    }
+
+    /// Fails if the store or the service's quota has no room for a guest's row of this size.
+    #[inline]
+    pub(crate) fn check_room(&self, row: RowKey<'_>, bytes: usize) -> Result<(), StoreError> {
+        self.check_quota()?;
+        self.store.check_room(row, bytes)
     }
 
     /// The store, for reads. Writes must go through [`commit`](Self::commit).
@@ -254,7 +275,7 @@ impl RowStore {
         // Check for free space before the commit. A commit that fails for lack of space would also
         // fail the deletes of other commands in the same write batch.
         if live.after
-            && let Err(refusal) = self.store.check_room(row, object_bytes)
+            && let Err(refusal) = self.check_room(row, object_bytes)
         {
             let write = self.staged.changes().last();
             let write = write.and_then(|change| Some((change.row, change.object?)));
@@ -274,7 +295,7 @@ impl RowStore {
         let objects = writes.clone().map(|(row, object, _)| (row, object));
         let mut values = writes.clone().filter(|(.., live)| live.after);
         if let Err(refusal) =
-            values.try_for_each(|(row, object, _)| self.store.check_room(row, object.len()))
+            values.try_for_each(|(row, object, _)| self.check_room(row, object.len()))
             && room::adds_data(self.store.as_mut(), objects)?
         {
             return Err(refusal);

@@ -4,16 +4,19 @@
 //! command's commit. So it is replicated, handed off and resized like the tag's other rows.
 //!
 //! - This file writes tasks, and `task` defines them.
-//! - `index` and `queues` find the tasks that are due, and `agenda` notifies the node's dispatcher.
-//! - `inbox` lets a receiver detect duplicate messages.
+//! - `index`, `queues` and `heads` find the tasks that are due, and `agenda` notifies the node's
+//!   dispatcher.
+//! - `inbox` lets a receiver detect duplicate messages, and `cleanup` removes its old receipts.
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
 //! - `hold` holds messages back during a backup.
 
 mod agenda;
 mod cause;
 mod census;
+mod cleanup;
 #[cfg(test)]
 mod golden;
+mod heads;
 mod hold;
 mod inbox;
 mod index;
@@ -28,10 +31,12 @@ use vnode_ring::ObjectRef;
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Batch, RowKey, Scan};
 
-pub use self::agenda::{Agenda, Schedule};
+pub use self::agenda::{Agenda, NodeState, Schedule};
 pub use self::cause::Cause;
 use self::cause::Descendants;
 pub use self::census::{Call, Census};
+pub use self::cleanup::{CleanupStep, Outboxes, Record, Records};
+pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
 pub(crate) use self::hold::{is_hold, stage_hold};
 pub use self::inbox::{Receipt, Ticket};
@@ -48,6 +53,13 @@ use crate::{ReplicaError, internal};
 
 /// The key of the row that stores the sequence number of a tag's last sent message.
 const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
+
+/// The lowest sequence number that a message gets at this time. It exceeds every number that the
+/// tag had before its last number was [removed](cleanup), so no receiver takes a new message for an
+/// old one.
+fn lowest_seq(now_ms: u64) -> u64 {
+    now_ms.saturating_mul(1024)
+}
 
 /// Identifies one version of a task's row. If the row changes while the task runs, the result of
 /// that run is ignored.
@@ -234,7 +246,7 @@ impl<'a> TaskWriter<'a> {
                         hash,
                         kind: action.kind(),
                         queue: *queue,
-                        seq: self.next_seq(hash, &mut last_seq)?,
+                        seq: self.next_seq(hash, &mut last_seq, now_ms)?,
                         nonce: 0,
                     };
                     // In a strong service, the receiver drops a message whose nonce it has already
@@ -250,6 +262,9 @@ impl<'a> TaskWriter<'a> {
                     (id, Some(action), identity)
                 }
             };
+            if action.is_some() {
+                self.check_quota(id)?;
+            }
             let task = action.map(|action| self.new_task(action.clone(), now_ms));
             changes.insert(id, task.map(|task| Row { task, identity }));
         }
@@ -285,7 +300,7 @@ impl<'a> TaskWriter<'a> {
             Settlement::Discarded => None,
             Settlement::Revived => {
                 if id.kind != Kind::Timer {
-                    id.seq = self.next_seq(id.hash, &mut last_seq)?;
+                    id.seq = self.next_seq(id.hash, &mut last_seq, now_ms)?;
                 }
                 let mut task = self.new_task(found.stored.task.action, now_ms);
                 task.due_ms = task.due_ms.min(Some(now_ms));
@@ -296,13 +311,26 @@ impl<'a> TaskWriter<'a> {
         self.stage_tasks(id.hash, changes, last_seq, now_ms)
     }
 
+    /// Refuses a new task while the service is at its storage quota. A timer may be replaced.
+    fn check_quota(&mut self, id: TaskId) -> Result<(), ReplicaError> {
+        match self.store.check_quota() {
+            Err(refusal) if find_task(self.store, id)?.is_none() => Err(refusal.into()),
+            _ => Ok(()),
+        }
+    }
+
     fn new_task(&self, action: Action, now_ms: u64) -> Task {
         Task::new(action, now_ms, self.store.is_strong())
     }
 
     /// Allocates the next sequence number for a message from this tag. `last` caches the previous
     /// number, which is read from the store on first use.
-    fn next_seq(&mut self, hash: u64, last: &mut Option<u64>) -> Result<u64, ReplicaError> {
+    fn next_seq(
+        &mut self,
+        hash: u64,
+        last: &mut Option<u64>,
+        now_ms: u64,
+    ) -> Result<u64, ReplicaError> {
         let key = LAST_SEQ_KEY;
         let known = match *last {
             None => self
@@ -311,7 +339,8 @@ impl<'a> TaskWriter<'a> {
                 .and_then(|all| values(key, all).max()),
             known => known,
         };
-        Ok(*last.insert(known.unwrap_or(0) + 1))
+        let next = known.map_or(0, |seq| seq.saturating_add(1));
+        Ok(*last.insert(next.max(lowest_seq(now_ms))))
     }
 
     /// Returns a unique number for a task. It is derived from a new dot, and dots are never reused.

@@ -16,6 +16,8 @@ mod id;
 pub mod leases;
 pub mod limits;
 pub mod plan;
+#[doc(hidden)]
+pub mod quotas;
 mod recovery;
 pub mod resize;
 mod services;

@@ -26,6 +26,9 @@ const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long cleanup keeps an uploaded component whose deployment is not in the cluster map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
+/// How many uploads are compiled at once. A compile uses every core and much memory.
+pub(crate) const COMPILES_MAX: usize = 2;
+
 /// The components that are protected from cleanup because a deploy is in progress, by digest. Each
 /// entry has the time at which it was added, and the compiled guest if there is one yet.
 pub(crate) type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
@@ -40,8 +43,13 @@ impl RolloutManager {
         bytes: impl AsRef<[u8]> + Send + 'static,
     ) -> Result<Arc<Guest>, String> {
         let components = Arc::clone(&self.components);
-        let loaded = run_blocking(move || components.load(bytes.as_ref())).await;
-        loaded
+        let slot = Arc::clone(&self.compile_slots).acquire_owned().await;
+        let loaded = run_blocking(move || {
+            // Hold the slot until the compile ends, even if the client has left.
+            let _slot = slot;
+            components.load(bytes.as_ref())
+        });
+        (loaded.await)
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())
     }

@@ -12,10 +12,10 @@
 
 pub mod adopt;
 mod components;
+mod controls;
 pub mod deploy;
 mod differences;
 pub mod driver;
-mod effects;
 mod guard;
 #[doc(hidden)]
 pub mod leases;
@@ -31,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vnode_runtime::Runtime;
 use vnode_wasm::component_store::ComponentStore;
@@ -50,6 +51,8 @@ pub struct RolloutManager {
     /// The digests of the components that the last cleanup kept because they were in use.
     kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
     pinned: Mutex<Pinned>,
+    /// Limits how many uploaded components are compiled at once.
+    compile_slots: Arc<Semaphore>,
     progress: Mutex<AllProgress>,
     /// When this node last renewed each lease.
     renewed: Mutex<BTreeMap<u64, Instant>>,
@@ -66,6 +69,7 @@ impl RolloutManager {
             first_epoch: runtime.view().map().epoch(),
             runtime,
             components,
+            compile_slots: Arc::new(Semaphore::new(components::COMPILES_MAX)),
             pinned: Mutex::default(),
             progress: Mutex::default(),
             renewed: Mutex::default(),

@@ -2,8 +2,11 @@
 //! delivery of guest messages, and stores restored rows. The node keeps no state for this, since
 //! the CLI drives every step.
 //!
-//! [`read`] iterates over the rows of a service, and `merge` combines the rows of causal replicas.
+//! [`read`] iterates over the rows of a service, `changes` reads those that have changed since, and
+//! `merge` combines the rows of causal replicas.
 
+#[doc(hidden)]
+pub mod changes;
 mod merge;
 pub mod read;
 

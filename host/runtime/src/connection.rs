@@ -14,19 +14,20 @@ mod tally;
 mod timings;
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use slab::Slab;
 use tokio::time::Instant;
 use vnode::service::traffic::OVERSHOOT_MAX;
 use vnode_cluster::stream::PeerStream;
-use vnode_protocol::resp::session::Session;
+use vnode_protocol::resp::session::{Session, Subscriber};
 
 use crate::Runtime;
 use crate::connection::state::State;
 use crate::connection::tally::Tally;
 use crate::peer::net::OwnedWriteHalf;
+use crate::pubsub::Subscription;
 use crate::scheduler::inbox::Inbox;
 use crate::signal::Signal;
 
@@ -50,6 +51,8 @@ pub(crate) struct Connection {
     dirty: Cell<bool>,
     /// The executor that this connection should move to.
     pub(crate) moves_to: Cell<Option<usize>>,
+    /// The client's subscription, which its task owns.
+    pub(crate) subscription: RefCell<Weak<Subscription>>,
     /// The executor's inbox, which counts the bytes read and written.
     inbox: Arc<Inbox>,
 }
@@ -180,6 +183,7 @@ impl Connections {
             dispatching: Cell::new(false),
             dirty: Cell::new(false),
             moves_to: Cell::new(None),
+            subscription: RefCell::default(),
             inbox: Arc::clone(&self.inbox),
         });
         entry.insert(Rc::clone(&connection));
@@ -384,5 +388,15 @@ impl Connections {
                 each(&state.session);
             }
         }
+    }
+
+    /// The clients that are subscribed, with their ids.
+    pub(crate) fn subscribers(&self) -> Vec<(u64, Subscriber)> {
+        let subscribers = self.live.iter().filter_map(|(_, connection)| {
+            let subscription = connection.subscription.borrow().upgrade()?;
+            let id = connection.state.borrow().session.client.id;
+            Some((id, subscription.describe()))
+        });
+        subscribers.collect()
     }
 }

@@ -220,13 +220,16 @@ impl Executor {
     pub(crate) fn pass(&mut self) {
         let (dispatcher, now) = (&mut self.dispatcher, Instant::now());
         dispatcher.retry_returned();
+        if dispatcher.queue.has_throttled() {
+            (dispatcher.queue).end_throttles(self.runtime.scheduler.cells(), now);
+        }
         for _ in 0..ROUNDS {
             self.runner.run_due(dispatcher, now);
             // Process the followers' responses after running the vnodes. Each response triggers the
             // next request to that follower, which can then include the vnodes' new writes.
             self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
-            if dispatcher.is_pass_done() {
+            if dispatcher.is_pass_done() || self.runner.is_out_of_time(now) {
                 break;
             }
         }

@@ -36,6 +36,8 @@ pub mod observe;
 mod outbox;
 pub mod peer;
 pub mod pubsub;
+#[doc(hidden)]
+pub mod quotas;
 pub mod registry;
 pub mod replication;
 pub mod router;
@@ -180,6 +182,11 @@ impl Runtime {
     /// The causal services, that is, all services except the strong ones.
     pub fn causal_services(&self) -> impl Iterator<Item = &Arc<Service>> + Clone {
         self.services().filter(|service| !service.is_strong())
+    }
+
+    /// Records that work was refused or delayed.
+    pub(crate) fn note_overload(&self, cause: observe::overloads::Cause) {
+        self.observations.refusals.note_overload(cause);
     }
 
     /// Short for [`ServiceRegistry::at`].

@@ -3,10 +3,12 @@
 //! Nothing here is stored or acknowledged: a publication arrives at most once. Publications of one
 //! tag keep their order as long as the same node runs that tag's commands.
 //!
-//! - `subscription` holds one client's topics, and `queue` the backlog of a client or a peer.
+//! - `subscription` holds one client's topics, and `queue` what waits for a client or a peer.
+//! - `backlog` decides when publishers must wait for a reader.
 //! - `waiters` decides which blocked commands a change wakes.
 //! - [`relay`] sends each notice to every other node.
 
+mod backlog;
 mod queue;
 pub mod relay;
 mod subscription;
@@ -14,28 +16,37 @@ mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
+use tokio::time::Instant;
 use vnode_protocol::resp::glob;
 use vnode_replica::tasks::Publication;
 use vnode_ring::NodeName;
 
 use self::queue::Queue;
+use self::relay::Peer;
 pub use self::subscription::{Received, Subscription, Topic};
 pub(crate) use self::waiters::Identity;
 use self::waiters::{Waiter, Waiters};
+use crate::Runtime;
+use crate::observe::overloads::Cause;
 pub use crate::peer::rpc::payloads::Notice;
 
-/// The subscribers of each topic, by subscription id.
-type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
+/// The name of a channel.
+type Channel = Arc<[u8]>;
+/// The queues of a topic's subscribers, by subscription id.
+type Queues = BTreeMap<u64, Arc<Queue<Received>>>;
+type Subscribers = BTreeMap<Topic, Queues>;
 
 /// This node's subscribers and waiting commands.
 #[derive(Default)]
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
     waiters: Waiters,
-    peers: RwLock<BTreeMap<NodeName, Arc<Queue<Notice>>>>,
+    peers: RwLock<BTreeMap<NodeName, Arc<Peer>>>,
+    /// The number of queues whose readers are behind.
+    behind: Arc<AtomicUsize>,
     subscriptions: AtomicU64,
     published: AtomicU64,
     dropped_subscribers: AtomicU64,
@@ -82,7 +93,10 @@ impl PubSub {
 
     fn broadcast(&self, notice: Notice) -> usize {
         for peer in self.peers.read().values() {
-            if !peer.push(notice.clone(), notice.bytes()) {
+            if !peer
+                .queue
+                .push(notice.clone(), notice.size(), Instant::now())
+            {
                 self.lost_notices.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -97,11 +111,8 @@ impl PubSub {
             Notice::Changed(hash) => return self.waiters.on_change(*hash),
         };
         let subscribers = self.subscribers.read();
-        let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
-        let patterns = subscribers.range(Topic::Pattern(Arc::default())..);
-        let patterns = patterns.filter(|(topic, _)| glob::matches_exactly(topic.name(), channel));
-        let mut receivers = 0;
-        for (topic, queues) in exact.into_iter().chain(patterns) {
+        let (mut receivers, now) = (0, Instant::now());
+        for (topic, queues) in matching(&subscribers, channel) {
             receivers += queues.len();
             for queue in queues.values() {
                 let received = Received {
@@ -109,10 +120,21 @@ impl PubSub {
                     channel: Arc::clone(channel),
                     message: Arc::clone(message),
                 };
-                queue.push(received, notice.bytes());
+                queue.push(received, notice.size(), now);
             }
         }
         receivers
+    }
+
+    /// Whether a subscriber on this node is so far behind that a channel's publishers must wait.
+    #[doc(hidden)]
+    pub fn is_congested_here(&self, channel: &[u8]) -> bool {
+        self.behind.load(Ordering::Relaxed) > 0 && {
+            let (subscribers, channel, now) =
+                (self.subscribers.read(), channel.into(), Instant::now());
+            let mut queues = matching(&subscribers, &channel).flat_map(|(_, all)| all.values());
+            queues.any(|queue| queue.is_congested(&channel, now))
+        }
     }
 
     /// Registers a blocking command for changes of the tags with these hashes.
@@ -133,13 +155,37 @@ impl PubSub {
     }
 }
 
+/// Whether the publishers of a channel must wait for a subscriber on any node, or for a peer.
+pub(crate) fn must_wait(runtime: &Runtime, channel: &[u8]) -> bool {
+    let pubsub = &runtime.pubsub;
+    let is_congested = pubsub.is_congested_here(channel)
+        || (pubsub.peers.read().values()).any(|peer| peer.is_congested(channel));
+    if is_congested {
+        runtime.note_overload(Cause::Channel(channel.into()));
+    }
+    is_congested
+}
+
+/// The topics that match a channel, with their subscribers.
+fn matching<'a>(
+    subscribers: &'a Subscribers,
+    channel: &'a Channel,
+) -> impl Iterator<Item = (&'a Topic, &'a Queues)> {
+    let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
+    let patterns = subscribers.range(Topic::Pattern(Arc::default())..);
+    let patterns = patterns.filter(|(topic, _)| glob::matches_exactly(topic.name(), channel));
+    exact.into_iter().chain(patterns)
+}
+
 impl Notice {
-    /// The approximate size of the notification in a queue, in bytes.
-    fn bytes(&self) -> usize {
+    /// The approximate size of the notification in a queue, in bytes, and its channel.
+    fn size(&self) -> (usize, Option<&Channel>) {
         const OVERHEAD: usize = 64;
         match self {
-            Notice::Published(channel, message) => OVERHEAD + channel.len() + message.len(),
-            Notice::Changed(_) => OVERHEAD,
+            Notice::Published(channel, message) => {
+                (OVERHEAD + channel.len() + message.len(), Some(channel))
+            }
+            Notice::Changed(_) => (OVERHEAD, None),
         }
     }
 }

@@ -126,6 +126,7 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
             None if !service.is_staged() => {}
             Some(entry) if service.is_of(entry) => {
                 service.follow(entry);
+                service.quota().set(map.quota(service.name()));
             }
             _ => {
                 service.retire();

@@ -5,17 +5,20 @@
 //! the outcome to the vnode. If the dispatcher loses a task, the task is offered again when its
 //! lease expires, or by the range's next leader.
 //!
-//! - `slots` limits the concurrent attempts, and `endpoints` shares that limit among endpoints.
+//! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //! - `attempt` tries one task, and `http` makes requests.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
+//! - `cleanup` removes old receipts, and `node_state` connects the replicas to the node.
 
 mod attempt;
 #[doc(hidden)]
 pub mod census;
+mod cleanup;
 pub mod dead_letters;
-mod endpoints;
+mod fair_queue;
 mod http;
+mod node_state;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,11 +34,12 @@ use vnode::service::Service;
 use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
 pub use vnode_replica::tasks::Kind;
-use vnode_replica::tasks::{Backlog, Listing};
-use vnode_ring::service::{Mode, ServiceEvent};
+use vnode_replica::tasks::{Backlog, Listing, digest};
+use vnode_ring::service::{Mode, ServiceEvent, storage_name};
 use vnode_ring::strong::encode;
 use vnode_ring::{MapEvent, PartitionId, View};
 
+use self::attempt::Taken;
 use self::slots::Slots;
 use crate::Runtime;
 use crate::router::submit::{Submission, submit};
@@ -56,17 +60,18 @@ fn lease_ms(kind: Kind) -> u64 {
 /// Runs a dispatcher for each service that may have tasks, for as long as the node runs.
 pub async fn dispatch(runtime: Arc<Runtime>) {
     let (mut views, mut started) = (runtime.router.views(), BTreeSet::new());
-    let mut loops = JoinSet::new();
+    let (mut loops, mut cleaned) = (JoinSet::new(), BTreeSet::new());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
+        let has_senders = runtime.services().any(|one| uses_tasks(&view, one));
         for service in runtime.services() {
-            let entry = view.map().services().get(service.name());
-            let mut versions = service.guest_versions().into_iter();
-            let has_tasks = entry.is_some_and(|entry| {
-                entry.has_tasks || versions.any(|version| version.guest.uses_effects())
-            });
-            if has_tasks && started.insert(service.index) {
-                let of = || (Arc::clone(&runtime), Arc::clone(service));
+            let of = || (Arc::clone(&runtime), Arc::clone(service));
+            node_state::connect(&runtime, service);
+            // A service without tasks of its own can still receive messages.
+            if has_senders && cleaned.insert(service.index) {
+                loops.spawn(cleanup::run(of()));
+            }
+            if uses_tasks(&view, service) && started.insert(service.index) {
                 loops.spawn(record_use(of()));
                 loops.spawn(announce_changes(of()));
                 for kind in Kind::ALL {
@@ -81,6 +86,15 @@ pub async fn dispatch(runtime: Arc<Runtime>) {
             changed = views.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// Whether a service may have tasks.
+pub(crate) fn uses_tasks(view: &View, service: &Service) -> bool {
+    let entry = view.map().services().get(service.name());
+    let mut versions = service.guest_versions().into_iter();
+    entry.is_some_and(|entry| {
+        entry.has_tasks || versions.any(|version| version.guest.uses_effects())
+    })
 }
 
 /// Records in the cluster map that a service may have tasks. The record is needed because tasks can
@@ -136,7 +150,7 @@ pub fn backlog(view: &View, service: &Service) -> Backlog {
 
 async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
-    let slots = Slots::new(&runtime, &service);
+    let slots = Slots::new(&runtime, &service, kind);
     // The ranges whose tasks this node dispatches, each with the time at which the node took it
     // over.
     let mut led = BTreeMap::new();
@@ -199,43 +213,66 @@ async fn poll(
     slots: Arc<Slots>,
 ) -> PartitionId {
     service.agenda.allow_identities(has_identities(&runtime));
-    let listing = match is_paused(&runtime, &service) {
+    let take = TaskRequest::Take(kind, lease_ms(kind));
+    let taken = match is_paused(&runtime, &service) {
         // Index the range's tasks even while dispatching is paused, since the metrics and queue
         // limits need the counts.
         true => (census::of_range(&runtime, &service, range).await).map(|_| Default::default()),
-        false => take_due(&runtime, &service, (range, kind)).await,
+        false => request_tasks(&runtime, &service, (range, kind), &take).await,
     };
-    let (listing, identities) = listing.unwrap_or_else(|_| {
-        let (tasks, more_at_ms) = (Vec::new(), Some(runtime.clock.now_ms() + RETRY_AFTER_MS));
-        (Listing { tasks, more_at_ms }, Vec::new())
-    });
-    let mut identities = identities.into_iter();
-    for task in listing.tasks {
-        let identity = identities.next().flatten();
+    let (tasks, more_at_ms) =
+        taken.unwrap_or_else(|_| (Vec::new(), Some(runtime.clock.now_ms() + RETRY_AFTER_MS)));
+    for taken in tasks {
         // Treat a task as a repeat if it was set before this node took over the range. The previous
         // node may have tried the task without recording the attempt.
-        let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
-        slots.start((task, identity), is_repeat).await;
+        let task = &taken.stored.task;
+        let is_repeat = task.attempts > 0 || task.set_ms < led_since_ms;
+        slots.start(taken, is_repeat).await;
     }
-    if let Some(due_ms) = listing.more_at_ms {
+    if let Some(due_ms) = more_at_ms {
         service.agenda.of(kind).add(range, due_ms);
     }
     range
 }
 
-/// Leases a range's due tasks. For messages, also returns the task identities, which the receivers
-/// need.
-async fn take_due(
+/// Gets tasks of one kind to run from a range, and the time at which to poll it for more.
+async fn request_tasks(
     runtime: &Runtime,
     service: &Service,
     (range, kind): (PartitionId, Kind),
-) -> Result<(Listing, Vec<Option<u64>>), Failure> {
-    let take = encode(&TaskRequest::Take(kind, lease_ms(kind)));
+    what: &TaskRequest,
+) -> Result<(Vec<Taken>, Option<u64>), Failure> {
+    let (what, at_ms) = (encode(what), runtime.clock.now_ms());
     let words: &[&[u8]] = match kind == Kind::Message && has_identities(runtime) {
-        true => &[&take, IDENTITIES],
-        false => &[&take],
+        true => &[&what, IDENTITIES],
+        false => &[&what],
     };
-    identified_listing_of(&request(runtime, service, range, words).await?)
+    let reply = request(runtime, service, range, words).await?;
+    let (listing, identities) = identified_listing_of(&reply)?;
+    let mut identities = identities.into_iter();
+    let tasks = listing.tasks.into_iter().map(|stored| Taken {
+        stored,
+        identity: identities.next().flatten(),
+        at_ms,
+    });
+    Ok((tasks.collect(), listing.more_at_ms))
+}
+
+/// The cluster-wide id of a tag's queue. A service that is purged and redeployed gets new ids.
+fn stream_of(runtime: &Runtime, service: &Service, (hash, queue): (u64, u64)) -> u64 {
+    let view = runtime.view();
+    // Look the service up by storage name, since a later deployment may reuse its plain name.
+    let entry = view.map().services().stored_as(service.storage_name());
+    let cluster = view.map().cluster();
+    let generation = match entry {
+        Some(entry) => entry.sender_generation(cluster),
+        None => cluster.sender_generation(service.generation()),
+    };
+    let queue = [hash, queue].map(u64::to_le_bytes);
+    digest(
+        storage_name(service.name(), generation).as_bytes(),
+        queue.as_flattened(),
+    )
 }
 
 fn is_paused(runtime: &Runtime, service: &Service) -> bool {

@@ -4,7 +4,7 @@
 pub(crate) mod clocks;
 mod effects;
 pub mod gossip;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod readiness;
 mod strong;
 

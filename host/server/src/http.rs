@@ -29,6 +29,7 @@ mod openapi;
 mod placement;
 mod plan;
 mod problem;
+mod quotas;
 mod ring;
 mod rollouts;
 mod serve;
@@ -161,6 +162,8 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(effects::list_effects))
         .routes(routes!(effects::pause_effects))
         .routes(routes!(effects::resume_effects))
+        .routes(routes!(quotas::list_quotas))
+        .routes(routes!(quotas::change_quota))
         .routes(routes!(dead_letters::list_dead_letters))
         .routes(routes!(dead_letters::retry_dead_letter))
         .routes(routes!(dead_letters::delete_dead_letter))
@@ -182,6 +185,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(backups::backup_catalog))
         .routes(routes!(backups::backup_component))
         .routes(routes!(backups::read_rows))
+        .routes(routes!(backups::changes::follow_changes))
         .routes(routes!(backups::hold_messages))
         .routes(routes!(backups::leases::step_lease))
         .routes(routes!(backups::restore::offer_component).layer(component_limit))

@@ -10,6 +10,7 @@ mod cluster;
 mod disk;
 mod effects;
 mod family;
+mod overload;
 mod process;
 mod ranges;
 mod strong;
@@ -196,6 +197,7 @@ impl Collector for NodeCollector {
         certificates::encode(&self.coordinator.health, &mut encoder)?;
         access::encode(&self.coordinator.runtime.access.counts, &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
+        overload::encode(&self.coordinator.runtime, &mut encoder)?;
         ranges::encode(&self.coordinator.runtime, &mut encoder)?;
         cluster::encode(&self.coordinator, &mut encoder)?;
         vnodes::encode(&self.coordinator.runtime, &mut encoder)?;

@@ -22,8 +22,14 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         rollouts,
         ..
     } = node;
-    if let Some(Extension::Clocks) = Extension::decode(request) {
-        return encode_ok(runtime.clock.report());
+    match Extension::decode(request) {
+        Some(Extension::Clocks) => return encode_ok(runtime.clock.report()),
+        Some(Extension::Congested(channels)) => {
+            let channels = channels.iter();
+            let verdicts = channels.map(|channel| runtime.pubsub.is_congested_here(channel));
+            return encode_ok(Vec::from_iter(verdicts));
+        }
+        None => {}
     }
     let request = match from_bytes(request) {
         Ok(request) => request,

@@ -32,7 +32,7 @@ Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy, 4 --wait ran out, 5 refused";
 /// is given.
 #[derive(Debug, Parser)]
 #[command(name = "host", version, after_help = EXAMPLES, max_term_width = 120)]
-#[command(arg = super::trust::arg(), subcommands = [super::effects::command()])]
+#[command(arg = super::trust::arg(), subcommands = super::added::AddedCommand::all())]
 pub struct Cli {
     /// Options of every command.
     #[command(flatten)]

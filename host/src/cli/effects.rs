@@ -13,7 +13,6 @@ use super::rollout::long_timeout_client;
 use super::service_args::name;
 use super::table::Table;
 
-pub(super) const NAME: &str = "effects";
 pub(super) const PATH: &str = "/v1/effects";
 
 #[derive(Debug, Subcommand)]
@@ -33,15 +32,6 @@ pub(super) enum Command {
         #[arg(value_parser = name)]
         service: String,
     },
-}
-
-/// Builds the `host effects` subcommand. It is not a variant of [`super::Command`], because adding
-/// a variant to that public enum would break the released API.
-pub(super) fn command() -> clap::Command {
-    Command::augment_subcommands(clap::Command::new(NAME))
-        .about("Count, pause and resume timers, messages and HTTP requests")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
 }
 
 pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {

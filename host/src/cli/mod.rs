@@ -5,6 +5,7 @@
 //! its HTTP API through `client`.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
+mod added;
 mod args;
 mod backup;
 mod bench;
@@ -29,6 +30,7 @@ mod observe;
 mod output;
 mod plan;
 mod progress;
+mod quota;
 mod recover;
 #[cfg(test)]
 mod reference;
@@ -80,8 +82,8 @@ pub struct Invocation {
     /// The name that the program was started with.
     program: String,
     ca_file: Option<PathBuf>,
-    /// The `host effects` subcommand, which is parsed separately from `cli`.
-    effects: Option<effects::Command>,
+    /// The subcommand, if it is one that `cli` cannot hold.
+    added: Option<added::AddedCommand>,
 }
 
 /// Parses a command line, starting with the program name.
@@ -107,10 +109,8 @@ where
     }
     let program = command.get_bin_name().unwrap_or("host").to_owned();
     let ca_file = trust::ca_file(&matches);
-    let effects = matches.subcommand_matches(effects::NAME);
-    let effects = effects.map(effects::Command::from_arg_matches);
     Ok(Invocation {
-        effects: effects.transpose()?,
+        added: added::AddedCommand::of(&matches)?,
         cli,
         program,
         ca_file,
@@ -124,7 +124,7 @@ impl Invocation {
     /// Fails, without side effects, if a setting is invalid or no guest is named.
     pub fn node(&self) -> anyhow::Result<Option<Box<Config>>> {
         let run = match &self.cli.command {
-            None if self.effects.is_some() => return Ok(None),
+            None if self.added.is_some() => return Ok(None),
             None => &self.cli.run,
             Some(Command::Run(run)) => run,
             Some(_) => return Ok(None),
@@ -178,8 +178,8 @@ impl Invocation {
     }
 
     fn run(&self, session: &mut Session<'_>) -> anyhow::Result<Exit> {
-        if let Some(command) = &self.effects {
-            return effects::run(session, command);
+        if let Some(command) = &self.added {
+            return command.run(session);
         }
         match &self.cli.command {
             None | Some(Command::Run(_)) => Ok(Exit::Ok),

@@ -85,6 +85,15 @@ pub enum StoreError {
         /// The free space, in bytes, that must remain after new data is written.
         headroom: u64,
     },
+    /// The service has used up its storage quota. Reads and deletes still work.
+    #[error(
+        "the service has reached its storage quota of {max} bytes on a node; delete keys, or ask \
+         an admin to raise it with `host quota set`"
+    )]
+    OverQuota {
+        /// The quota in bytes.
+        max: u64,
+    },
     /// The engine was closed.
     #[error("the store is closed because the node is stopping; retry on another node")]
     Closed,

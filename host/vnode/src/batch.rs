@@ -5,6 +5,7 @@
 //! sends the replies. Nothing is applied before the commit. If the call fails before that point,
 //! the vnode can safely run all of its commands again.
 
+mod costs;
 mod settle;
 
 use std::collections::VecDeque;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_wasm::{FrameWriter, GuestError};
 
+use self::costs::Costs;
 pub(crate) use self::settle::Settled;
 use crate::commit::Outbox;
 use crate::failure::Failure;
@@ -31,6 +33,9 @@ const BATCH_COMMANDS_MAX: usize = 128;
 /// calls for this long.
 const UNSHARED_FOR: Duration = Duration::from_secs(1);
 
+/// A call that was interrupted is assumed to have needed this many times its budget.
+const OVERRUN_FACTOR: u32 = 8;
+
 /// The commands of the guest call in progress, and reusable buffers. Each thread that runs vnodes
 /// uses one `Call` for all of them.
 #[derive(Default)]
@@ -43,6 +48,7 @@ pub struct Call {
     /// Divides `staged` by vnode: one entry for each vnode's commands, in the same order as
     /// `staged`.
     parts: VecDeque<Part>,
+    costs: Costs,
     touched: Touched,
     shared_instances: SharedInstances,
     /// Guest versions whose vnodes must not share guest calls, each with the time at which that ban
@@ -70,7 +76,9 @@ struct Part {
 impl Call {
     /// Whether there is no room for another vnode's commands.
     pub fn is_full(&self) -> bool {
-        self.staged.len() >= BATCH_COMMANDS_MAX || self.frames.bytes().len() > BATCH_BYTES_MAX
+        self.staged.len() >= BATCH_COMMANDS_MAX
+            || self.frames.bytes().len() > BATCH_BYTES_MAX
+            || self.costs.is_full()
     }
 
     pub(crate) fn turn(&mut self) -> &mut Turn {
@@ -101,8 +109,8 @@ impl Call {
     /// Moves commands from the mailbox into the pending guest call, after the commands of other
     /// vnodes, and encodes them. Returns whether any command was moved.
     ///
-    /// Stops at the size limits, at a request that `is_batched` rejects, and at a command whose
-    /// keys conflict with an earlier write of this vnode.
+    /// Stops at the limits of a call, at a request that `is_batched` rejects, and at a command
+    /// whose keys conflict with an earlier write of this vnode.
     pub(crate) fn fill(
         &mut self,
         runner: &mut GuestRunner,
@@ -118,6 +126,7 @@ impl Call {
             self.frames.clear();
             self.staged.clear();
             self.mirror.clear();
+            self.costs.clear();
         }
         self.touched.clear();
         let before = self.staged.len();
@@ -148,6 +157,7 @@ impl Call {
                     if runner.has_candidate() {
                         self.mirror.add(runner, &request, budget);
                     }
+                    self.costs.add(&request);
                     self.staged.push_back(request);
                 }
                 // Only this command fails. `write_frame` has removed its partial frame, so the
@@ -171,6 +181,7 @@ impl Call {
         self.staged.get(first).is_none_or(|first| {
             first.commit_key() == next.commit_key()
                 && self.staged.len() < BATCH_COMMANDS_MAX
+                && !self.costs.is_full()
                 && self.frames.bytes().len() + next.words.bytes() <= BATCH_BYTES_MAX
         })
     }
@@ -205,17 +216,20 @@ impl Call {
             }
         };
         instance.state().set_shared(self.parts.len() > 1);
-        let begun = is_timed.then(Instant::now);
+        let begun = (is_timed || self.costs.has_slow()).then(Instant::now);
         let answers = instance.handle_batch((self.frames.bytes(), self.staged.len()), budget);
         instance.state().set_shared(false);
         if !is_own {
             site.serving.note_shared_memory(instance.memory_bytes());
         }
-        if let Some(begun) = begun {
+        let took = begun.map(|begun| begun.elapsed());
+        if let Some(took) = took.filter(|_| is_timed) {
             let commands = self.staged.iter().map(|request| request.command);
-            site.service
-                .guest_stats
-                .record_call(commands, begun.elapsed());
+            site.service.guest_stats.record_call(commands, took);
+        }
+        let overran = matches!(answers, Err(GuestError::Deadline));
+        if let Some(took) = overran.then(|| budget * OVERRUN_FACTOR).or(took) {
+            (self.costs).record(self.staged.iter().map(Box::as_ref), took);
         }
         if is_own && answers.is_err() {
             // Stop the instance: it is unusable after a failed call, regardless of which command

@@ -143,6 +143,17 @@ pub fn refuse_late(
     replies.refuse(*request, &failure);
 }
 
+/// Refuses a command that an overloaded vnode sheds before its timeout, without running it.
+#[doc(hidden)]
+pub fn refuse_shed(request: Box<Request>, replies: &mut Replies, stats: &[CommandStats]) {
+    let failure = Failure::Full {
+        partition: request.partition,
+        why: "more commands arrive than it can run; retry with backoff".into(),
+    };
+    count(stats, &request, Ended::Busy, Instant::now());
+    replies.refuse(*request, &failure);
+}
+
 #[inline]
 fn count(stats: &[CommandStats], request: &Request, ended: Ended, now: Instant) {
     if request.work.is_named()

@@ -8,7 +8,7 @@ use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
-use vnode_wasm::{GuestError, Refusal};
+use vnode_wasm::{GuestError, Refusal, VnodeState};
 
 use crate::stats::Ended;
 
@@ -71,7 +71,7 @@ pub enum Failure {
         /// The store's error message.
         why: String,
     },
-    /// The store is temporarily overloaded.
+    /// The vnode, its store, or a channel on which the command publishes is temporarily overloaded.
     #[error("vnode {partition}: {why}")]
     Full {
         /// The vnode.
@@ -213,6 +213,18 @@ impl Failure {
         }
     }
 
+    /// Converts the error with which a guest has refused a command. If the guest has only passed on
+    /// that a channel is congested, the failure is the host's, so that the command is tried again.
+    pub(crate) fn of_refusal((code, message): (String, String), state: &VnodeState) -> Failure {
+        match code == "BUSY" && state.has_met_congestion() {
+            true => Failure::Full {
+                partition: state.partition(),
+                why: message,
+            },
+            false => Failure::Refused { code, message },
+        }
+    }
+
     /// Parses the error in another vnode's reply.
     pub fn of_answer(answer: &[u8]) -> Failure {
         match Value::parse(answer, &ReplyLimits::default()) {
@@ -226,7 +238,7 @@ impl Failure {
         let why = error.to_string();
         match error {
             StoreError::Busy { .. } => Failure::Full { partition, why },
-            StoreError::OutOfMemory { .. } => Failure::Refused {
+            StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. } => Failure::Refused {
                 code: "OOM".into(),
                 message: why,
             },

@@ -88,6 +88,7 @@ impl<'a> Job<'a> {
         instance: &mut Instance,
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
+        instance.state().forget_congestion();
         instance.with_caller(self.caller, |instance| self.run(instance, budget))
     }
 

@@ -78,6 +78,6 @@ mod vnode;
 pub use vnode_wasm::random::seed;
 
 pub use self::batch::Call;
-pub use self::commit::refuse_late;
+pub use self::commit::{refuse_late, refuse_shed};
 pub use self::figures::Figures;
 pub use self::vnode::{Ran, Vnode};

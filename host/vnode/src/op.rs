@@ -89,6 +89,8 @@ pub(crate) enum Serial<'a> {
     Tasks(Tasks<'a>),
     /// Counts the range's tasks.
     Census,
+    /// An encoded [`CleanupStep`](vnode_replica::tasks::CleanupStep).
+    Cleanup(&'a [u8]),
     /// An encoded [`BackupRequest`](crate::backup::BackupRequest).
     Backup(&'a [u8]),
 }

@@ -18,15 +18,19 @@ use crate::op::codec::wait_reply;
 impl Origin {
     /// Checks whether the command must be skipped, because it has already run or its task has
     /// changed. If so, returns the receipt to report instead. `hash` is the hash of the command's
-    /// first key.
+    /// first key, and `begun_ms` the time at which the command was sent.
     pub(crate) fn earlier_receipt(
         self,
         replica: &mut Replica,
-        hash: u64,
+        (hash, begun_ms): (u64, u64),
     ) -> Result<Option<Receipt>, Failure> {
         Ok(match self {
             Origin::Waiter | Origin::Message(None) => None,
             Origin::Task(task) => (!replica.has_task(task)?).then_some(Ok(())),
+            Origin::Message(Some(_)) if replica.is_stale(begun_ms) => {
+                let why = "the delivery attempt is too old; check the clocks if this continues";
+                return Err(Failure::NotActive(why.into()));
+            }
             Origin::Message(Some(ticket)) => replica.earlier_receipt(hash, &ticket)?,
         })
     }

@@ -52,6 +52,9 @@ impl Outcome {
 
     /// The uncommitted outcome of a typed command. `None` if its writes cannot be read.
     pub(crate) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
+        if state.has_met_congestion() {
+            return None;
+        }
         if reply.is_err() {
             return Some(Outcome::of_reply(reply));
         }
@@ -67,6 +70,7 @@ impl Outcome {
     /// refused. `None` if the store rejected the command's writes, or they cannot be read.
     pub(crate) fn of_done(state: &VnodeState, done: &Done<CoveragePage>) -> Option<Outcome> {
         let (reply, commit) = match done {
+            _ if state.has_met_congestion() => return None,
             Done::Ok(reply, commit) => (reply, commit),
             Done::Refused { code, message } => {
                 return Some(Outcome::of_reply(Err((code.clone(), message.clone()))));

@@ -108,6 +108,7 @@ impl GuestRunner {
         let replica = state.replica_mut();
         replica.schedule_expiry_in(Arc::clone(&service.expiry));
         replica.count_ranges_in(Arc::clone(&service.ranges));
+        replica.limit_storage_by(Arc::clone(service.quota().storage_gate()));
         replica.report_tasks_to(Arc::clone(&service.agenda));
         state.keep_lines_in(Arc::clone(&service.log));
         GuestRunner {

@@ -33,6 +33,9 @@ pub(crate) fn serve(
             runner.commit_staged(|replica| tasks::serve(replica, request, asked))
         }
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
+        Serial::Cleanup(step) => {
+            runner.commit_staged(|replica| tasks::clean_up(replica, request, step))
+        }
         Serial::Backup(encoded) => backup::serve(runner, request, encoded, true),
     }
 }

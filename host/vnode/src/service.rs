@@ -5,6 +5,8 @@
 //! same command in every version.
 
 mod guest_stats;
+#[doc(hidden)]
+pub mod quota;
 pub mod settings;
 pub mod traffic;
 
@@ -26,6 +28,7 @@ pub use vnode_replica::{RangeOperation, RangeTotals};
 
 pub(crate) use self::guest_stats::CallSampler;
 pub use self::guest_stats::GuestStats;
+use self::quota::QuotaMeter;
 use self::traffic::Traffic;
 use crate::guard::Guard;
 use crate::guest_version::{Counters, GuestVersion, consistency};
@@ -64,6 +67,7 @@ pub struct Service {
     pub log: Arc<GuestLog>,
     /// The guest's failures and call times on this node.
     pub guest_stats: GuestStats,
+    quota: QuotaMeter,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
@@ -172,6 +176,7 @@ impl Service {
             guest_stats: GuestStats::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
+            quota: QuotaMeter::new(spec.executors),
             generation: spec.generation,
             storage_name: storage_name(&known.name, spec.generation),
             flags: spec.flags,
@@ -219,6 +224,13 @@ impl Service {
         if self.is_staged() && !is_staged(self.name_in(map)) {
             self.staged.store(false, Ordering::Release);
         }
+    }
+
+    /// The service's quota on this node, and how much of it is used.
+    #[doc(hidden)]
+    #[inline]
+    pub fn quota(&self) -> &QuotaMeter {
+        &self.quota
     }
 
     /// The service's generation in the cluster map; see [`Entry::generation`].

@@ -6,14 +6,14 @@
 
 use bincode::{Decode, Encode};
 use vnode_replica::Replica;
-use vnode_replica::tasks::{Census, Kind, Listing, Settlement, TaskId, TaskVersion};
+use vnode_replica::tasks::{Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::Refusal;
 
 use crate::failure::Failure;
 use crate::op::Tasks;
 #[doc(hidden)]
-pub use crate::op::codec::{CENSUS, IDENTITIES};
+pub use crate::op::codec::{CENSUS, CLEANUP, IDENTITIES};
 use crate::replica::DONE;
 use crate::request::Request;
 
@@ -67,10 +67,27 @@ pub(crate) fn census(replica: &mut Replica, request: &Request) -> Result<Vec<u8>
     Ok([DONE, &encode(&replica.census(request.range)?)].concat())
 }
 
+/// Stages the changes of an encoded cleanup step, and returns its reply.
+pub(crate) fn clean_up(
+    replica: &mut Replica,
+    request: &Request,
+    step: &[u8],
+) -> Result<Vec<u8>, Refusal> {
+    let step = decode(step).ok_or(Refusal::BadRows)?;
+    let answer = replica.stage_cleanup(request.range, &step, request.now_ms)?;
+    Ok([DONE, &answer].concat())
+}
+
+/// Decodes the answer in a vnode's reply to a task request.
+#[doc(hidden)]
+pub fn answer_of<T: Decode<()>>(reply: &[u8]) -> Result<T, Failure> {
+    let answer = reply.strip_prefix(DONE).and_then(decode);
+    answer.ok_or_else(|| Failure::of_answer(reply))
+}
+
 /// Decodes the listing in a vnode's reply.
 pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
-    let listing = answer.strip_prefix(DONE).and_then(decode);
-    listing.ok_or_else(|| Failure::of_answer(answer))
+    answer_of(answer)
 }
 
 /// Decodes a list of tasks and their identities. There are no identities unless the request
@@ -81,11 +98,4 @@ pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<u64>>
         Some(both) => Ok(both),
         None => Ok((listing_of(answer)?, Vec::new())),
     }
-}
-
-/// Decodes the task counts in a vnode's reply; `None` while the range's tasks are being indexed.
-#[doc(hidden)]
-pub fn census_of(answer: &[u8]) -> Result<Option<Census>, Failure> {
-    let census = answer.strip_prefix(DONE).and_then(decode);
-    census.ok_or_else(|| Failure::of_answer(answer))
 }

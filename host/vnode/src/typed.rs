@@ -49,7 +49,8 @@ pub(crate) fn invoke(
     let args: Args<'_> = request.words.args().collect();
     let mut run = || {
         if let (Some((origin, _)), Some(replica)) = (origin, runner.replica())
-            && let Some(receipt) = origin.earlier_receipt(replica, request.hash)?
+            && let Some(receipt) =
+                origin.earlier_receipt(replica, (request.hash, request.now_ms))?
         {
             return Ok(Ok((encode_receipt(&receipt), None)));
         }
@@ -73,9 +74,13 @@ pub(crate) fn invoke(
         match trial.execute(runner, &job, budget) {
             Ok(Done::Ok(reply, commit)) => Ok(Ok((reply.items, commit))),
             Ok(Done::Refused { code, message }) => {
-                let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
-                refusal.write(&mut reply);
-                serial::remember(runner, memo.as_ref(), &reply).and(Err(refusal))
+                let refusal = Failure::of_refusal((code, message), runner.try_state()?);
+                if refusal.is_of_guest() {
+                    let mut reply = Vec::new();
+                    refusal.write(&mut reply);
+                    serial::remember(runner, memo.as_ref(), &reply)?;
+                }
+                Err(refusal)
             }
             Ok(Done::Store(error)) => {
                 // Stop the guest instance, because it may have cached writes that were not applied.

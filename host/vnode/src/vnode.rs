@@ -18,6 +18,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_wasm::{Hook, VnodeState};
 
@@ -32,6 +33,7 @@ use crate::order::Order;
 use crate::replication::Replication;
 use crate::runner::GuestRunner;
 use crate::service::Service;
+use crate::service::quota::CpuTimer;
 use crate::trial::Trial;
 
 /// Time limit for the `terminate` hook of a guest that is being replaced or is idle.
@@ -44,6 +46,8 @@ pub struct Vnode {
     replication: Replication,
     cold: Cold,
     order: Order,
+    /// When the service's CPU quota allows the vnode to run commands again.
+    cpu_free_at: Option<Instant>,
 }
 
 impl Vnode {
@@ -71,6 +75,7 @@ impl Vnode {
             replication: Replication::Causal { has_log: false },
             cold: Cold::default(),
             order: Order::default(),
+            cpu_free_at: None,
         }
     }
 
@@ -186,6 +191,25 @@ impl Vnode {
     /// Stops the vnode's shadow, if it has one.
     pub fn end_shadow(&mut self) {
         self.trial.end_shadow();
+    }
+
+    /// Charges the time since `timer` started to the service's CPU quota.
+    #[doc(hidden)]
+    pub fn charge(&mut self, timer: CpuTimer) {
+        self.cpu_free_at = self.service().quota().charge(timer, Instant::now());
+    }
+
+    /// The time until which the vnode's commands must wait: for the service's CPU quota, or for a
+    /// backup that cannot keep up with them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn throttled_until(&mut self) -> Option<Instant> {
+        let for_backup = self
+            .runner
+            .replica()
+            .and_then(|rows| rows.throttled_until());
+        self.cpu_free_at.take_if(|at| *at <= Instant::now());
+        (self.cpu_free_at).max(for_backup.filter(|at| *at > Instant::now()))
     }
 
     /// Takes a snapshot of the vnode.

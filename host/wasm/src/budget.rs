@@ -44,7 +44,8 @@ impl Budget {
     }
 }
 
-fn thread_cpu_time() -> Duration {
+/// The CPU time that the calling thread has used.
+pub fn thread_cpu_time() -> Duration {
     if vnode_cluster::simulation::is_active() {
         // Report zero CPU time in a simulation, because real time would make runs with the same
         // seed differ.

@@ -36,7 +36,7 @@ mod wasi;
 pub use backtrace::GuestBacktrace;
 pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 #[doc(hidden)]
-pub use budget::Budget;
+pub use budget::{Budget, thread_cpu_time};
 pub use cache::CompileCache;
 #[doc(hidden)]
 pub use command::CommandRef;

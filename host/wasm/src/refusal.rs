@@ -172,7 +172,7 @@ impl Refusal {
             Refusal::Object(vnode_ring::ObjectError::TooManyVersions { .. }) => "TOOBIG",
             Refusal::Effect(EffectError::TooBig(..)) => "TOOBIG",
             Refusal::Effect(EffectError::Backlog) => "BUSY",
-            Refusal::Store(StoreError::OutOfMemory { .. }) => "OOM",
+            Refusal::Store(StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. }) => "OOM",
             _ => "ERR",
         }
     }

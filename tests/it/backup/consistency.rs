@@ -6,7 +6,7 @@ use tests::dice::Dice;
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::{fill, json, kv_node, manifest, rows, under_load};
+use super::{Running, fill, json, kv_node, manifest, rows, under_load};
 use crate::strong::{SMALL, await_in_sync, deploy, in_memory, retry};
 
 const WALLETS: usize = 24;
@@ -158,6 +158,36 @@ fn a_backup_taken_during_wallet_transfers_preserves_the_total_balance() {
         let id = backup["id"].as_str().unwrap();
         node.must(&["backup", "restore", at, "--id", id, "--yes"]);
         assert_eq!(settled_total(&node), WALLETS as i64 * INITIAL_BALANCE);
+    }
+}
+
+#[test]
+fn messages_flow_while_a_backup_reads_their_service() {
+    let (cluster, folder) = (
+        settled_cluster(1, &in_memory()),
+        tempfile::tempdir().unwrap(),
+    );
+    let (node, at) = (cluster.node(1), folder.path().to_str().unwrap());
+    for (name, mode) in [("causal", "causal"), ("strong", "strong")] {
+        deploy(node, "wallet", &["--as", name, "--consistency", mode]);
+    }
+    await_in_sync(&cluster);
+    fill(node, "strong", ("filler", 2000, 1000));
+    // At this rate the backup outlasts the test. It stores each guest before it reads any rows.
+    let _backup = Running::start(node, &["backup", "create", at, "--rate", "1KiB"]);
+    eventually("the backup to begin", || {
+        let mut files = tests::tree(folder.path()).into_iter();
+        files.find(|(path, bytes)| bytes.is_some() && path.to_string_lossy().contains("chunks"))
+    });
+    for count in 1..=20 {
+        for name in ["causal", "strong"] {
+            retry(node, &format!("{name}.DEPOSIT ann 1"));
+            retry(node, &format!("{name}.TRANSFER ann 1 bob"));
+            eventually("the transfer to arrive", || {
+                let balance = retry(node, &format!("{name}.BALANCE bob")).items()[0].int();
+                (balance == count).then_some(())
+            });
+        }
     }
 }
 

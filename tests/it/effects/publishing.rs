@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use tests::eventually;
-use tests::resp::{Client, Protocol, Reply};
+use tests::resp::{Client, Protocol, Reply, line};
 
 use super::{MODES, await_total, couriers, ok, total};
 
@@ -86,7 +86,40 @@ fn a_subscribed_connection_behaves_as_in_redis() {
 }
 
 #[test]
-fn a_subscriber_that_never_reads_is_disconnected_and_delays_no_other_subscriber() {
+fn client_list_shows_subscribers_and_their_backlog() {
+    let cluster = couriers(1, &[]);
+    let [mut admin, mut stalled, mut modern] = [(); 3].map(|()| cluster.node(1).client());
+    modern.run("HELLO 3");
+    modern.run("PSUBSCRIBE other*");
+    assert!(
+        modern
+            .run("CLIENT INFO")
+            .text()
+            .contains("flags=P db=0 sub=0 psub=1")
+    );
+    modern.run("PUNSUBSCRIBE");
+    assert!(
+        modern
+            .run("CLIENT INFO")
+            .text()
+            .contains("flags=N db=0 sub=0 psub=0")
+    );
+
+    stalled.run("SUBSCRIBE c");
+    let publish = format!("PUBLISH c {}", "x".repeat(200_000));
+    let listed = eventually("a backlog", || {
+        admin.run(&publish);
+        let listed = admin.run("CLIENT LIST TYPE pubsub").text().to_owned();
+        (!listed.contains("omem=0")).then_some(listed)
+    });
+    assert_eq!(listed.lines().count(), 1, "{listed}");
+    assert!(listed.contains("flags=P db=0 sub=1 psub=0"), "{listed}");
+    assert_eq!(admin.run("CLIENT KILL TYPE pubsub"), Reply::Int(1));
+    assert_eq!(modern.run("PING").text(), "PONG");
+}
+
+#[test]
+fn a_subscriber_that_never_reads_is_disconnected_and_the_others_get_every_message() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     let [_stalled, mut reading] = [(); 2].map(|()| {
@@ -96,9 +129,42 @@ fn a_subscriber_that_never_reads_is_disconnected_and_delays_no_other_subscriber(
     });
     let say = format!("SAY k c {} 16", "x".repeat(60_000));
     eventually("the stalled subscriber to be dropped", || {
-        ok(node, &say);
+        // The publisher may be refused until the subscriber counts as stalled.
+        let reply = node.client().run(&say);
+        if reply.is_error("BUSY") {
+            return None;
+        }
+        assert_eq!(reply, Reply::ok());
         (0..16).for_each(|_| assert_eq!(next(&mut reading)[2].len(), 60_000));
         (total(&cluster, "vnode_subscribers_dropped_total") == 1.0).then_some(())
     });
     await_total(&cluster, "vnode_subscriptions", 1.0);
+}
+
+#[test]
+fn publishers_slow_down_for_a_subscriber_that_keeps_reading_on_any_node() {
+    const MESSAGES: usize = 1200;
+    let (cluster, text) = (couriers(2, &[]), "x".repeat(200_000));
+    for command in [format!("PUBLISH c {text}"), format!("SAY k c {text} 1")] {
+        std::thread::scope(|scope| {
+            for node in cluster.nodes() {
+                let mut subscriber = node.client();
+                subscriber.run("SUBSCRIBE c");
+                scope.spawn(move || {
+                    for _ in 0..MESSAGES {
+                        assert_eq!(next(&mut subscriber)[2].len(), 200_000);
+                        std::thread::sleep(crate::strong::PACE);
+                    }
+                });
+            }
+            // Together, the messages are about twice what a subscriber's queue can hold.
+            let (mut publisher, mut left) = (cluster.node(1).client(), MESSAGES);
+            while left > 0 {
+                let replies = publisher.pipeline(&vec![line(&command); left.min(20)]);
+                left -= replies.iter().filter(|one| !one.is_error("BUSY")).count();
+                assert_eq!(publisher.run("SAY other quiet word 1"), Reply::ok());
+            }
+        });
+    }
+    assert_eq!(total(&cluster, "vnode_subscribers_dropped_total"), 0.0);
 }

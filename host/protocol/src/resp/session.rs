@@ -26,6 +26,10 @@ pub struct Session {
     /// The user names of the other connections, by connection id. The node supplies them before a
     /// `CLIENT LIST` or `CLIENT KILL` runs.
     pub other_users: BTreeMap<u64, Arc<str>>,
+    /// The connections that are subscribed, by connection id. The node supplies them before a
+    /// `CLIENT` command runs.
+    #[doc(hidden)]
+    pub subscribers: BTreeMap<u64, Subscriber>,
     /// Whether the client has asked for the hash slots, or sent `READONLY` or `READWRITE`.
     #[doc(hidden)]
     pub is_slot_aware: bool,
@@ -64,6 +68,18 @@ pub struct ClientInfo {
     pub no_touch: bool,
 }
 
+/// What CLIENT LIST shows of a connection's subscription.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Subscriber {
+    /// The number of subscribed channels.
+    pub channels: usize,
+    /// The number of subscribed patterns.
+    pub patterns: usize,
+    /// The size of the publications that wait for the client.
+    pub queued_bytes: usize,
+}
+
 /// Which replies are sent, as set by CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replies {
@@ -96,6 +112,7 @@ impl Session {
             follows_multi: false,
             user: None,
             other_users: BTreeMap::new(),
+            subscribers: BTreeMap::new(),
             is_slot_aware: false,
             replies: Replies::All,
             info_details: None,

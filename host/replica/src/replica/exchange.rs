@@ -161,6 +161,14 @@ impl Replica {
         self.indexes.backups.read_rows(&mut self.rows, read)
     }
 
+    /// The time until which commands must wait, because they change rows faster than a backup reads
+    /// the changes. The backup's next read may end the wait earlier.
+    #[doc(hidden)]
+    #[inline]
+    pub fn throttled_until(&self) -> Option<tokio::time::Instant> {
+        self.indexes.backups.throttled_until()
+    }
+
     /// Stops tracking changed rows for a backup reader.
     pub fn unwatch(&mut self, reader: u64) {
         self.indexes.backups.unwatch(reader);

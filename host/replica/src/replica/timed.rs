@@ -4,12 +4,13 @@ use std::mem;
 use std::sync::Arc;
 
 use vnode_ring::PartitionId;
+use vnode_ring::strong::encode;
 use vnode_store::{Page, RowKey, StoreError};
 
 use super::Replica;
 use crate::tasks::{
-    self, Agenda, Cause, Census, Deferred, HoldStep, Kind, Listing, Publication, Receipt,
-    Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
+    self, Agenda, Cause, Census, CleanupStep, Deferred, HoldStep, Kind, Listing, Publication,
+    Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
 };
 use crate::{ExpirySchedule, ReplicaError};
 
@@ -80,6 +81,9 @@ impl Replica {
         (id, step): (u64, HoldStep),
         now_ms: u64,
     ) -> Result<bool, ReplicaError> {
+        if step == HoldStep::End {
+            self.indexes.tasks.agenda().of(Kind::Message).add(range, 0);
+        }
         tasks::stage_hold(&mut self.rows, range, (id, step), now_ms)
     }
 
@@ -92,6 +96,43 @@ impl Replica {
         ticket: &Ticket,
     ) -> Result<Option<Receipt>, ReplicaError> {
         tasks::earlier_receipt(&mut self.rows, hash, ticket)
+    }
+
+    /// See [`NodeState::is_stale`](tasks::NodeState::is_stale).
+    #[doc(hidden)]
+    pub fn is_stale(&self, begun_ms: u64) -> bool {
+        let node = self.indexes.tasks.agenda().node();
+        node.is_some_and(|node| node.is_stale(begun_ms))
+    }
+
+    /// See [`NodeState::is_congested`](tasks::NodeState::is_congested). Never true in a dry run.
+    #[doc(hidden)]
+    pub fn is_congested(&self, channel: &[u8]) -> bool {
+        let node = self.indexes.tasks.agenda().node();
+        node.is_some_and(|node| node.is_congested(channel))
+    }
+
+    /// Stages one step of a range's cleanup, and returns the encoded answer.
+    #[doc(hidden)]
+    pub fn stage_cleanup(
+        &mut self,
+        range: PartitionId,
+        step: &CleanupStep,
+        now_ms: u64,
+    ) -> Result<Vec<u8>, ReplicaError> {
+        let rows = &mut self.rows;
+        Ok(match step {
+            CleanupStep::Outboxes(from) => {
+                encode(&self.indexes.tasks.outboxes(rows, range, *from)?)
+            }
+            CleanupStep::Find { after, before_ms } => {
+                encode(&tasks::find_records(rows, (range, after), *before_ms)?)
+            }
+            CleanupStep::Remove { records, before_ms } => {
+                tasks::stage_record_removals(rows, records, (*before_ms, now_ms))?;
+                Vec::new()
+            }
+        })
     }
 
     /// Stages the result of an attempt to deliver a message, so that duplicates can be detected.

@@ -182,7 +182,7 @@ impl RowStore {
         object: &[u8],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        self.store.check_room(row, object.len())?;
+        self.check_room(row, object.len())?;
         self.stage_values(row, Some(object), now_ms)
     }
 }

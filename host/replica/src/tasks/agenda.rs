@@ -1,8 +1,9 @@
 //! Shared state through which a service's replicas notify the node's task dispatcher. It records
 //! which ranges have tasks due, and which tags have changed while commands were waiting on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -11,6 +12,17 @@ use vnode_ring::PartitionId;
 
 use super::census::Tally;
 use super::{Backlog, Census, Kind};
+
+/// What a replica must know about its node to accept a message or a publication.
+#[doc(hidden)]
+pub trait NodeState: Send + Sync {
+    /// Whether an attempt to deliver a message that began at `begun_ms` is so old that the
+    /// message's receipt may have been removed since.
+    fn is_stale(&self, begun_ms: u64) -> bool;
+
+    /// Whether a channel's subscribers are so far behind that nothing more may be published on it.
+    fn is_congested(&self, channel: &[u8]) -> bool;
+}
 
 /// The timer schedule, shared by the replicas of one service on one node.
 #[derive(Default)]
@@ -23,9 +35,40 @@ pub struct Agenda {
     stores_identities: AtomicBool,
     changed: Mutex<Vec<u64>>,
     has_changed: Notify,
+    /// The ranges that have had no [records](super::cleanup) since their last cleanup began.
+    clean: Mutex<BTreeSet<PartitionId>>,
+    node: OnceLock<Box<dyn NodeState>>,
 }
 
 impl Agenda {
+    /// Connects the service's replicas to their node. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn connect(&self, node: impl NodeState + 'static) {
+        self.node.get_or_init(|| Box::new(node));
+    }
+
+    pub(crate) fn node(&self) -> Option<&dyn NodeState> {
+        self.node.get().map(Box::as_ref)
+    }
+
+    /// Whether a range may have receipts or sequence numbers to remove.
+    #[doc(hidden)]
+    pub fn may_have_records(&self, range: PartitionId) -> bool {
+        !self.clean.lock().contains(&range)
+    }
+
+    /// Marks a range as free of records, until the next [`Agenda::note_records`].
+    #[doc(hidden)]
+    pub fn begin_cleanup(&self, range: PartitionId) {
+        self.clean.lock().insert(range);
+    }
+
+    /// Notes that a range has records.
+    #[doc(hidden)]
+    pub fn note_records(&self, range: PartitionId) {
+        self.clean.lock().remove(&range);
+    }
+
     /// The schedule of one kind of tasks.
     pub fn of(&self, kind: Kind) -> &Schedule {
         match kind {

@@ -19,6 +19,12 @@ pub(super) fn is_receipt(key: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX)
 }
 
+/// The stream whose receipt has this key.
+pub(super) fn stream_of(key: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(key.strip_prefix(KEY_PREFIX)?).ok()?;
+    u64::from_str_radix(digits, 16).ok()
+}
+
 /// Identifies one attempt to deliver a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ticket {

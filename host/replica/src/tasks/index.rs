@@ -13,7 +13,9 @@ use vnode_store::{Batch, Page, Scan};
 
 use super::queues::{Due, Queues, TaskState};
 use super::task::Row;
-use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, find_task, hold, read};
+use super::{
+    Agenda, Call, Census, Kind, Outboxes, StoredTask, TaskId, find_task, hold, is_record, read,
+};
 use crate::rows::RowStore;
 use crate::{ReplicaError, cursor};
 
@@ -71,6 +73,10 @@ impl TaskQueues {
     pub(crate) fn note_batch(&mut self, ring_size: RingSize, batch: &Batch) {
         for change in batch.changes() {
             let Some(id) = TaskId::of_row(change.row) else {
+                if (change.object).is_some_and(|object| is_record(change.row.key, object)) {
+                    self.agenda
+                        .note_records(ring_size.range_of(change.row.hash));
+                }
                 continue;
             };
             let (range, state) = (
@@ -82,8 +88,8 @@ impl TaskQueues {
                     let is_clock_jump = matches!(&state, TaskState::At(due, _) if queues.is_clock_jump(due.since_ms));
                     queues.set(id, state);
                     self.agenda.set_backlog(range, queues.backlog());
-                    let next = queues.next(id.kind);
-                    next.map(|(due_ms, _)| if is_clock_jump { 0 } else { due_ms })
+                    let due_ms = queues.due_ms(id.kind);
+                    due_ms.map(|due_ms| if is_clock_jump { 0 } else { due_ms })
                 }
                 (None, TaskState::At(..)) => Some(0),
                 (None, TaskState::Dead | TaskState::Gone) => None,
@@ -150,7 +156,7 @@ impl TaskQueues {
         if kind == Kind::Message {
             let is_held = hold::is_held(store, range, now_ms)?;
             let index = self.ranges.entry(range).or_default();
-            index.is_behind = is_held || index.is_behind && index.queues.next(kind).is_some();
+            index.is_behind = is_held || index.is_behind && index.queues.due_ms(kind).is_some();
             if is_held {
                 return Ok(Listing {
                     tasks: Vec::new(),
@@ -173,8 +179,20 @@ impl TaskQueues {
             at_ms: now_ms.saturating_add(lease_ms),
             since_ms: now_ms,
         };
-        let lease = |queues: &mut Queues, id| queues.reschedule(id, leased);
-        self.list(store, range, now_ms, |queues| queues.next(kind), lease)
+        let next = |queues: &mut Queues| queues.next(kind, now_ms);
+        let lease = |queues: &mut Queues, id| queues.lease(id, leased);
+        self.list(store, range, now_ms, next, lease)
+    }
+
+    /// A page of the range's queues that have messages; `None` while the index is incomplete.
+    pub(crate) fn outboxes(
+        &mut self,
+        store: &mut RowStore,
+        range: PartitionId,
+        from: Option<TaskId>,
+    ) -> Result<Option<Outboxes>, ReplicaError> {
+        let queues = self.complete_index(store, range)?;
+        Ok(queues.map(|queues| queues.outboxes(from.unwrap_or(TaskId::LOWEST))))
     }
 
     /// Returns the task counts of a range. If the range's task index is incomplete, first advances
@@ -197,7 +215,7 @@ impl TaskQueues {
         after: Option<TaskId>,
     ) -> Result<Listing, ReplicaError> {
         let after = std::cell::Cell::new(after);
-        let next = |queues: &Queues| Some((0, queues.dead_after(after.get()).next()?));
+        let next = |queues: &mut Queues| Some((0, queues.dead_after(after.get()).next()?));
         self.list(store, range, 0, next, |_, id| after.set(Some(id)))
     }
 
@@ -208,7 +226,7 @@ impl TaskQueues {
         store: &mut RowStore,
         range: PartitionId,
         now_ms: u64,
-        next: impl Fn(&Queues) -> Option<(u64, TaskId)>,
+        next: impl Fn(&mut Queues) -> Option<(u64, TaskId)>,
         pass: impl Fn(&mut Queues, TaskId),
     ) -> Result<Listing, ReplicaError> {
         let (mut tasks, mut bytes) = (Vec::new(), 0);

@@ -6,8 +6,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::census::Tally;
+use super::heads::Heads;
 use super::task::SKEW_MAX_MS;
-use super::{Call, Census, Kind, TaskId};
+use super::{Call, Census, Kind, Outboxes, TaskId};
+
+/// How many pending tasks, and how many dead letters, one page of [`Outboxes`] covers.
+const OUTBOX_PAGE_TASKS: usize = 16_384;
 
 /// A task's scheduling state, according to its row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,8 +69,8 @@ impl std::iter::Sum for Backlog {
 #[derive(Default)]
 pub(super) struct Queues {
     pending: BTreeMap<TaskId, (Due, Option<Arc<Call>>)>,
-    /// The first task of each queue. Only these tasks may run.
-    heads: BTreeSet<(Kind, u64, TaskId)>,
+    /// The first task of each queue, by [`Kind`]. Only these tasks may run.
+    heads: [Heads; 3],
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
     pub(super) tally: Tally,
@@ -105,6 +109,12 @@ impl Queues {
         });
     }
 
+    /// Like [`Queues::reschedule`], for a task that starts to run. It uses up its tag's turn.
+    pub(super) fn lease(&mut self, id: TaskId, until: Due) {
+        self.reschedule(id, until);
+        self.heads_mut(id.kind).served(id.hash);
+    }
+
     /// Whether `since_ms`, the time at which a task was scheduled, is so far ahead of `latest_ms`
     /// that the clock may have jumped.
     pub(super) fn is_clock_jump(&self, since_ms: u64) -> bool {
@@ -130,30 +140,38 @@ impl Queues {
     /// Applies `change` to the queue that contains `id`, and then updates that queue's entry in
     /// `heads`.
     fn in_queue<T>(&mut self, id: TaskId, change: impl FnOnce(&mut Queues) -> T) -> T {
-        if let Some(head) = self.head_of(id) {
-            self.heads.remove(&head);
+        if let Some((due_ms, head)) = self.head_of(id) {
+            self.heads_mut(id.kind).remove(due_ms, head);
         }
         let result = change(self);
-        self.heads.extend(self.head_of(id));
+        if let Some((due_ms, head)) = self.head_of(id) {
+            self.heads_mut(id.kind).insert(due_ms, head);
+        }
         result
     }
 
-    fn head_of(&self, id: TaskId) -> Option<(Kind, u64, TaskId)> {
+    fn head_of(&self, id: TaskId) -> Option<(u64, TaskId)> {
         let (head, (due, _)) = self.pending.range(id.queue_bounds()).next()?;
-        Some((head.kind, due.at_ms, *head))
+        Some((due.at_ms, *head))
     }
 
-    /// The due time and id of the next task of this kind to run.
-    pub(super) fn next(&self, kind: Kind) -> Option<(u64, TaskId)> {
-        let lowest = TaskId {
-            hash: 0,
-            kind: Kind::Timer,
-            queue: 0,
-            seq: 0,
-            nonce: 0,
-        };
-        let (found, due_ms, id) = self.heads.range((kind, 0, lowest)..).next()?;
-        (*found == kind).then_some((*due_ms, *id))
+    fn heads_mut(&mut self, kind: Kind) -> &mut Heads {
+        let [timers, messages, requests] = &mut self.heads;
+        match kind {
+            Kind::Timer => timers,
+            Kind::Message => messages,
+            Kind::Http => requests,
+        }
+    }
+
+    /// The time at which a task of this kind may run next.
+    pub(super) fn due_ms(&self, kind: Kind) -> Option<u64> {
+        self.heads.get(kind as usize)?.due_ms()
+    }
+
+    /// The due time and id of the next task of this kind to run; see [`Heads::next`].
+    pub(super) fn next(&mut self, kind: Kind, now_ms: u64) -> Option<(u64, TaskId)> {
+        self.heads_mut(kind).next(now_ms)
     }
 
     /// The length of the queue that contains task `id`, including dead letters.
@@ -164,6 +182,22 @@ impl Queues {
     pub(super) fn dead_after(&self, after: Option<TaskId>) -> impl Iterator<Item = TaskId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.dead.range((from, Bound::Unbounded)).copied()
+    }
+
+    /// A page of the queues that have messages, starting at the task `from`.
+    pub(super) fn outboxes(&self, from: TaskId) -> Outboxes {
+        let pending = || self.pending.range(from..).map(|(id, _)| *id);
+        let dead = || self.dead.range(from..).copied();
+        let ends = [
+            pending().nth(OUTBOX_PAGE_TASKS),
+            dead().nth(OUTBOX_PAGE_TASKS),
+        ];
+        let next = ends.into_iter().flatten().min();
+        let is_in_page = |id: &TaskId| next.is_none_or(|next| *id < next);
+        let ids = (pending().take_while(is_in_page)).chain(dead().take_while(is_in_page));
+        let messages = ids.filter(|id| id.kind == Kind::Message);
+        let queues = messages.map(|id| (id.hash, id.queue)).collect();
+        Outboxes { queues, next }
     }
 
     pub(super) fn census(&self) -> Census {
@@ -233,7 +267,7 @@ mod tests {
                     let mut earlier = of_kind.clone().filter(|(_, other)| other.seq < one.seq);
                     !earlier.any(|(_, other)| (other.hash, other.queue) == (one.hash, one.queue))
                 };
-                prop_assert_eq!(queues.next(id.kind), of_kind.clone().filter(is_head).min());
+                prop_assert_eq!(queues.next(id.kind, 0), of_kind.clone().filter(is_head).min());
                 let dead = model.values().filter(|state| **state == TaskState::Dead).count();
                 prop_assert_eq!(queues.backlog().dead, dead as u64);
                 prop_assert_eq!(queues.backlog().pending[id.kind as usize], of_kind.count() as u64);

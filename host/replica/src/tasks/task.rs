@@ -66,6 +66,14 @@ pub struct TaskId {
 }
 
 impl TaskId {
+    pub(super) const LOWEST: TaskId = TaskId {
+        hash: 0,
+        kind: Kind::Timer,
+        queue: 0,
+        seq: 0,
+        nonce: 0,
+    };
+
     /// The id of a tag's timer.
     pub fn of_timer(hash: u64, name: &[u8]) -> TaskId {
         TaskId {

@@ -7,7 +7,7 @@ use vnode_protocol::descriptor::MergePolicy::LastWrite;
 use vnode_store::Changes;
 
 use super::strong::primary;
-use super::{foreign, object, replica, row, values, write};
+use super::{foreign, object, range, replica, ring, row, values, write};
 use crate::{Read, cursor};
 
 const ROWS: u16 = 24;
@@ -76,4 +76,53 @@ fn restoring_a_row_repeatedly_always_commits_and_keeps_the_newest_value() {
         assert!(replica.commit().unwrap().is_some());
         assert_eq!(values(&mut replica, row(1)), ["2"]);
     }
+}
+
+/// Reads the changes of the whole range.
+fn changes(page: u64) -> Read {
+    Read {
+        from: Vec::new(),
+        to_hash: ring().hash_range(range()).1,
+        watch: Some((7, page)),
+    }
+}
+
+#[test]
+fn a_backup_finishes_against_writers_that_stop_only_when_they_are_throttled() {
+    let (mut source, value) = (primary(), "x".repeat(16 * 1024));
+    let mut rows = (0..1000).cycle().map(row);
+    source.read_rows(&changes(0)).unwrap().unwrap();
+    (rows.by_ref().take(1000)).for_each(|row| write(&mut source, row, Some(&value)));
+    assert_eq!(source.throttled_until(), None);
+    let mut read_bytes = 0;
+    for number in 1.. {
+        let page = source.read_rows(&changes(number)).unwrap().unwrap();
+        read_bytes += page.changed.len();
+        assert!(read_bytes < 2100 * value.len());
+        if page.next.is_none() {
+            break;
+        }
+        for row in rows.by_ref() {
+            write(&mut source, row, Some(&value));
+            if source.throttled_until().is_some() {
+                break;
+            }
+        }
+    }
+    assert_eq!(source.throttled_until(), None);
+}
+
+#[test]
+fn a_causal_delete_reaches_the_backup_even_if_its_tombstone_has_been_collected() {
+    let mut source = replica();
+    write(&mut source, row(1), Some("old"));
+    source.read_rows(&changes(0)).unwrap().unwrap();
+    write(&mut source, row(1), None);
+    let (tombstone, digest) = (object(&mut source, row(1)), source.digest(row(1)).unwrap());
+    source.forget(row(1), digest).unwrap();
+    source.commit().unwrap();
+    assert_eq!(object(&mut source, row(1)), None);
+    let page = source.read_rows(&changes(1)).unwrap().unwrap();
+    let read = Changes::new(&page.changed).map(|change| change.object);
+    assert_eq!(Vec::from_iter(read), [tombstone.as_deref()]);
 }

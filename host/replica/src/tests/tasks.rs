@@ -9,7 +9,8 @@ use vnode_ring::strong::{decode, encode};
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
 use crate::tasks::{
-    Action, Cause, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Task, Ticket,
+    Action, Cause, CleanupStep, Deferred, HoldStep, Invocation, Kind, Records, Settlement,
+    StoredTask, Task, Ticket,
 };
 use crate::{MEMO_RETENTION, Memo, Replica};
 
@@ -381,4 +382,43 @@ fn rerunning_a_command_resends_its_message_with_the_same_task_identity_but_a_new
     });
     assert_eq!(first.0, second.0);
     assert_ne!(first.1, second.1);
+}
+
+#[test]
+fn cleanup_removes_only_records_that_are_still_old_and_later_messages_get_higher_numbers() {
+    let (mut replica, before_ms) = (primary(), NOW_MS + 1000);
+    defer(&mut replica, &[message(1, "first")]);
+    let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
+    settle(&mut replica, &first, Settlement::Succeeded, NOW_MS);
+    let ticket = |stream| Ticket {
+        stream,
+        seq: 1,
+        nonce: 1,
+        attempt: 0,
+    };
+    let receive = |replica: &mut Replica, stream, now_ms| {
+        let of = (row(2).hash, &ticket(stream));
+        replica.stage_receipt(of, &Ok(()), now_ms).unwrap();
+        replica.commit().unwrap();
+    };
+    receive(&mut replica, 10, NOW_MS);
+    receive(&mut replica, 11, NOW_MS);
+
+    let after = Vec::new();
+    let found = replica.stage_cleanup(range(), &CleanupStep::Find { after, before_ms }, 0);
+    let records = decode::<Records>(&found.unwrap()).unwrap().old;
+    let streams = Vec::from_iter(records.iter().map(|record| record.stream()));
+    assert_eq!(streams, [None, Some(10), Some(11)]);
+    receive(&mut replica, 11, before_ms);
+    let remove = CleanupStep::Remove { records, before_ms };
+    replica.stage_cleanup(range(), &remove, before_ms).unwrap();
+    replica.commit().unwrap();
+    let receipts = [10, 11].map(|stream| replica.earlier_receipt(row(2).hash, &ticket(stream)));
+    assert_eq!(receipts.map(Result::unwrap), [None, Some(Ok(()))]);
+
+    let second = [message(1, "second")];
+    (replica.stage_deferred((row(1).hash, None), &second, before_ms)).unwrap();
+    replica.commit().unwrap();
+    let second = take(&mut replica, Kind::Message, before_ms).remove(0);
+    assert!(second.version.id.seq > first.version.id.seq + 1);
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::effects::PausedEffects;
 use super::leases::{LeaseEvent, Leases};
+use super::quotas::{Quota, Quotas};
 use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
@@ -30,6 +31,8 @@ pub enum Extension {
     Lease(LeaseEvent),
     /// An operator pauses the effects of a service, or resumes them.
     EffectsPaused(String, bool),
+    /// An admin changes the quota of a service. `None` keeps a limit, and 0 removes it.
+    QuotaChanged(String, Quota),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -42,6 +45,8 @@ pub(super) struct Extended {
     pub(super) leases: Leases,
     /// See [`ClusterMap::has_paused_effects`].
     pub(super) paused_effects: PausedEffects,
+    /// See [`ClusterMap::quota`].
+    pub(super) quotas: Quotas,
 }
 
 impl ClusterMap {
@@ -51,6 +56,7 @@ impl ClusterMap {
             Extension::MemberAlive(member) => self.mark_alive(member),
             Extension::Lease(event) => self.apply_lease_event(&event)?,
             Extension::EffectsPaused(service, paused) => self.pause_effects(&service, paused)?,
+            Extension::QuotaChanged(service, change) => self.change_quota(&service, change)?,
         }
         Ok(())
     }

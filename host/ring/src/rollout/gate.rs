@@ -88,6 +88,15 @@ impl Sample {
         Some(bound.copied().unwrap_or(0))
     }
 
+    /// The number of commands that have certainly taken longer than `micros`.
+    fn slower_than(&self, micros: u64) -> u64 {
+        let lower_bounds = DURATION_BUCKETS_US
+            .iter()
+            .zip(self.durations.iter().skip(1));
+        let slower = lower_bounds.filter(|(bound, _)| **bound >= micros);
+        slower.map(|(_, count)| count).sum()
+    }
+
     fn p99_bucket(&self) -> Option<usize> {
         let counted: u64 = self.durations.iter().sum();
         let mut below = 0;
@@ -157,7 +166,8 @@ pub struct Thresholds {
     pub errors_per_mille: u64,
     /// The allowed p99 duration, in percent of the old version's p99. The limit is compared with
     /// the lower bound of the histogram bucket that contains the new version's p99. A p99 of up to
-    /// a millisecond is always allowed.
+    /// a millisecond is always allowed. A rollback also requires more than `2 * expected + 10`
+    /// commands above the limit, where `expected` is the count at the old version's rate.
     pub p99_percent: u64,
     /// The linear memory that an instance of the new version may use, in percent of the memory
     /// limit. If an instance of the old version uses more, that amount is allowed instead. Not
@@ -184,9 +194,9 @@ pub enum Verdict {
 /// The minimum number of commands that each version must run before errors and durations are
 /// compared, regardless of the thresholds.
 const JUDGED_MIN: u64 = 20;
-/// The number of errors or traps that is tolerated in addition to twice the count expected at the
-/// old version's rate. The margin absorbs random noise: each stage is checked hundreds of times,
-/// and one failed check causes a rollback.
+/// The number of errors, traps or slow commands that is tolerated in addition to twice the count
+/// expected at the old version's rate. The margin absorbs random noise: each stage is checked
+/// hundreds of times, and one failed check causes a rollback.
 const NOISE_MARGIN: u64 = 10;
 /// A p99 below this many microseconds never causes a rollback, because the lower histogram buckets
 /// are too narrow for small samples.
@@ -232,7 +242,10 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     }
     if let Some(usual) = old.p99_us().filter(|_| compares) {
         let most = (usual.saturating_mul(thresholds.p99_percent) / 100).max(FAST_US);
-        if new.p99_above_us().is_some_and(|above| above >= most) {
+        // A pause or a busy machine delays a few commands of both versions, which can be over one
+        // percent of a small sample.
+        let more = has_more(new, old, |sample| sample.slower_than(most));
+        if more && new.p99_above_us().is_some_and(|above| above >= most) {
             return Verdict::Breach(format!(
                 "the new version's p99 command duration is {}, compared with {usual} us for the \
                  old version",
@@ -249,7 +262,37 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
 /// Whether the counter that `of` selects is greater than `2 * expected + NOISE_MARGIN` in the new
 /// version. `expected` is the value that the counter would have at the old version's rate per
 /// command.
-fn has_more(new: &Sample, old: &Sample, of: fn(&Sample) -> u64) -> bool {
+fn has_more(new: &Sample, old: &Sample, of: impl Fn(&Sample) -> u64) -> bool {
     let certain = u128::from(of(new).saturating_sub(NOISE_MARGIN));
     certain * u128::from(old.commands) > 2 * u128::from(of(old)) * u128::from(new.commands)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_that_delays_commands_of_both_versions_is_no_breach() {
+        let paused = |commands: u64, delayed: u64| {
+            let mut durations = Sample::default().durations;
+            (durations[1], durations[12]) = (commands - delayed, delayed);
+            Sample {
+                commands,
+                durations,
+                ..Sample::default()
+            }
+        };
+        let thresholds = Thresholds {
+            commands_min: 100,
+            traps_per_mille: 0,
+            errors_per_mille: 1,
+            p99_percent: 150,
+            memory_percent: 80,
+        };
+        let verdict = |new, old| judge(&new, &old, &thresholds);
+        assert_eq!(verdict(paused(100, 3), paused(6000, 47)), Verdict::Good);
+        assert_eq!(verdict(paused(4000, 48), paused(4000, 36)), Verdict::Good);
+        let slow = verdict(paused(100, 30), paused(6000, 47));
+        assert!(matches!(slow, Verdict::Breach(_)));
+    }
 }

@@ -25,6 +25,7 @@ use super::call_range;
 use super::merge::{append, merge};
 use crate::replication::replicas::{self, To};
 use crate::replication::state::Survey;
+use crate::tasks::uses_tasks;
 use crate::{Runtime, join_all};
 
 /// The time limit for reading one page of rows. When it expires, the page is returned even if it is
@@ -50,8 +51,8 @@ struct OpenSpan {
 }
 
 /// A vnode of a causal service from which a backup reads rows.
-#[derive(Clone, Debug, Encode, Decode)]
-struct Source {
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Source {
     node: String,
     partition: u16,
     is_owner: bool,
@@ -198,12 +199,13 @@ impl Walk<'_> {
         if let Some(hash) = cut.filter(|_| rows.is_empty()) {
             return Ok(Some(Position::opening(hash, hash)));
         }
+        // Tombstones are normally left out of a backup. They are included where corrections may
+        // follow, so that one from a lagging replica cannot resurrect a row.
+        let keeps_tombstones =
+            at.open.is_some() || self.reader.is_some() && uses_tasks(&view, self.service);
         for (row, object) in &rows {
-            // Tombstones are normally left out of a backup. They are included while a tag is read
-            // over several pages, so that a later page from a lagging replica cannot resurrect the
-            // row.
             let is_dead = |object| ObjectRef::parse(object).is_ok_and(|one| one.is_deleted());
-            if at.open.is_some() || !object.as_deref().is_some_and(is_dead) {
+            if keeps_tombstones || !object.as_deref().is_some_and(is_dead) {
                 append(&mut out.rows, *row, object.as_deref());
             }
         }
@@ -228,7 +230,11 @@ impl Walk<'_> {
     }
 
     /// The vnodes that are up and may have rows of a causal range.
-    fn sources(&self, view: &View, range: PartitionId) -> Result<Vec<Source>, ReadError> {
+    pub(super) fn sources(
+        &self,
+        view: &View,
+        range: PartitionId,
+    ) -> Result<Vec<Source>, ReadError> {
         let survey = match (self.service.mode(), self.survey) {
             (Mode::Strong, _) => return Ok(Vec::new()),
             (Mode::Causal, Some(survey)) if view.map().resize().is_none() => survey,
@@ -259,7 +265,7 @@ impl Walk<'_> {
     }
 
     /// Reads one page from each source.
-    async fn read(
+    pub(super) async fn read(
         &self,
         view: &View,
         range: PartitionId,
@@ -291,7 +297,7 @@ impl Walk<'_> {
 
     /// Sends the request to every source vnode. Returns each response, with a flag that is true if
     /// the response came from an owner.
-    async fn call_sources(
+    pub(super) async fn call_sources(
         &self,
         range: PartitionId,
         sources: &[Source],
@@ -346,7 +352,7 @@ impl Walk<'_> {
 impl Source {
     /// Whether this vnode's node is still up in `view`, and is still in the same role (owner or
     /// fallback).
-    fn is_valid_in(&self, view: &View) -> bool {
+    pub(super) fn is_valid_in(&self, view: &View) -> bool {
         let partition = PartitionId::from_id(self.partition);
         NodeName::new(&self.node).is_ok_and(|node| {
             view.is_up(&node)

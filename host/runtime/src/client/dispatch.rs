@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use vnode::args::CommandArgs;
 use vnode::request::{ReplyTo, Work};
+use vnode::service::Ended;
 use vnode::trace::traced;
 use vnode_access::Credentials;
 use vnode_protocol::descriptor::CommandSpec;
@@ -240,9 +241,13 @@ impl Task {
                 held.map_or_else(Reply::from, Reply::Whole)
             }
             Waits::Vnodes(NodeCommand::Watch) => self.watch(&words).await,
-            Waits::Vnodes(command @ (NodeCommand::Publish | NodeCommand::SlowLog)) => Reply::Whole(
-                node_commands::run(&self.runtime, &*self.info, command, &words),
-            ),
+            Waits::Vnodes(command @ (NodeCommand::Publish | NodeCommand::SlowLog)) => {
+                if matches!(command, NodeCommand::Publish) {
+                    self.await_room_on(words.get(1)).await;
+                }
+                let reply = node_commands::run(&self.runtime, &*self.info, command, &words);
+                Reply::Whole(reply)
+            }
             Waits::Transaction => {
                 let timer = Box::new(SlowTimer::of_transaction(words));
                 Box::pin(self.exec(silent)).await;
@@ -380,7 +385,12 @@ impl Task {
             users.extend(user.map(|user| (client.id, user)));
             clients.push(client);
         }
-        self.connection.state.borrow_mut().session.other_users = users;
+        let subscribers = query_executors(&self.runtime, |executor| {
+            executor.connections().subscribers()
+        });
+        let subscribers = subscribers.await.into_iter().flatten().collect();
+        let session = &mut self.connection.state.borrow_mut().session;
+        (session.other_users, session.subscribers) = (users, subscribers);
         clients.sort_by_key(|client| client.id);
         clients
     }
@@ -444,6 +454,10 @@ impl Task {
         let (Some(service), Some(spec)) = (service, command_table.spec(target)) else {
             return self.answer(route::no_such_command().into(), silent);
         };
+        if let Err(failure) = route::admit(&self.runtime, service, 1) {
+            self.runtime.registry.count_answer(target, Ended::Busy);
+            return self.answer(failure.into(), silent);
+        }
         let bytes = words.bytes();
         if spec.writes() {
             service.traffic.saw_value(bytes);

@@ -1,8 +1,10 @@
 //! Authentication of a RESP connection: `AUTH`, the check of each command, and revocation.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode_access::{Caller, Credentials, LoginError};
@@ -17,11 +19,30 @@ use vnode_ring::access::Users;
 use crate::Runtime;
 use crate::client::{Task, permissions};
 use crate::connection::login::Login;
+use crate::observe::overloads::Cause;
 use crate::registry::command_table::CommandTable;
 use crate::router::once::Token;
 use crate::router::options::{self, WithOptions};
 use crate::router::reply::Reply;
 use crate::scheduler::inbox::Message;
+
+/// A successful login that takes this long has waited for other password checks.
+const DELAYED_AFTER: Duration = Duration::from_secs(1);
+
+/// Checks a client's credentials, and notes an overload if a valid login had to wait.
+#[doc(hidden)]
+pub async fn log_in(
+    runtime: &Runtime,
+    credentials: &Credentials,
+    address: IpAddr,
+) -> Result<Caller, LoginError> {
+    let begun = Instant::now();
+    let caller = runtime.access.log_in(credentials, address).await?;
+    if begun.elapsed() > DELAYED_AFTER {
+        runtime.note_overload(Cause::Logins);
+    }
+    Ok(caller)
+}
 
 /// Whether a command may run. If not, appends an error reply to `out`.
 #[inline]
@@ -120,7 +141,7 @@ impl Task {
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |one: SocketAddr| one.ip());
         let mut reply = Vec::new();
         match self
-            .meanwhile(self.runtime.access.log_in(credentials, address))
+            .meanwhile(log_in(&self.runtime, credentials, address))
             .await
         {
             Ok(caller) => {

@@ -1,13 +1,14 @@
 //! Redis-compatible `(P)SUBSCRIBE` and `(P)UNSUBSCRIBE`, and the delivery of published messages.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use vnode::args::CommandArgs;
 use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::{Protocol, write};
 
 use crate::client::Task;
-use crate::pubsub::{Received, Subscription, Topic};
+use crate::pubsub::{self, Received, Subscription, Topic};
 
 /// The commands that a subscribed RESP2 client may send. Others are refused, because the client
 /// could not distinguish their replies from published messages.
@@ -20,7 +21,28 @@ const ALLOWED: [&str; 6] = [
     "reset",
 ];
 
+/// How often a waiting publisher checks whether its channel has room.
+const RECHECK_EVERY: Duration = Duration::from_millis(5);
+
 impl Task {
+    /// Waits until the client may publish on a channel. No further requests are read meanwhile.
+    pub(super) async fn await_room_on(&self, channel: &[u8]) {
+        while pubsub::must_wait(&self.runtime, channel)
+            && !self.runtime.router.is_draining()
+            && !self.has_left()
+        {
+            // Keep forwarding publications, because this client may be the slow subscriber.
+            let pause = Box::pin(async {
+                tokio::select! {
+                    biased;
+                    () = tokio::time::sleep(RECHECK_EVERY) => {}
+                    () = self.forward_publications() => {}
+                }
+            });
+            self.meanwhile(pause).await;
+        }
+    }
+
     /// The client's subscription, if the client is subscribed to any channel or pattern.
     pub(super) fn subscription(&self) -> Option<Rc<Subscription>> {
         self.subscription.borrow().clone()
@@ -34,6 +56,12 @@ impl Task {
             self.subscription.take();
         }
         let mut state = self.connection.state.borrow_mut();
+        // `CLIENT INFO` shows the subscription. Any other command may end it.
+        let id = state.session.client.id;
+        match self.subscription().filter(|_| name == "client") {
+            Some(own) => state.session.subscribers.insert(id, own.describe()),
+            None => state.session.subscribers.remove(&id),
+        };
         if state.session.protocol() == Protocol::Resp3 || ALLOWED.contains(&name.as_str()) {
             return false;
         }
@@ -93,6 +121,7 @@ impl Task {
             state.reply(|out| confirm(out, Some(topic)));
         }
         let is_subscribed = subscription.count() > 0;
+        (self.connection.subscription).replace(Rc::downgrade(&subscription));
         self.subscription
             .replace(is_subscribed.then_some(subscription));
     }
@@ -109,7 +138,11 @@ impl Task {
         let protocol = state.session.protocol();
         match batch {
             Some(batch) => state.reply(|out| batch.iter().for_each(|one| push(out, one, protocol))),
-            None => state.drop_replies(),
+            None => {
+                let address = &state.session.client.addr;
+                tracing::warn!(%address, "disconnected a subscriber that was too slow");
+                state.drop_replies();
+            }
         }
         drop(state);
         // Flush now, so that a client that is not reading is detected before the next batch.

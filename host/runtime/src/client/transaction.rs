@@ -217,6 +217,11 @@ impl Task {
     /// Runs the queued commands and answers `EXEC`.
     pub(super) async fn exec(&self, silent: bool) {
         let (queue, table) = (self.end_transaction(), self.command_table());
+        for (target, words) in &queue.commands {
+            if matches!(target, Target::Builtin(builtin) if builtin.name == "publish") {
+                self.await_room_on(words.get(1)).await;
+            }
+        }
         let protocol = self.connection.state.borrow().session.protocol();
         let mut out = Vec::new();
         match self.commit(&queue, &table).await {

@@ -22,6 +22,7 @@ use super::delivery::Delivery;
 use super::parked::Parked;
 use super::run_queue::RunQueue;
 use crate::Runtime;
+use crate::observe::overloads::Cause;
 use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
 use crate::router::deferred::Deferred;
@@ -123,6 +124,9 @@ impl Dispatcher {
     #[inline]
     pub(super) fn on_rejected(&mut self, rejected: Rejected) {
         for request in rejected.too_many {
+            if !rejected.is_paused {
+                self.note_overload(&request);
+            }
             self.refuse_busy(request);
         }
         for request in rejected.elsewhere {
@@ -276,10 +280,13 @@ impl Dispatcher {
         refuse_late(guest_version, request, &mut self.replies, &stats);
     }
 
+    fn note_overload(&self, request: &Request) {
+        (self.runtime).note_overload(Cause::Vnode(request.service, request.partition));
+    }
+
     /// Fails a command for which its vnode's mailbox has no room.
     fn refuse_busy(&mut self, request: Box<Request>) {
         self.runtime.observations.refusals.count_full_mailbox();
-        self.runtime.observations.refusals.overloads.note(&request);
         let failure = Failure::Busy {
             partition: request.partition,
             queued: self.runtime.limits.mailbox_commands_max,
@@ -346,14 +353,15 @@ impl Dispatcher {
     }
 
     /// Whether the executor must poll again soon. That is the case if output is delayed for
-    /// batching, a hedged read is pending, or a command waits for an earlier command that may
-    /// finish on another executor.
+    /// batching, a hedged read is pending, a vnode is throttled, or a command waits for an earlier
+    /// command that may finish on another executor.
     pub(crate) fn holds(&self) -> bool {
         self.delivery.connections.count_dirty() > 0
             || self.delivery.inbound.has_dirty()
             || self.delivery.replicator.has_hedges()
             || self.delivery.replicator.has_commands_at_barriers()
             || !self.postponed.is_empty()
+            || self.queue.has_throttled()
     }
 
     /// Whether every request is answered and every reply is written.
@@ -361,6 +369,7 @@ impl Dispatcher {
         self.parked.is_empty()
             && self.postponed.is_empty()
             && self.queue.is_empty()
+            && !self.queue.has_throttled()
             && !self.waits_for_others()
             && self.delivery.connections.idle()
             && self.delivery.inbound.idle()

@@ -14,19 +14,20 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
-use vnode::request::Replies;
+use vnode::request::{Replies, Request};
 use vnode::service::CommandStats;
-use vnode::{Vnode, refuse_late};
+use vnode::{Vnode, refuse_late, refuse_shed};
 use vnode_store::vital::Vital;
 
 use crate::Runtime;
 use crate::executor::Executor;
+use crate::observe::overloads::Cause;
 use crate::scheduler::blocking_pool::Work;
 use crate::scheduler::inbox::Message;
 
 /// The time limit for one job on the blocking pool. The job then stops, so that its replies are
 /// sent and other jobs can run.
-const LOAN_FOR: Duration = Duration::from_millis(20);
+const LOAN_FOR: Duration = Duration::from_millis(2);
 /// The simulated duration of a job. Guest calls take no virtual time in the simulator.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
 
@@ -209,8 +210,26 @@ fn work(shared: &Shared) {
     }
 }
 
+/// Refuses a command that has timed out behind the other commands of its vnode, or was shed.
+pub(super) fn refuse_overdue(
+    runtime: &Runtime,
+    vnode: &Vnode,
+    request: Box<Request>,
+    (replies, stats): (&mut Replies, &[CommandStats]),
+) {
+    runtime.note_overload(Cause::Vnode(request.service, request.partition));
+    match request.is_late(Instant::now()) {
+        true => refuse_late(vnode.guest_version(), request, replies, stats),
+        false => refuse_shed(request, replies, stats),
+    }
+}
+
 fn run(loan: PoolJob) {
     let mut vnode = loan.vnode;
+    let timer = vnode.service().quota().start_timer(|| match &loan.work {
+        Work::Commands(requests) => requests.iter().any(|one| one.work.is_named()),
+        Work::Page(_) => true,
+    });
     let mut replies = Replies::default();
     let mut rest = VecDeque::new();
     let mut page = None;
@@ -223,8 +242,7 @@ fn run(loan: PoolJob) {
                 && let Some(request) = rest.pop_front()
             {
                 if request.is_late(Instant::now()) {
-                    loan.runtime.observations.refusals.overloads.note(&request);
-                    refuse_late(vnode.guest_version(), request, &mut replies, &loan.stats);
+                    refuse_overdue(&loan.runtime, &vnode, request, (&mut replies, &loan.stats));
                     continue;
                 }
                 vnode.run_one(request, &mut replies, &loan.stats, budget);
@@ -239,6 +257,9 @@ fn run(loan: PoolJob) {
             let answer = vnode.cover(&request.command, cursor, budget, &mut replies);
             page = Some((request, answer));
         }
+    }
+    if let Some(timer) = timer {
+        vnode.charge(timer);
     }
     let number = loan.cell;
     // Put the vnode back only after its replies are sent, so that later replies cannot overtake

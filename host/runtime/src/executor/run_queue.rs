@@ -1,12 +1,17 @@
 //! The commands that an executor has not moved to their vnodes' mailboxes yet, and the order in
 //! which it runs those vnodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode::request::Request;
 use vnode_store::Ahead;
 
 use crate::scheduler::cell::{Requests, VnodeTable};
+
+/// How often a throttled vnode's commands are checked for timeouts.
+const THROTTLED_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The commands that an executor has queued for one vnode, but not yet moved to the vnode's
 /// mailbox.
@@ -46,6 +51,8 @@ impl StagedByCell {
 pub(super) struct RunQueue {
     staged: StagedByCell,
     due: VecDeque<usize>,
+    /// The throttled vnodes that have commands, each with the time at which to schedule it.
+    throttled: BTreeMap<usize, Instant>,
 }
 
 impl RunQueue {
@@ -77,6 +84,25 @@ impl RunQueue {
     pub(super) fn schedule(&mut self, cells: &VnodeTable, number: usize) {
         if let Some(staged) = self.staged.of(number, cells) {
             staged.schedule(number, &mut self.due);
+        }
+    }
+
+    /// Schedules a throttled vnode at the time `at`, or earlier to check its commands' timeouts.
+    pub(super) fn schedule_at(&mut self, number: usize, at: Instant) {
+        let at = at.min(Instant::now() + THROTTLED_CHECK_EVERY);
+        self.throttled.insert(number, at);
+    }
+
+    pub(super) fn has_throttled(&self) -> bool {
+        !self.throttled.is_empty()
+    }
+
+    /// Schedules the throttled vnodes whose time has come.
+    pub(super) fn end_throttles(&mut self, cells: &VnodeTable, now: Instant) {
+        for (number, _) in self.throttled.extract_if(.., |_, at| *at <= now) {
+            if let Some(staged) = self.staged.of(number, cells) {
+                staged.schedule(number, &mut self.due);
+            }
         }
     }
 

@@ -13,10 +13,11 @@ use tokio::time::Instant;
 use vnode::call::{BatchMember, run_together};
 use vnode::request::{Replies, Work as RequestWork};
 use vnode::service::CommandStats;
-use vnode::{Call, Ran, Vnode, refuse_late};
+use vnode::service::quota::CpuTimer;
+use vnode::{Call, Ran, Vnode};
 
 use super::dispatcher::Dispatcher;
-use super::pool::{BlockingPool, PoolJob};
+use super::pool::{BlockingPool, PoolJob, refuse_overdue};
 use crate::Runtime;
 use crate::scheduler::blocking_pool::Work;
 use crate::scheduler::cell::{CellJob, Requests, VnodeCell};
@@ -27,6 +28,9 @@ use crate::strong::notification;
 /// How long a guest call may block an executor. A command that needs more is rerun on the blocking
 /// pool.
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
+/// A pass with backlogged vnodes ends after this long, so that they do not hold back replies, new
+/// requests and timeouts.
+const PASS_FOR: Duration = Duration::from_millis(2);
 /// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
 /// Limits on how long an executor runs one vnode. After this many commands, or after `TURN_FOR`,
@@ -45,6 +49,10 @@ pub(super) struct Runner {
     call: Call,
     /// The vnodes that have commands in the current guest call.
     members: Vec<BatchMember>,
+    /// Measures the running vnode if its service has a CPU quota. Such a vnode shares no call.
+    timer: Option<CpuTimer>,
+    /// The last time at which a vnode returned to its cell with work left.
+    last_busy: Option<Instant>,
     answers: Answers,
     pool: BlockingPool,
 }
@@ -56,19 +64,31 @@ impl Runner {
             index,
             call: Call::default(),
             members: Vec::new(),
+            timer: None,
+            last_busy: None,
             answers: Answers::new(),
             pool,
         }
     }
 
-    /// Runs each currently scheduled vnode once.
+    /// Runs each currently scheduled vnode once, unless the pass that began at `now` runs out of
+    /// time. The remaining vnodes then come first in the next pass.
     pub(super) fn run_due(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
         for _ in 0..dispatcher.queue.len() {
             if let Some(member) = self.take_next(dispatcher, now) {
                 self.run_member(dispatcher, member, now);
             }
+            if self.is_out_of_time(now) {
+                break;
+            }
         }
         self.run_call(dispatcher);
+    }
+
+    /// Whether the pass that began at `begun` must end. Only a vnode that has work left reads the
+    /// clock, so a pass that can run all its commands is never cut short.
+    pub(super) fn is_out_of_time(&self, begun: Instant) -> bool {
+        self.last_busy.is_some_and(|busy| busy > begun + PASS_FOR)
     }
 
     /// Passes the responses of followers and of the disk to the primary vnodes that wait for them.
@@ -103,6 +123,9 @@ impl Runner {
         let rejected = cell.enqueue_commands(staged, self.runtime.limits.mailbox_commands_max);
         let (paused, mut backlogged) = (cell.take_late(now), Requests::new());
         let taken = cell.take(now, &mut backlogged);
+        if let Some(at) = cell.wake_at() {
+            dispatcher.queue.schedule_at(number, at);
+        }
         drop(cell);
         for request in paused {
             dispatcher.refuse_late(request);
@@ -110,11 +133,12 @@ impl Runner {
         dispatcher.on_rejected(rejected);
         let (vnode, job) = taken?;
         if !backlogged.is_empty() {
-            let (version, replies) = (vnode.guest_version(), &mut dispatcher.replies);
-            let stats = version.stats(self.index);
+            let (stats, replies) = (
+                vnode.guest_version().stats(self.index),
+                &mut dispatcher.replies,
+            );
             for late in backlogged {
-                self.runtime.observations.refusals.overloads.note(&late);
-                refuse_late(version, late, replies, &stats);
+                refuse_overdue(&self.runtime, &vnode, late, (replies, &stats));
             }
         }
         match job {
@@ -150,11 +174,14 @@ impl Runner {
 
     /// Runs a vnode, either immediately or in a guest call shared with other vnodes.
     fn run_member(&mut self, dispatcher: &mut Dispatcher, mut member: BatchMember, now: Instant) {
-        let shares = member.vnode.shares(&self.call, &member.mailbox);
+        let quota = member.vnode.service().quota();
+        let shares = !quota.limits_cpu() && member.vnode.shares(&self.call, &member.mailbox);
         let joins = |first: &BatchMember| shares && first.vnode.runs_like(&member.vnode);
         if !self.members.first().is_none_or(joins) {
             self.run_call(dispatcher);
         }
+        let has_commands = || member.mailbox.iter().any(|one| one.work.is_named());
+        self.timer = quota.start_timer(|| !shares && has_commands());
         let stats = &member.vnode.guest_version().stats(self.index);
         self.refuse_late(&mut dispatcher.replies, &mut member, stats, now);
         let BatchMember { vnode, mailbox, .. } = &mut member;
@@ -242,8 +269,7 @@ impl Runner {
         now: Instant,
     ) {
         while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
-            self.runtime.observations.refusals.overloads.note(&late);
-            refuse_late(member.vnode.guest_version(), late, replies, stats);
+            refuse_overdue(&self.runtime, &member.vnode, late, (replies, stats));
         }
     }
 
@@ -261,13 +287,16 @@ impl Runner {
     }
 
     /// Returns a vnode to its cell, or sends it to the blocking pool with its unfinished commands.
-    fn bring_back(&self, dispatcher: &mut Dispatcher, member: BatchMember) {
+    fn bring_back(&mut self, dispatcher: &mut Dispatcher, member: BatchMember) {
         let BatchMember {
             seat: number,
-            vnode,
+            mut vnode,
             mailbox: mut commands,
             ran,
         } = member;
+        if let Some(timer) = self.timer.take() {
+            vnode.charge(timer);
+        }
         let Some(mut cell) = self.runtime.scheduler.cells().lock(number) else {
             return;
         };
@@ -277,7 +306,12 @@ impl Runner {
             .queue
             .recycle((self.runtime.scheduler.cells(), number), commands);
         let requests = match ran {
-            Ran::All => return put_back(dispatcher, (number, cell), vnode),
+            Ran::All => {
+                if put_back(dispatcher, (number, cell), vnode) {
+                    self.last_busy = Some(Instant::now());
+                }
+                return;
+            }
             Ran::Left(requests) => requests,
             Ran::Overran(requests) => {
                 cell.offload();
@@ -309,17 +343,21 @@ impl Runner {
     }
 }
 
-/// Puts a vnode back into its cell, which the caller has locked. Schedules the vnode again if it
-/// has more work.
+/// Puts a vnode back into its cell, which the caller has locked. Schedules the vnode again, and
+/// returns true, if it has more work.
 fn put_back(
     dispatcher: &mut Dispatcher,
     (number, mut cell): (usize, impl DerefMut<Target = VnodeCell>),
     vnode: Box<Vnode>,
-) {
+) -> bool {
     cell.put_back(vnode);
-    let again = cell.has_work();
+    let (again, wake_at) = (cell.has_work(), cell.wake_at());
     drop(cell);
+    if let Some(at) = wake_at {
+        dispatcher.queue.schedule_at(number, at);
+    }
     if again {
         dispatcher.schedule(number);
     }
+    again
 }

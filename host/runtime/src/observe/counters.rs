@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use vnode_ring::Role;
 
-use super::overloads::{Overload, Overloads};
+use super::overloads::{Cause, Overloads};
 
 /// Counts requests that were malformed, or failed for lack of mailbox space or replicas.
 #[derive(Default)]
@@ -12,7 +12,7 @@ pub struct Refusals {
     full_mailbox: AtomicU64,
     no_replicas: AtomicU64,
     protocol_errors: AtomicU64,
-    pub(crate) overloads: Overloads,
+    overloads: Overloads,
 }
 
 impl Refusals {
@@ -42,9 +42,13 @@ impl Refusals {
         self.full_mailbox.load(Ordering::Relaxed)
     }
 
-    /// The vnodes that keep refusing requests, ordered by service.
+    pub(crate) fn note_overload(&self, cause: Cause) {
+        self.overloads.note(cause);
+    }
+
+    /// What keeps refusing or delaying work, in order, and how often it has done so.
     #[doc(hidden)]
-    pub fn overloads(&self) -> Vec<Overload> {
+    pub fn overloads(&self) -> Vec<(Cause, u64)> {
         self.overloads.current()
     }
 

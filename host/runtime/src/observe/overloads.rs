@@ -1,73 +1,86 @@
-//! Finds the vnodes that keep refusing requests because they have too many.
+//! Finds the queues and quotas that keep refusing or delaying work.
 //!
-//! A single burst of refusals, such as the timeouts after a pause, is not an overload.
+//! A single burst, such as the timeouts after a pause, is not an overload.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vnode::request::Request;
 use vnode_ring::PartitionId;
 
-/// How long a vnode must keep refusing requests to count as overloaded.
+/// How long work must keep being refused or delayed to count as an overload.
 const LASTS_MIN: Duration = Duration::from_secs(3);
-/// An overload ends after this long without a refusal.
+/// An overload ends after this long without a refusal or delay.
 const GAP_MAX: Duration = Duration::from_secs(2);
 
-/// A vnode that keeps refusing requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Overload {
-    /// The index of the vnode's service.
-    pub service: usize,
-    /// The vnode's partition.
-    pub partition: PartitionId,
-    /// The number of requests that the vnode has refused during this overload.
-    pub refused: u64,
+/// What is overloaded. A `u16` is the index of a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Requests find a vnode's mailbox full, or time out in it.
+    Vnode(u16, PartitionId),
+    /// A service has reached a limit of its quota.
+    Quota(u16, Resource),
+    /// A service's timers or messages start late.
+    Tasks(u16),
+    /// A service's HTTP requests wait for the endpoint with this URL prefix.
+    Endpoint(u16, Arc<str>),
+    /// Publishers wait for the subscribers of this channel.
+    Channel(Arc<[u8]>),
+    /// The link to this node has no room for more commands.
+    Peer(String),
+    /// Logins wait for password checks.
+    Logins,
 }
 
-/// A series of refusals without a long gap.
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    /// The executors' time.
+    Cpu,
+    /// The size of the rows.
+    Storage,
+    /// The rate of commands.
+    Commands,
+}
+
+/// A series of refusals or delays without a long gap.
 struct Series {
     first: Instant,
     last: Instant,
-    refused: u64,
+    count: u64,
 }
 
-/// The recent refusals of this node's vnodes.
+/// This node's recent refusals and delays.
 #[derive(Default)]
-pub(crate) struct Overloads(Mutex<BTreeMap<(u16, PartitionId), Series>>);
+pub(crate) struct Overloads(Mutex<BTreeMap<Cause, Series>>);
 
 impl Overloads {
-    /// Records that a request found its mailbox full, or timed out in it.
     #[cold]
-    pub(crate) fn note(&self, request: &Request) {
+    pub(super) fn note(&self, cause: Cause) {
         let now = Instant::now();
         let new = || Series {
             first: now,
             last: now,
-            refused: 0,
+            count: 0,
         };
         let mut all = self.0.lock();
-        let vnode = (request.service, request.partition);
-        let series = all.entry(vnode).or_insert_with(new);
+        let series = all.entry(cause).or_insert_with(new);
         if now > series.last + GAP_MAX {
             *series = new();
         }
-        (series.last, series.refused) = (now, series.refused + 1);
+        (series.last, series.count) = (now, series.count + 1);
     }
 
-    /// The vnodes that are overloaded now, ordered by service.
-    pub(super) fn current(&self) -> Vec<Overload> {
+    /// The current overloads in order, each with its number of refusals or delays.
+    pub(super) fn current(&self) -> Vec<(Cause, u64)> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|_, series| now <= series.last + GAP_MAX);
         let lasting = all
             .iter()
             .filter(|(_, one)| one.last >= one.first + LASTS_MIN);
-        let overloads = lasting.map(|(&(service, partition), series)| Overload {
-            service: service.into(),
-            partition,
-            refused: series.refused,
-        });
+        let overloads = lasting.map(|(cause, series)| (cause.clone(), series.count));
         overloads.collect()
     }
 }
@@ -77,22 +90,21 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::scheduler::cell::tests::request;
 
     #[tokio::test(start_paused = true)]
     async fn only_refusals_that_continue_are_an_overload() {
         let overloads = Overloads::default();
-        let refused = || Vec::from_iter(overloads.current().iter().map(|one| one.refused));
-        (0..1000).for_each(|id| overloads.note(&request(id)));
+        (0..1000).for_each(|_| overloads.note(Cause::Logins));
         advance(LASTS_MIN).await;
         for _ in 0..3 {
-            overloads.note(&request(0));
-            assert!(refused().is_empty());
+            overloads.note(Cause::Logins);
+            assert!(overloads.current().is_empty());
             advance(Duration::from_secs(1)).await;
         }
-        overloads.note(&request(0));
-        assert_eq!(refused(), [4]);
+        overloads.note(Cause::Logins);
+        overloads.note(Cause::Tasks(0));
+        assert_eq!(overloads.current(), [(Cause::Logins, 4)]);
         advance(2 * GAP_MAX).await;
-        assert!(refused().is_empty());
+        assert!(overloads.current().is_empty());
     }
 }

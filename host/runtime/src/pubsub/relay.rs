@@ -1,17 +1,39 @@
 //! Sends this node's pub/sub messages and change notifications to the other members, in order. Each
-//! member has its own queue.
+//! member has its own queue, and is asked which channels its subscribers cannot keep up with.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 use vnode_ring::NodeName;
 
-use super::Notice;
 use super::queue::Queue;
+use super::{Channel, Notice};
 use crate::Runtime;
+use crate::peer::rpc::extension::Extension;
 use crate::peer::rpc::{Rpc, call_optional};
+
+/// A peer is asked about congestion after this many bytes, and at this interval while it has any.
+const CHECK_AFTER_BYTES: usize = 1024 * 1024;
+const RECHECK_EVERY: Duration = Duration::from_millis(20);
+const CHECK_WITHIN: Duration = Duration::from_secs(1);
+
+/// Another member, as a receiver of this node's notices.
+pub(super) struct Peer {
+    pub(super) queue: Queue<Notice>,
+    /// The channels that were congested on the peer when it was last asked.
+    congested: Mutex<BTreeSet<Channel>>,
+}
+
+impl Peer {
+    pub(super) fn is_congested(&self, channel: &[u8]) -> bool {
+        self.congested.lock().contains(channel) || self.queue.is_congested(channel, Instant::now())
+    }
+}
 
 /// Maintains one queue and one sender task for each other cluster member. Runs until the node
 /// stops.
@@ -28,9 +50,12 @@ pub async fn run(runtime: Arc<Runtime>) {
             left.for_each(|(_, sender)| sender.abort());
             for node in view.nodes().iter().filter(|node| is_peer(node)) {
                 senders.entry(node.clone()).or_insert_with(|| {
-                    let queue = Arc::new(Queue::new());
-                    queues.insert(node.clone(), Arc::clone(&queue));
-                    tasks.spawn(send(Arc::clone(&runtime), node.clone(), queue))
+                    let peer = Arc::new(Peer {
+                        queue: Queue::new(&runtime.pubsub.behind),
+                        congested: Mutex::default(),
+                    });
+                    queues.insert(node.clone(), Arc::clone(&peer));
+                    tasks.spawn(serve(Arc::clone(&runtime), node.clone(), peer))
                 });
             }
         }
@@ -41,16 +66,54 @@ pub async fn run(runtime: Arc<Runtime>) {
     }
 }
 
-async fn send(runtime: Arc<Runtime>, node: NodeName, queue: Arc<Queue<Notice>>) {
+async fn serve(runtime: Arc<Runtime>, node: NodeName, peer: Arc<Peer>) {
+    // The channels to ask about next, and the bytes that were sent since the last question.
+    let (mut channels, mut sent_bytes) = (BTreeSet::new(), 0);
+    let mut recheck_at = None;
     loop {
-        let notices = queue.next_batch().await;
-        let (count, rpc) = (notices.len() as u64, Rpc::Notices(notices));
-        if runtime.view().is_up(&node) && call_optional::<()>(&runtime, &node, &rpc).await.is_err()
-        {
-            runtime
-                .pubsub
-                .lost_notices
-                .fetch_add(count, Ordering::Relaxed);
+        tokio::select! {
+            biased;
+            () = sleep_until(recheck_at.unwrap_or_else(Instant::now)), if recheck_at.is_some() => {}
+            notices = peer.queue.next_batch() => {
+                for (bytes, channel) in notices.iter().map(Notice::size) {
+                    channels.extend(channel.cloned());
+                    sent_bytes += channel.map_or(0, |_| bytes);
+                }
+                send(&runtime, &node, notices).await;
+                if sent_bytes < CHECK_AFTER_BYTES {
+                    continue;
+                }
+            }
         }
+        (channels, sent_bytes) = (congested_on(&runtime, &node, channels).await, 0);
+        recheck_at = (!channels.is_empty()).then(|| Instant::now() + RECHECK_EVERY);
+        peer.congested.lock().clone_from(&channels);
     }
+}
+
+async fn send(runtime: &Runtime, node: &NodeName, notices: Vec<Notice>) {
+    let (count, rpc) = (notices.len() as u64, Rpc::Notices(notices));
+    if runtime.view().is_up(node) && call_optional::<()>(runtime, node, &rpc).await.is_err() {
+        let lost = &runtime.pubsub.lost_notices;
+        lost.fetch_add(count, Ordering::Relaxed);
+    }
+}
+
+/// Returns those of `channels` that are congested on `node`; none if it does not answer.
+async fn congested_on(
+    runtime: &Runtime,
+    node: &NodeName,
+    channels: BTreeSet<Channel>,
+) -> BTreeSet<Channel> {
+    if !runtime.view().is_up(node) {
+        return BTreeSet::new();
+    }
+    let rpc = Extension::Congested(channels.iter().map(|name| name.to_vec()).collect());
+    let answer = rpc.call::<Vec<bool>>(runtime, node, CHECK_WITHIN).await;
+    let verdicts = channels
+        .into_iter()
+        .zip(answer.ok().flatten().unwrap_or_default());
+    verdicts
+        .filter_map(|(channel, is_congested)| is_congested.then_some(channel))
+        .collect()
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use vnode_protocol::resp::session::Subscriber;
+
 use super::queue::Queue;
 use crate::Runtime;
 
@@ -54,7 +56,7 @@ impl Subscription {
             number: runtime.pubsub.subscriptions.fetch_add(1, Ordering::Relaxed),
             runtime: Arc::clone(runtime),
             topics: parking_lot::Mutex::default(),
-            queue: Arc::new(Queue::new()),
+            queue: Arc::new(Queue::new(&runtime.pubsub.behind)),
         }
     }
 
@@ -101,6 +103,20 @@ impl Subscription {
     /// The number of subscribed topics.
     pub fn count(&self) -> usize {
         self.topics.lock().len()
+    }
+
+    /// What `CLIENT LIST` shows of this subscription.
+    pub(crate) fn describe(&self) -> Subscriber {
+        let topics = self.topics.lock();
+        let channels = topics
+            .iter()
+            .filter(|topic| matches!(topic, Topic::Channel(_)))
+            .count();
+        Subscriber {
+            channels,
+            patterns: topics.len() - channels,
+            queued_bytes: self.queue.bytes(),
+        }
     }
 
     /// Waits for the next publications. If `has_room` is false, it takes none and waits only for

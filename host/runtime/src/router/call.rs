@@ -177,6 +177,7 @@ async fn dispatch(
         call,
     };
     hot_keys::offer_call(runtime, &command_table, (target, &words));
+    route::admit(runtime, service, 1)?;
     if let Some(token) = call.token {
         Token::check(service, spec)?;
         if spec.writes() {

@@ -180,6 +180,9 @@ pub async fn stream(
             .spec(target)
             .ok_or_else(route::no_such_command)?;
         plan(runtime, target, Extent::default())?;
+        if let Some(service) = runtime.service_at(target.service) {
+            route::admit(runtime, service, 1)?;
+        }
         // The cursor to resume from. It is valid on every ring, so it survives a resize.
         let mut reached = Vec::new();
         loop {

@@ -13,6 +13,7 @@ use vnode_ring::service::Mode;
 use vnode_ring::{PartitionId, RingSize, is_private};
 
 use crate::Runtime;
+use crate::observe::overloads::{Cause, Resource};
 use crate::registry::command_table::CommandTable;
 use crate::router::options::RequestOptions;
 
@@ -55,6 +56,26 @@ pub(crate) fn plan(
         consistency = options.over(consistency)?;
     }
     Ok((locate(runtime, command_table, target, words)?, consistency))
+}
+
+/// Counts `count` commands of a client against their service's quota, or refuses them.
+#[inline]
+pub(crate) fn admit(runtime: &Runtime, service: &Service, count: usize) -> Result<(), Failure> {
+    let admitted = service.quota().admit(count);
+    admitted.map_err(|limit| over_quota(runtime, service, limit))
+}
+
+#[cold]
+fn over_quota(runtime: &Runtime, service: &Service, limit: u64) -> Failure {
+    runtime.note_overload(Cause::Quota(service.index, Resource::Commands));
+    Failure::Refused {
+        code: "BUSY".into(),
+        message: format!(
+            "{} has reached its quota of {limit} commands per second on this node; retry with \
+             backoff",
+            service.name()
+        ),
+    }
 }
 
 /// Finds the route for a command. The caller must have checked the command's arity.

@@ -95,13 +95,24 @@ pub(crate) async fn submit_on(
     submission: Submission,
     writes: bool,
 ) -> Result<Vec<u8>, Failure> {
+    let now_ms = runtime.clock.now_ms();
+    submit_at(runtime, (executor, now_ms), submission, writes).await
+}
+
+/// Like [`submit_on`], for a caller that has chosen the request's wall-clock time.
+pub(crate) async fn submit_at(
+    runtime: &Runtime,
+    (executor, now_ms): (Option<usize>, u64),
+    submission: Submission,
+    writes: bool,
+) -> Result<Vec<u8>, Failure> {
     let (scheduler, (reply_to, reply)) = (&runtime.scheduler, oneshot::channel());
     let of_vnode = || scheduler.executor_of(scheduler.cell(submission.service, submission.range));
     let executor = executor.unwrap_or_else(of_vnode);
     let inbox = scheduler.inboxes().get(executor).ok_or(Failure::Draining)?;
     let within = submission.consistency.within();
     let reply_to = ReplyTo::Task(reply_to);
-    let request = submission.into_request((runtime.clock.now_ms(), Instant::now()), reply_to);
+    let request = submission.into_request((now_ms, Instant::now()), reply_to);
     inbox.send(Message::Request(request));
     // Wait slightly longer than the request's timeout, so that the vnode's node times out first.
     // Its error is more specific.

@@ -163,6 +163,9 @@ pub(crate) async fn execute(
     for (target, words) in commands {
         hot_keys::offer_call(runtime, &table, (*target, words));
     }
+    if let Some(service) = runtime.service_at(plan.lead.service) {
+        route::admit(runtime, service, commands.len())?;
+    }
     // If the service was deployed after the `WATCH`, no version was recorded for the watched key.
     // Treat such a key as changed.
     let is_stamped = |watch: &Watch| {

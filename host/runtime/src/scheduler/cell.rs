@@ -16,6 +16,7 @@ mod mailbox;
 mod ownership;
 mod quantum;
 mod reservations;
+mod shedding;
 mod snapshot;
 mod table;
 #[cfg(test)]
@@ -60,6 +61,8 @@ pub struct VnodeCell {
     /// The vnode runs on the blocking pool until this time, because its guest exceeded its time
     /// budget.
     offloaded_until: Option<Instant>,
+    /// The vnode runs no commands until this time; see [`Vnode::throttled_until`].
+    throttled_until: Option<Instant>,
     /// When the vnode may delete the copy of its rows that it keeps as a precaution after a
     /// handoff.
     kept_until: Option<Instant>,
@@ -72,6 +75,8 @@ pub struct VnodeCell {
 pub(crate) struct Rejected {
     /// Commands that did not fit in the mailbox.
     pub(crate) too_many: Requests,
+    /// Whether the mailbox is full because its commands are paused, rather than from overload.
+    pub(crate) is_paused: bool,
     /// Commands that must be routed to another node.
     pub(crate) elsewhere: Requests,
 }
@@ -111,8 +116,10 @@ impl VnodeCell {
             // its rows again before it may drop them.
             self.kept_until = None;
         }
+        let too_many = self.mailbox.append(commands, max, self.snapshot.has_tags);
         Rejected {
-            too_many: self.mailbox.append(commands, max, self.snapshot.has_tags),
+            is_paused: !too_many.is_empty() && self.holds_commands(),
+            too_many,
             elsewhere,
         }
     }
@@ -128,6 +135,17 @@ impl VnodeCell {
             Some(status) => status.is_paused.then_some(|work: RequestWork| !work.runs()),
             None => self.is_frozen().then_some(RequestWork::only_shows),
         }
+    }
+
+    /// Whether commands wait because the cell is paused, throttled or still receiving its rows.
+    fn holds_commands(&self) -> bool {
+        self.exempt().is_some() || self.throttled_until.is_some() || self.is_filling()
+    }
+
+    /// When the vnode must be scheduled again, because queued work waits for a throttle to end.
+    #[inline]
+    pub(crate) fn wake_at(&self) -> Option<Instant> {
+        self.throttled_until.filter(|_| !self.mailbox.is_empty())
     }
 
     /// The status of a strong service's vnode, as recorded when it last finished running.
@@ -291,11 +309,11 @@ impl VnodeCell {
         self.figures().store.bytes > 0 || self.is_filling() || self.is_taken()
     }
 
-    /// Removes and returns the requests that have timed out at `now`, if the cell is paused or
-    /// still receiving its rows. Either state may last indefinitely. Also drops page requests whose
-    /// callers have stopped waiting.
+    /// Removes and returns the requests that have timed out at `now`, if the cell
+    /// [holds its commands](Self::holds_commands), which may last indefinitely. Also drops page
+    /// requests whose callers have stopped waiting.
     pub(crate) fn take_late(&mut self, now: Instant) -> Requests {
-        if self.exempt().is_none() && !self.is_filling() {
+        if !self.holds_commands() {
             return Requests::new();
         }
         self.mailbox.drop_abandoned_pages();
@@ -303,12 +321,13 @@ impl VnodeCell {
     }
 
     /// Removes the vnode from the cell, together with its next job. Returns `None` if the vnode is
-    /// absent or has no work. Commands that have timed out in the backlog go to `late`.
+    /// absent or has no work. Commands that have timed out or are shed go to `late`.
     pub(crate) fn take(
         &mut self,
         now: Instant,
         late: &mut Requests,
     ) -> Option<(Box<Vnode>, CellJob)> {
+        self.throttled_until.take_if(|until| *until <= now);
         if self.is_reserved() || !self.has_work() {
             return None;
         }
@@ -334,6 +353,10 @@ impl VnodeCell {
             // Skip the check for rows that must be loaded from disk. That check could requeue these
             // requests, which would make the executor spin while the vnode is paused.
             let checked = usize::MAX;
+            return CellJob::Run { commands, checked };
+        }
+        if self.throttled_until.is_some() {
+            let (commands, checked) = (self.mailbox.take_out_of_turn(is_unthrottled), 0);
             return CellJob::Run { commands, checked };
         }
         if let Some(page) = self.mailbox.next_page() {
@@ -411,6 +434,7 @@ impl VnodeCell {
     /// Returns the vnode to the cell, and records its status.
     pub(crate) fn put_back(&mut self, mut vnode: Box<Vnode>) {
         self.snapshot.record(&mut vnode);
+        self.throttled_until = vnode.throttled_until();
         self.location.put(vnode);
     }
 
@@ -427,6 +451,7 @@ impl VnodeCell {
             _ if self.is_closed() => !self.mailbox.is_empty(),
             _ if !self.reservations.is_empty() => false,
             Some(exempt) => self.mailbox.any(|request| exempt(request.work)),
+            None if self.throttled_until.is_some() => self.mailbox.has_work_in(is_unthrottled),
             None => self.mailbox.has_work(),
         }
     }
@@ -435,4 +460,9 @@ impl VnodeCell {
 /// Whether only the partition's owner may run the request.
 fn is_for_owner(request: &Request) -> bool {
     request.role == Role::Primary
+}
+
+/// Whether the request runs even while its vnode is throttled.
+fn is_unthrottled(request: &Request) -> bool {
+    !request.work.is_named()
 }

@@ -8,22 +8,28 @@ use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::Target;
-use vnode_replica::tasks::{
-    Action, Cause, Invocation, Settlement, StoredTask, TaskId, Ticket, digest,
-};
-use vnode_ring::service::storage_name;
+use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket};
 use vnode_ring::strong::encode;
 
-use super::{http, is_paused, request};
+use super::{cleanup, http, is_paused, request, stream_of};
 use crate::Runtime;
 use crate::router::route::{self, Route};
-use crate::router::submit::{Submission, submit};
+use crate::router::submit::{Submission, submit_at};
 
 /// The default number of failed attempts after which a task becomes a dead letter. With backoff,
 /// these attempts take about three minutes.
 const ATTEMPTS_DEFAULT: u32 = 12;
 /// Maximum length of the error message that is stored with a task.
 const ERROR_CHARS_MAX: usize = 512;
+
+/// A task as its vnode has handed it out.
+pub(super) struct Taken {
+    pub(super) stored: StoredTask,
+    /// The identity of a message, if the cluster's feature level supports sending it.
+    pub(super) identity: Option<u64>,
+    /// When the dispatcher asked for the task.
+    pub(super) at_ms: u64,
+}
 
 /// Why an attempt has not succeeded.
 enum Failed {
@@ -41,16 +47,9 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Makes one attempt to run a task. `identity` is the id of a message; it is set only if the
-/// cluster's feature level supports sending such ids. `is_repeat` means that an earlier attempt may
-/// have been made.
-pub(super) async fn run(
-    runtime: &Runtime,
-    service: &Service,
-    (stored, identity): (StoredTask, Option<u64>),
-    is_repeat: bool,
-) {
-    let StoredTask { version, task } = &stored;
+/// Makes one attempt to run a task. `is_repeat` means that an earlier attempt may have been made.
+pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_repeat: bool) {
+    let StoredTask { version, task } = &taken.stored;
     let attempts_max = service.settings().limits.delivery_attempts;
     let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| {
         attempts_max.try_into().unwrap_or(u32::MAX)
@@ -67,7 +66,7 @@ pub(super) async fn run(
     };
     // On a repeat attempt, HTTP 409 may mean that an earlier attempt is still running, so it is
     // retried. On the last attempt, a 409 is final.
-    let attempted = attempt(runtime, service, &stored, identity, is_repeat && !is_last).await;
+    let attempted = attempt(runtime, service, taken, is_repeat && !is_last).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => {
@@ -91,24 +90,31 @@ pub(super) async fn run(
 async fn attempt(
     runtime: &Runtime,
     service: &Service,
-    StoredTask { version, task }: &StoredTask,
-    identity: Option<u64>,
+    taken: &Taken,
     retries_conflict: bool,
 ) -> Result<Option<Settlement>, Failed> {
     if is_paused(runtime, service) {
         return Err(Failure::NotActive("the service's effects are paused".into()).into());
     }
+    let StoredTask { version, task } = &taken.stored;
     let id = version.id;
     let complete = async |run: &Invocation| {
         let words = Origin::Task(*version).words(args_of(run));
-        let invoked = invoke(runtime, service, run, (words, id.hash)).await;
+        let invoked = invoke(
+            runtime,
+            service,
+            run,
+            (words, id.hash),
+            runtime.clock.now_ms(),
+        )
+        .await;
         invoked.map(|()| None)
     };
     match &task.action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
             let receiver = receiver(runtime, to)?;
-            let stream = stream_of(runtime, service, id);
+            let stream = stream_of(runtime, service, (id.hash, id.queue));
             let ticket = task.is_sequenced.then_some(Ticket {
                 stream,
                 seq: id.seq,
@@ -117,12 +123,19 @@ async fn attempt(
             });
             let key = run.args.first().map_or(&[][..], Vec::as_slice);
             let origin = Origin::Message(ticket);
-            let words = match identity.map(|identity| Cause::of_message(stream, identity)) {
+            let words = match taken
+                .identity
+                .map(|identity| Cause::of_message(stream, identity))
+            {
                 Some(cause) => origin.caused_words(cause, args_of(run)),
                 None => origin.words(args_of(run)),
             };
             let to = (words, receiver.placement.hash_of(key));
-            invoke(runtime, receiver, run, to).await?;
+            let now_ms = runtime.clock.now_ms();
+            if cleanup::is_stale(runtime, receiver, (taken.at_ms, now_ms)) {
+                return Err(Failure::NotActive("the delivery attempt is too old".into()).into());
+            }
+            invoke(runtime, receiver, run, to, now_ms).await?;
             Ok(Some(Settlement::Succeeded))
         }
         Action::Http {
@@ -134,7 +147,8 @@ async fn attempt(
                     "the URL is no longer on the service's HTTP allowlist".into(),
                 ));
             }
-            let key = format!("{:016x}{:016x}", stream_of(runtime, service, id), id.nonce);
+            let stream = stream_of(runtime, service, (id.hash, id.queue));
+            let key = format!("{stream:016x}{:016x}", id.nonce);
             let response = http::send(request.clone(), key, runtime.clock.now_ms()).await;
             let response = response.map_err(Failed::Rejected)?;
             let status = response.status;
@@ -160,23 +174,6 @@ fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> {
     run.args.iter().map(Vec::as_slice)
 }
 
-/// The cluster-wide id of a task's queue. A service that is purged and redeployed gets new ids.
-fn stream_of(runtime: &Runtime, service: &Service, id: TaskId) -> u64 {
-    let view = runtime.view();
-    // Look the service up by storage name, since a later deployment may reuse its plain name.
-    let entry = view.map().services().stored_as(service.storage_name());
-    let cluster = view.map().cluster();
-    let generation = match entry {
-        Some(entry) => entry.sender_generation(cluster),
-        None => cluster.sender_generation(service.generation()),
-    };
-    let queue = [id.hash, id.queue].map(u64::to_le_bytes);
-    digest(
-        storage_name(service.name(), generation).as_bytes(),
-        queue.as_flattened(),
-    )
-}
-
 fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {
     let view = runtime.view();
     let services = view.map().services();
@@ -195,6 +192,7 @@ async fn invoke(
     service: &Service,
     run: &Invocation,
     (words, hash): (CommandArgs, u64),
+    now_ms: u64,
 ) -> Result<(), Failed> {
     let name = format!("{}.{}", service.name(), run.command);
     let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
@@ -229,5 +227,6 @@ async fn invoke(
         consistency: runtime.registry.consistency(&commands, target),
         is_traced: false,
     };
-    receipt_of(&submit(runtime, submission, true).await?)?.map_err(Failed::Rejected)
+    let reply = submit_at(runtime, (None, now_ms), submission, true).await?;
+    receipt_of(&reply)?.map_err(Failed::Rejected)
 }

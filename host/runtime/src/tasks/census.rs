@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode::tasks::{CENSUS, census_of};
+use vnode::tasks::{CENSUS, answer_of};
 use vnode_protocol::descriptor::{CommandKind, Descriptor};
 pub use vnode_replica::tasks::{Call, Census};
 use vnode_ring::{PartitionId, View};
@@ -50,7 +50,7 @@ pub(super) async fn of_range(
     range: PartitionId,
 ) -> Result<Census, Failure> {
     loop {
-        if let Some(census) = census_of(&request(runtime, service, range, &[CENSUS]).await?)? {
+        if let Some(census) = answer_of(&request(runtime, service, range, &[CENSUS]).await?)? {
             return Ok(census);
         }
     }

@@ -1,106 +1,171 @@
 //! Starts the attempts of one service's due tasks, within the limits on concurrent attempts.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 use vnode::service::Service;
 use vnode::tasks::TaskRequest;
-use vnode_replica::tasks::{Action, StoredTask, TaskVersion};
+use vnode_replica::tasks::{Action, Kind, StoredTask, TaskVersion};
 
-use super::endpoints::{Added, Endpoint, Endpoints};
-use super::{RETRY_AFTER_MS, attempt, leads, request_listing};
+use super::attempt::{self, Taken};
+use super::fair_queue::{Added, FairQueue, Shares};
+use super::{RETRY_AFTER_MS, leads, request_tasks};
 use crate::Runtime;
+use crate::observe::overloads::Cause;
 
-/// The maximum number of concurrent attempts of timers, and separately of messages.
-const COMMAND_SLOTS: usize = 256;
-/// How often reading a queued HTTP request is tried before the request gives up its slot. Its vnode
-/// then offers it again when its lease expires.
+/// The limits on concurrent attempts of timers, and separately of messages.
+const COMMANDS: Shares = Shares {
+    each: 128,
+    all: 256,
+};
+/// The limits on concurrent HTTP requests.
+const REQUESTS: Shares = Shares { each: 32, all: 128 };
+/// The limit on the timers or messages that wait for one tag. A range that has more stops polling.
+const WAITING_MAX: usize = 4096;
+const FLOODED_CHECK_EVERY: Duration = Duration::from_millis(5);
+/// A waiting task is read from the store again when it starts, unless it is one of the first so
+/// many, has at most this size, and has waited at most this long.
+const KEPT_TASKS_MAX: usize = 4096;
+const KEPT_BYTES_MAX: usize = 1024;
+const KEPT_MS_MAX: u64 = 1_000;
+/// How often reading a waiting task is tried before it gives up its slot. Its vnode then offers it
+/// again when its lease expires.
 const READS_MAX: usize = 20;
+/// A timer or message counts as delayed if its first attempt starts this much too late.
+const DELAYED_MS: u64 = 2_000;
+/// How often a slow HTTP request checks whether other requests wait for it.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// Where a task's work is done. The targets share the slots fairly.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// The tag with this hash.
+    Tag(u64),
+    /// The endpoint with this URL prefix.
+    Endpoint(Arc<str>),
+}
+
+/// A task that waits for a slot or has got one.
+struct Queued {
+    taken: Option<Box<Taken>>,
+    /// Whether an earlier attempt may have been made.
+    is_repeat: bool,
+}
 
 /// Limits how many tasks of one kind a service runs concurrently.
 pub(super) struct Slots {
     runtime: Arc<Runtime>,
     service: Arc<Service>,
-    commands: Arc<Semaphore>,
-    /// The HTTP requests that are waiting or in progress. The `bool` says whether an earlier
-    /// attempt may have been made. A waiting request is kept without its body, which is read from
-    /// the store again when the request starts.
-    requests: Mutex<Endpoints<TaskVersion, bool>>,
+    kind: Kind,
+    queue: Mutex<FairQueue<Target, TaskVersion, Queued>>,
+    /// Held while a range waits for a free slot, so that the ranges take turns.
+    turn: tokio::sync::Mutex<()>,
+    has_freed: Notify,
 }
 
 impl Slots {
-    pub(super) fn new(runtime: &Arc<Runtime>, service: &Arc<Service>) -> Arc<Slots> {
+    pub(super) fn new(runtime: &Arc<Runtime>, service: &Arc<Service>, kind: Kind) -> Arc<Slots> {
+        let shares = match kind {
+            Kind::Timer | Kind::Message => COMMANDS,
+            Kind::Http => REQUESTS,
+        };
         Arc::new(Slots {
             runtime: Arc::clone(runtime),
             service: Arc::clone(service),
-            commands: Arc::new(Semaphore::new(COMMAND_SLOTS)),
-            requests: Mutex::default(),
+            kind,
+            queue: Mutex::new(FairQueue::new(shares)),
+            turn: tokio::sync::Mutex::default(),
+            has_freed: Notify::new(),
         })
     }
 
-    /// Starts an attempt to run a task. For a timer or a message, this call waits until the
-    /// concurrency limit allows the attempt. For an HTTP request it does not wait: the request is
-    /// queued by endpoint, so that it does not delay requests to other endpoints.
-    pub(super) async fn start(
-        self: &Arc<Self>,
-        (stored, identity): (StoredTask, Option<u64>),
-        is_repeat: bool,
-    ) {
-        if let Action::Http { request, .. } = &stored.task.action {
-            let (settings, version) = (self.service.settings(), stored.version);
-            // Requests to URLs that are no longer allowed share a queue, and fail at once.
-            let prefix = settings.endpoints.prefix_of(&request.url);
-            let endpoint = Endpoint::from(prefix.unwrap_or_default());
-            let added = self.requests.lock().add(&endpoint, version, is_repeat);
-            if added == Added::Started {
-                self.spawn_request((endpoint, version, is_repeat), Some(stored));
-            }
-            return;
+    /// Starts an attempt to run a task, or queues it if its target has used up its share. For a
+    /// timer or a message, this call waits while all slots are in use or its target's queue is
+    /// full. Endpoints are few, so each of them may always have one request.
+    pub(super) async fn start(self: &Arc<Self>, taken: Taken, is_repeat: bool) {
+        let (target, version) = (self.target_of(&taken.stored), taken.stored.version);
+        let is_flooded = || self.queue.lock().waiting_for(&target) >= WAITING_MAX;
+        while self.kind != Kind::Http && is_flooded() {
+            sleep(FLOODED_CHECK_EVERY).await;
         }
-        let permit = Arc::clone(&self.commands).acquire_owned().await;
+        let _turn = self.turn.lock().await;
+        while self.kind != Kind::Http && self.queue.lock().is_full() {
+            self.has_freed.notified().await;
+        }
+        let mut queue = self.queue.lock();
+        let is_kept = queue.would_start(&target)
+            || queue.len() < KEPT_TASKS_MAX && is_small(&taken.stored.task.action);
+        let taken = is_kept.then(|| Box::new(taken));
+        if let Added::Started(queued) = queue.add(&target, version, Queued { taken, is_repeat }) {
+            self.spawn((target, version, queued));
+        }
+    }
+
+    fn target_of(&self, stored: &StoredTask) -> Target {
+        match &stored.task.action {
+            Action::Timer { .. } => Target::Tag(stored.version.id.hash),
+            Action::Message { service, run } => {
+                let key = run.args.first().map_or(&[][..], Vec::as_slice);
+                let receiver = self.runtime.registry.service(service);
+                Target::Tag(receiver.map_or(0, |one| one.placement.hash_of(key)))
+            }
+            Action::Http { request, .. } => {
+                // Requests to URLs that are no longer allowed share a queue, and fail at once.
+                let endpoints = self.service.settings().endpoints;
+                Target::Endpoint(endpoints.prefix_of(&request.url).unwrap_or_default().into())
+            }
+        }
+    }
+
+    /// Spawns the attempt of a task that has a slot, and then passes the slot on.
+    fn spawn(self: &Arc<Self>, (target, version, queued): (Target, TaskVersion, Queued)) {
         let slots = Arc::clone(self);
         tokio::spawn(async move {
-            attempt::run(
-                &slots.runtime,
-                &slots.service,
-                (stored, identity),
-                is_repeat,
-            )
-            .await;
-            drop(permit);
+            let mut attempt = pin!(slots.attempt(version, queued));
+            match &target {
+                Target::Tag(_) => attempt.await,
+                Target::Endpoint(prefix) => {
+                    while timeout(REPORT_EVERY, &mut attempt).await.is_err() {
+                        if slots.queue.lock().waiting_for(&target) > 0 {
+                            let cause = Cause::Endpoint(slots.service.index, Arc::clone(prefix));
+                            slots.runtime.note_overload(cause);
+                        }
+                    }
+                }
+            }
+            let mut queue = slots.queue.lock();
+            queue.finish(&target, version);
+            while let Some(next) = queue.start_next() {
+                slots.spawn(next);
+            }
+            slots.has_freed.notify_one();
         });
     }
 
-    /// Spawns a task that sends an HTTP request for which a concurrency slot is reserved, and then
-    /// gives the slot to the next waiting request.
-    fn spawn_request(
-        self: &Arc<Self>,
-        (endpoint, version, is_repeat): (Endpoint, TaskVersion, bool),
-        stored: Option<StoredTask>,
-    ) {
-        let slots = Arc::clone(self);
-        tokio::spawn(async move {
-            let stored = match stored {
-                Some(stored) => Some(stored),
-                None => slots.read_again(version).await,
-            };
-            if let Some(stored) = stored {
-                attempt::run(&slots.runtime, &slots.service, (stored, None), is_repeat).await;
-            }
-            let mut requests = slots.requests.lock();
-            requests.finish(&endpoint, version);
-            while let Some(next) = requests.start_next() {
-                slots.spawn_request(next, None);
-            }
-        });
+    async fn attempt(&self, version: TaskVersion, Queued { taken, is_repeat }: Queued) {
+        let now_ms = self.runtime.clock.now_ms();
+        let taken = match taken.filter(|taken| taken.at_ms.abs_diff(now_ms) <= KEPT_MS_MAX) {
+            Some(taken) => Some(*taken),
+            None => self.read_again(version).await,
+        };
+        let Some(taken) = taken else {
+            return;
+        };
+        let task = &taken.stored.task;
+        let late_ms = now_ms.saturating_sub(task.set_ms.max(task.due_ms.unwrap_or(0)));
+        if self.kind != Kind::Http && task.attempts == 0 && late_ms > DELAYED_MS {
+            self.runtime.note_overload(Cause::Tasks(self.service.index));
+        }
+        attempt::run(&self.runtime, &self.service, &taken, is_repeat).await;
     }
 
-    /// Re-reads a task that was delayed by the limit on concurrent attempts. Returns `None` if the
-    /// task has changed or cannot be read, or if this node no longer dispatches it.
-    async fn read_again(&self, version: TaskVersion) -> Option<StoredTask> {
+    /// Reads a task that has waited for a slot. Returns `None` if the task has changed or cannot be
+    /// read, or if this node no longer dispatches it.
+    async fn read_again(&self, version: TaskVersion) -> Option<Taken> {
         let Slots {
             runtime, service, ..
         } = self;
@@ -110,11 +175,24 @@ impl Slots {
             if runtime.router.is_draining() || !leads(&view, service, range) {
                 return None;
             }
-            match request_listing(runtime, service, range, &TaskRequest::Get(version.id)).await {
-                Ok(listing) => return listing.tasks.into_iter().find(|one| one.version == version),
+            let get = TaskRequest::Get(version.id);
+            match request_tasks(runtime, service, (range, self.kind), &get).await {
+                Ok((tasks, _)) => {
+                    return tasks.into_iter().find(|one| one.stored.version == version);
+                }
                 Err(_) => sleep(Duration::from_millis(RETRY_AFTER_MS)).await,
             }
         }
         None
+    }
+}
+
+fn is_small(action: &Action) -> bool {
+    match action {
+        Action::Timer { run, .. } | Action::Message { run, .. } => {
+            let sizes = run.args.iter().map(|arg| size_of_val(arg) + arg.len());
+            sizes.sum::<usize>() <= KEPT_BYTES_MAX
+        }
+        Action::Http { .. } => false,
     }
 }

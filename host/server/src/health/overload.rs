@@ -1,27 +1,121 @@
-//! The health problem of vnodes that get more requests than they can run.
+//! The health problems of queues and quotas that keep refusing or delaying work.
 
+use vnode::service::Service;
 use vnode_api::text::count;
+use vnode_ring::PartitionId;
 use vnode_runtime::Runtime;
+use vnode_runtime::observe::overloads::{Cause, Resource};
 
 use super::Problem;
 
-/// Reports each service that has overloaded vnodes on this node. The text names no key, because
-/// more users may read the status than the keys.
-pub(super) fn problems(runtime: &Runtime) -> Vec<Problem> {
+/// The codes of these problems. Each is also a label of the metric `overloaded`.
+pub(crate) const CODES: [&str; 7] = [
+    "overloaded",
+    "quota_reached",
+    "effects_delayed",
+    "endpoint_slow",
+    "subscribers_slow",
+    "peer_overloaded",
+    "logins_delayed",
+];
+
+/// Reports this node's overloads. With access control, the texts name no key or channel, because
+/// more users may read the status than those.
+pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
     let overloads = runtime.observations.refusals.overloads();
-    let by_service = overloads.chunk_by(|one, next| one.service == next.service);
-    let problems = by_service.filter_map(|vnodes| {
-        let worst = vnodes.iter().max_by_key(|one| one.refused)?;
-        let name = runtime.service_at(worst.service)?.name();
-        let text = format!(
-            "{name} is overloaded on {}; partition {} has refused the most requests ({})",
-            count(vnodes.len(), "vnode"),
-            worst.partition,
-            worst.refused
-        );
-        let hint = "`host hot-keys` names the busiest keys; slow their clients down or split \
-                    their tag, or add nodes if no key stands out";
-        Some(Problem::new("overloaded", text, hint).about(name))
+    let groups = overloads.chunk_by(|(one, _), (next, _)| match (one, next) {
+        (Cause::Vnode(one, _), Cause::Vnode(next, _)) => one == next,
+        (Cause::Channel(_), Cause::Channel(_)) => true,
+        _ => false,
+    });
+    let problems = groups.filter_map(|group| {
+        let (cause, _) = group.iter().max_by_key(|(_, count)| *count)?;
+        describe(runtime, cause, group.len())
     });
     problems.collect()
+}
+
+/// Describes the worst of `alike` overloads.
+fn describe(runtime: &Runtime, cause: &Cause, alike: usize) -> Option<Problem> {
+    let service = |index: &u16| runtime.service_at((*index).into());
+    Some(match cause {
+        Cause::Vnode(index, partition) => vnodes(runtime, service(index)?, *partition, alike),
+        Cause::Quota(index, resource) => quota(service(index)?.name(), *resource),
+        Cause::Tasks(index) => {
+            let name = service(index)?.name();
+            let text = format!("timers or messages of {name} start more than 2 s late");
+            let hint = "`host effects status` shows the backlog; set fewer timers or send fewer \
+                        messages, spread them over more tags, or add nodes";
+            Problem::new("effects_delayed", text, hint).about(name)
+        }
+        Cause::Endpoint(index, prefix) => {
+            let (name, origin) = (service(index)?.name(), origin_of(prefix));
+            let text = format!("HTTP requests of {name} wait because {origin} answers slowly");
+            let hint = "check that endpoint; the waiting requests are sent when it recovers";
+            Problem::new("endpoint_slow", text, hint).about(&format!("{name} {origin}"))
+        }
+        Cause::Channel(channel) => {
+            let text = format!(
+                "publishers wait for the subscribers of {}{}",
+                count(alike, "channel"),
+                example(runtime, ", most of all", channel)
+            );
+            let hint = "publish less, or fix or disconnect the slow subscribers; on each node, \
+                        `CLIENT LIST TYPE pubsub` shows their backlog as `omem`";
+            Problem::new("subscribers_slow", text, hint)
+        }
+        Cause::Peer(node) => {
+            let text = format!("{node} does not keep up with the commands that this node forwards");
+            let hint = "run `host status` on that node, and check the network between the two";
+            Problem::new("peer_overloaded", text, hint).about(node)
+        }
+        Cause::Logins => Problem::new(
+            "logins_delayed",
+            "logins wait more than 1 s for password checks",
+            "give programs tokens instead of passwords; the audit log shows failing logins",
+        ),
+    })
+}
+
+fn vnodes(runtime: &Runtime, service: &Service, partition: PartitionId, vnodes: usize) -> Problem {
+    let (name, size) = (service.name(), runtime.ring_size());
+    let is_there = |key: &[u8]| size.range_of(service.placement.hash_of(key)) == partition;
+    let rates = (runtime.observations.hot_keys).rates(runtime.clock.steady_ms());
+    let keys = rates.iter();
+    let keys = keys.filter(|one| one.service == usize::from(service.index) && is_there(&one.key));
+    let busiest = keys.max_by(|one, other| one.per_second.total_cmp(&other.per_second));
+    let text = format!(
+        "{name} is overloaded on {}; partition {partition} has refused the most requests{}",
+        count(vnodes, "vnode"),
+        busiest.map_or_else(String::new, |hot| {
+            example(runtime, ", and its busiest key is", &hot.key)
+        })
+    );
+    let hint = "`host hot-keys` names the busiest keys; slow their clients down or split their \
+                tag, or add nodes if no key stands out";
+    Problem::new("overloaded", text, hint).about(name)
+}
+
+fn quota(service: &str, resource: Resource) -> Problem {
+    let (what, effect, flag) = match resource {
+        Resource::Cpu => ("CPU", "its commands wait", "--cpu"),
+        Resource::Storage => ("storage", "writes of new data fail", "--storage"),
+        Resource::Commands => ("command rate", "commands are refused", "--rate"),
+    };
+    let text = format!("{service} has reached its {what} quota on this node, so {effect}");
+    let hint = format!("use less, or raise the quota with `host quota set {service} {flag}`");
+    Problem::new("quota_reached", text, hint).about(&format!("{service} {what}"))
+}
+
+/// Names a key or a channel after the words `lead`, unless the cluster has users.
+fn example(runtime: &Runtime, lead: &str, name: &[u8]) -> String {
+    match runtime.access.is_on() {
+        true => String::new(),
+        false => format!("{lead} \"{:.80}\"", name.escape_ascii().to_string()),
+    }
+}
+
+/// The scheme and host of a URL. Its path may hold a secret.
+fn origin_of(url: &str) -> String {
+    Vec::from_iter(url.split('/').take(3)).join("/")
 }

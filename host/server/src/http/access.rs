@@ -18,6 +18,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use vnode_access::{Caller, Credentials, Forbidden, LoginError, Resource, Role};
+use vnode_runtime::client::login::log_in;
 
 use self::audit::Entry;
 pub(super) use self::routes::{Needs, needs};
@@ -121,7 +122,9 @@ async fn identify(node: &Arc<Shared>, parts: &Parts) -> Result<Identity, Problem
     let access = &node.runtime().access;
     let caller = match (access.is_on(), credentials(&parts.headers)) {
         (false, _) => None,
-        (true, Some(credentials)) => Some(access.log_in(&credentials, address(parts)).await?),
+        (true, Some(credentials)) => {
+            Some(log_in(node.runtime(), &credentials, address(parts)).await?)
+        }
         (true, None) => Some(session::caller(node, &parts.headers).ok_or_else(not_logged_in)?),
     };
     let node = Arc::clone(node);

@@ -1,6 +1,7 @@
 //! HTTP routes for backups and exports. A node only streams rows; the CLI writes them to the
 //! destination.
 
+pub(super) mod changes;
 pub(super) mod leases;
 pub(super) mod restore;
 
@@ -227,14 +228,7 @@ pub(super) async fn read_rows(
     };
     let bytes = query.bytes.and_then(|bytes| usize::try_from(bytes).ok());
     let page = walk.page(position, bytes.unwrap_or(usize::MAX).min(PAGE_BYTES_MAX));
-    let page = page.await.map_err(|error| match error {
-        ReadError::Unavailable(why) => unavailable(why),
-        ReadError::Interrupted => Problem::new(StatusCode::CONFLICT, error.to_string())
-            .code(INTERRUPTED)
-            .hint("restart the read from the beginning of the service's rows"),
-        ReadError::Damaged(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            .hint("check each node's disk for errors"),
-    })?;
+    let page = page.await.map_err(read_failed)?;
     let next = page.next.map(|next| next.to_bytes()).unwrap_or_default();
     let page = vnode_backup::format::Page {
         next: &next,
@@ -242,6 +236,17 @@ pub(super) async fn read_rows(
         rows: page.rows.as_bytes(),
     };
     Ok(page.encode())
+}
+
+fn read_failed(error: ReadError) -> Problem {
+    match error {
+        ReadError::Unavailable(why) => unavailable(why),
+        ReadError::Interrupted => Problem::new(StatusCode::CONFLICT, error.to_string())
+            .code(INTERRUPTED)
+            .hint("restart the read from the beginning of the service's rows"),
+        ReadError::Damaged(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            .hint("check each node's disk for errors"),
+    }
 }
 
 /// Pause message delivery of services during a backup

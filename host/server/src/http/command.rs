@@ -353,7 +353,7 @@ fn refused(code: String, message: String) -> Problem {
         "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SIZE_LIMIT_HINT),
         "OOM" => (
             StatusCode::INSUFFICIENT_STORAGE,
-            "delete keys, add nodes, or raise --memory-max",
+            "delete keys, add nodes, or raise the limit that the error names",
         ),
         "GUESTTRAP" => (
             StatusCode::INTERNAL_SERVER_ERROR,

@@ -21,7 +21,7 @@ use super::problem::Problem;
 /// Subscribe to channels
 ///
 /// The stream begins with a comment, once the subscription is active. The `data` of each event is a
-/// JSON object with `channel` and `message`. A client that falls 8 MiB behind is disconnected.
+/// JSON object with `channel` and `message`. A client that stops reading is disconnected.
 #[utoipa::path(
     get,
     path = "/v1/subscribe",

@@ -12,7 +12,7 @@ use vnode_rollout::{adopt, driver, leases, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
-use vnode_runtime::{expiry, keyspace, pubsub, strong, tasks};
+use vnode_runtime::{expiry, keyspace, pubsub, quotas, strong, tasks};
 
 use super::Shared;
 use crate::health::{clocks, gossip};
@@ -46,6 +46,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("data links", runtime, handover::check_links);
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("row expiry", runtime, expiry::sweep);
+    supervisor.spawn("quotas", runtime, quotas::watch);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);
     supervisor.spawn("timers and messages", runtime, tasks::dispatch);
     supervisor.spawn("publication relay", runtime, pubsub::relay::run);

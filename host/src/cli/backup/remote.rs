@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use vnode_api::backup::{
-    Catalog, HoldAction, HoldRequest, INTERRUPTED, ImportQuery, LeaseRequest, LeaseStep, LoadQuery,
-    ReadQuery, RestoreRequest,
+    Catalog, ChangesQuery, ChangesStep, HoldAction, HoldRequest, INTERRUPTED, ImportQuery,
+    LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreRequest,
 };
 use vnode_api::effects::AllEffects;
 use vnode_backup::{Cluster, ClusterError};
@@ -177,6 +177,28 @@ impl Cluster for Remote {
             {
                 Ok(None)
             }
+            page => Ok(Some(page?)),
+        }
+    }
+
+    fn changes(
+        &self,
+        service: &str,
+        query: ChangesQuery,
+        position: &[u8],
+    ) -> Result<Option<Vec<u8>>, ClusterError> {
+        let path = route(service, "changes");
+        let download = || self.client.download(&path, &query, Some(position));
+        let page = match query.step {
+            ChangesStep::Begin | ChangesStep::Next => self.retry(download),
+            ChangesStep::End => download(),
+        };
+        match page {
+            // A node of an older release lacks the route.
+            Err(ClientError::Refused {
+                status: 404 | 409 | 501,
+                ..
+            }) => Ok(None),
             page => Ok(Some(page?)),
         }
     }

@@ -35,6 +35,10 @@ const WAITS: &[u8] = b"+\r";
 /// Older hosts refuse it.
 pub const CENSUS: &[u8] = b"\xffcensus";
 
+/// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest), and followed by a
+/// [`CleanupStep`](vnode_replica::tasks::CleanupStep). Older hosts refuse it.
+pub const CLEANUP: &[u8] = b"\xffcleanup";
+
 /// An argument that follows a [`TaskRequest`](crate::tasks::TaskRequest). It asks the vnode to
 /// append each task's identity to the list of tasks in its reply. Older hosts ignore it.
 pub const IDENTITIES: &[u8] = b"\xffidentities";
@@ -117,6 +121,7 @@ impl<'a> Op<'a> {
             Work::Claim => Op::Serial(Serial::Claim { reply: first }),
             Work::Watch => Op::Serial(Serial::Watch { key: first }),
             Work::Tasks if first == CENSUS => Op::Serial(Serial::Census),
+            Work::Tasks if first == CLEANUP => Op::Serial(Serial::Cleanup(second())),
             Work::Tasks => Op::Serial(Serial::Tasks(Tasks {
                 request: first,
                 delay_min_ms: decode(second()).unwrap_or(0),

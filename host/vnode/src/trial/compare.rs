@@ -67,7 +67,7 @@ pub(super) fn compare_answers(
 
 /// The result of running a job in one of the two guest versions that are compared.
 pub(super) struct Attempt {
-    /// The job's reply and effects; `None` if its writes cannot be read.
+    /// The job's reply and effects; `None` if they cannot be read or compared.
     pub(super) outcome: Option<Outcome>,
     /// The cursor of the next page.
     pub(super) next: Option<Vec<u8>>,

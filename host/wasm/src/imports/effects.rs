@@ -2,8 +2,8 @@
 
 use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
 
-use super::Answer;
 use super::contract::effects as wit;
+use super::{Answer, Error};
 use crate::state::VnodeState;
 
 impl From<wit::Invocation> for Invocation {
@@ -46,7 +46,12 @@ impl wit::Host for VnodeState {
     }
 
     fn publish(&mut self, channel: Vec<u8>, message: Vec<u8>) -> Answer<()> {
-        self.answer(|state| state.publish(Publication { channel, message }))
+        let congested = || Error {
+            code: "BUSY".into(),
+            message: "the channel's subscribers are too far behind; retry with backoff".into(),
+        };
+        let published = self.answer(|state| state.publish(Publication { channel, message }))?;
+        Ok(published.and_then(|is_published| is_published.then_some(()).ok_or_else(congested)))
     }
 
     fn wait(&mut self, timeout_ms: u64) -> Answer<()> {

@@ -79,6 +79,8 @@ pub(super) struct Deferrals {
     ran_for: Option<TaskVersion>,
     /// The message that caused the command.
     cause: Option<Cause>,
+    /// Whether a publication was refused since [`VnodeState::forget_congestion`].
+    met_congestion: bool,
     /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
     /// have different tags.
     pub(super) pending: Vec<(u64, Deferred)>,
@@ -245,11 +247,31 @@ impl VnodeState {
         self.enqueue(queue, call, bytes)
     }
 
-    pub(crate) fn publish(&mut self, publication: Publication) -> Result<(), Refusal> {
+    /// Returns false, and publishes nothing, if the channel's subscribers are too far behind.
+    pub(crate) fn publish(&mut self, publication: Publication) -> Result<bool, Refusal> {
         let (channel, message) = (publication.channel.len(), publication.message.len());
         check_size("a channel's name", channel, CHANNEL_BYTES_MAX)?;
         check_size("a published message", message, MESSAGE_BYTES_MAX)?;
-        self.defer(Deferred::Publish(publication), channel + message)
+        if self.replica.is_congested(&publication.channel) {
+            self.deferrals.met_congestion = true;
+            return Ok(false);
+        }
+        self.defer(Deferred::Publish(publication), channel + message)?;
+        Ok(true)
+    }
+
+    /// Begins a command or a transaction that has not been refused a publication yet.
+    #[doc(hidden)]
+    #[inline]
+    pub fn forget_congestion(&mut self) {
+        self.deferrals.met_congestion = false;
+    }
+
+    /// Whether the last command was refused a publication. Its result then depends on the
+    /// subscribers, so it cannot be compared with that of another guest version.
+    #[doc(hidden)]
+    pub fn has_met_congestion(&self) -> bool {
+        self.deferrals.met_congestion
     }
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {

@@ -88,10 +88,6 @@ impl VnodeState {
             && !turn.saw_expired
             && turn.deadline_ms.is_none_or(|ms| now_ms < ms)
             && turn.earlier_bytes + self.written_bytes <= TURN_BYTES_MAX
-            && self
-                .replica()
-                .store()
-                .check_room(NO_ROW, TURN_BYTES_MAX)
-                .is_ok()
+            && self.replica().has_room(NO_ROW, TURN_BYTES_MAX)
     }
 }

@@ -26,6 +26,7 @@ impl Vnode for Hostile {
         write("SET").arity(3).key(1).syntax("key value").summary("Set a value"),
         write("PANIC").arity(2).key(1).syntax("key").summary("Panic"),
         write("LOOP").arity(2).key(1).syntax("key").summary("Never return"),
+        write("WORK").arity(3).key(1).syntax("key rounds").summary("Compute for a while"),
         write("DESCEND").arity(2).key(1).syntax("key").summary("Exhaust the native stack"),
         write("RECURSE").arity(2).key(1).syntax("key").summary("Call itself without end"),
         write("ALLOC").arity(2).key(1).syntax("key").summary("Take memory without end"),
@@ -115,6 +116,10 @@ impl Vnode for Hostile {
         match command.name() {
             "PANIC" => panic!("hostile on purpose"),
             "LOOP" => spin(),
+            "WORK" => {
+                let mix = |sum: i64, round| black_box(sum.wrapping_mul(31) ^ round);
+                return Ok(Reply::int((0..command.int(2)?).fold(0, mix)));
+            }
             "DESCEND" => return Ok(Reply::int(descend(black_box(1)))),
             "RECURSE" => return Ok(Reply::int(recurse(1))),
             "ALLOC" => hoard(),

@@ -2,7 +2,7 @@
 
 use super::{After, Call, integer};
 use crate::resp::catalog::Target;
-use crate::resp::session::{ClientInfo, Replies, Session};
+use crate::resp::session::{ClientInfo, Replies, Session, Subscriber};
 use crate::resp::{Protocol, write};
 
 pub(super) fn id(call: &mut Call<'_>) -> After {
@@ -66,12 +66,11 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
 }
 
 pub(super) fn list(call: &mut Call<'_>) -> After {
-    let mut ids = None;
+    let (mut ids, mut kind) = (None, None);
     match call.words.len() {
         2 => {}
-        4 if call.is(2, "TYPE") => match has_type(call.word(3)) {
-            Some(true) => {}
-            Some(false) => ids = Some(Vec::new()),
+        4 if call.is(2, "TYPE") => match Type::parse(call.word(3)) {
+            Some(wanted) => kind = Some(wanted),
             None => return unknown_type(call, 3),
         },
         4.. if call.is(2, "ID") => {
@@ -87,6 +86,7 @@ pub(super) fn list(call: &mut Call<'_>) -> After {
     let text: String = clients(call)
         .iter()
         .filter(|client| ids.as_ref().is_none_or(|ids| ids.contains(&client.id)))
+        .filter(|client| kind.is_none_or(|kind| Type::of(client, call.session) == kind))
         .map(|client| line(client, call))
         .collect();
     call.text(&text)
@@ -120,9 +120,8 @@ pub(super) fn kill(call: &mut Call<'_>) -> After {
             }
             victims.retain(|client| call.session.user_of(client.id).as_bytes() == value);
         } else if call.is(position, "TYPE") {
-            match has_type(value) {
-                Some(true) => {}
-                Some(false) => victims.clear(),
+            match Type::parse(value) {
+                Some(kind) => victims.retain(|client| Type::of(client, call.session) == kind),
                 None => return unknown_type(call, position + 1),
             }
         } else if call.is(position, "SKIPME") && value.eq_ignore_ascii_case(b"yes") {
@@ -242,14 +241,31 @@ fn client_id(word: &[u8]) -> Option<u64> {
     u64::try_from(integer(word)?).ok().filter(|id| *id > 0)
 }
 
-/// Evaluates the `TYPE` filter of a CLIENT command. Only `normal` matches, because every connection
-/// has that type. Returns `None` if `word` is not a Redis client type.
-fn has_type(word: &[u8]) -> Option<bool> {
-    let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    if ["master", "replica", "slave", "pubsub"].into_iter().any(is) {
-        return Some(false);
+/// The `TYPE` filter of a CLIENT command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Type {
+    Normal,
+    Pubsub,
+    /// A replication link of Redis, which no connection is.
+    Replication,
+}
+
+impl Type {
+    fn parse(word: &[u8]) -> Option<Type> {
+        match &word.to_ascii_lowercase()[..] {
+            b"normal" => Some(Type::Normal),
+            b"pubsub" => Some(Type::Pubsub),
+            b"master" | b"replica" | b"slave" => Some(Type::Replication),
+            _ => None,
+        }
     }
-    is("normal").then_some(true)
+
+    fn of(client: &ClientInfo, session: &Session) -> Type {
+        match session.subscribers.contains_key(&client.id) {
+            true => Type::Pubsub,
+            false => Type::Normal,
+        }
+    }
 }
 
 fn unknown_type(call: &mut Call<'_>, position: usize) -> After {
@@ -261,10 +277,15 @@ fn unknown_type(call: &mut Call<'_>, position: usize) -> After {
 fn line(client: &ClientInfo, call: &Call<'_>) -> String {
     let (facts, user) = (call.facts, call.session.user_of(client.id));
     let seconds_since = |ms: u64| facts.now_ms().saturating_sub(ms) / 1000;
-    let flags: String = [(client.no_evict, 'e'), (client.no_touch, 'T')]
-        .iter()
-        .filter_map(|(set, flag)| set.then_some(*flag))
-        .collect();
+    let subscriber = call.session.subscribers.get(&client.id).copied();
+    let flags: String = [
+        (subscriber.is_some(), 'P'),
+        (client.no_evict, 'e'),
+        (client.no_touch, 'T'),
+    ]
+    .iter()
+    .filter_map(|(set, flag)| set.then_some(*flag))
+    .collect();
     let last = match client.last {
         None => "NULL".to_owned(),
         Some(Target::Builtin(builtin)) => builtin.name.to_owned(),
@@ -277,9 +298,15 @@ fn line(client: &ClientInfo, call: &Call<'_>) -> String {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
     };
+    let Subscriber {
+        channels,
+        patterns,
+        queued_bytes,
+    } = subscriber.unwrap_or_default();
     format!(
-        "id={} addr={} laddr={} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 multi=-1 events=r cmd={last} \
-         user={user} redir=-1 resp={resp} lib-name={} lib-ver={}\n",
+        "id={} addr={} laddr={} name={} age={} idle={} flags={} db=0 sub={channels} \
+         psub={patterns} ssub=0 multi=-1 omem={queued_bytes} events=r cmd={last} user={user} \
+         redir=-1 resp={resp} lib-name={} lib-ver={}\n",
         client.id,
         client.addr,
         client.laddr,

@@ -386,7 +386,7 @@ fn client_list_shows_connections_and_client_kill_closes_them() {
     node.send("get k");
     let list = node.send("client list");
     let own = "id=7 addr=127.0.0.1:5000 laddr=127.0.0.1:7379 name= age=1 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 \
-               events=r cmd=client|list user=default redir=-1 resp=2 lib-name= lib-ver=\n";
+               omem=0 events=r cmd=client|list user=default redir=-1 resp=2 lib-name= lib-ver=\n";
     assert!(list.contains(own), "{list}");
     assert_eq!(list.matches("id=").count(), 2);
     assert_eq!(

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::map::change::{Change as RingChange, Staged};
+use crate::map::quotas::Quota;
 use crate::rollout::shadow::Expected;
 use crate::service::{Change, Deployment, Settings, State, storage_name};
 use crate::{
@@ -270,4 +271,17 @@ fn paused_timers_and_messages_stay_paused_after_a_restore_but_not_after_a_servic
         paused(&after(&[pause(), purge("a"), deploy("a")])),
         [false; 2]
     );
+}
+
+#[test]
+fn a_quota_stays_with_its_name_through_a_restore_and_a_purge() {
+    let quota = Quota {
+        storage_bytes: Some(9),
+        ..Quota::default()
+    };
+    let set = || MapEvent::from(Extension::QuotaChanged("a".into(), quota));
+    let restored = after(&[set(), restore(7, &["a"], true), switch(7, &["a"])]);
+    let redeployed = after(&[set(), purge("a"), deploy("a")]);
+    assert_eq!([restored.quota("a"), redeployed.quota("a")], [quota; 2]);
+    assert_eq!(restored.quota("b"), Quota::default());
 }

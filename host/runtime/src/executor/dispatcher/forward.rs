@@ -11,6 +11,7 @@ use vnode_cluster::stream::PeerStream;
 use vnode_ring::{Holder, NodeName, Role};
 
 use super::Dispatcher;
+use crate::observe::overloads::Cause;
 use crate::peer::net::OwnedWriteHalf;
 use crate::peer::outbound::{Happened, Outbound, Resumed, SendOptions};
 use crate::replication::quorum::{Replicator, wait_for_parts};
@@ -176,7 +177,12 @@ impl Dispatcher {
         options: &SendOptions,
     ) -> Result<(), Box<(Box<Request>, Failure)>> {
         let links = &mut self.delivery.outbound;
-        let waiting = links.send(node.into(), request, self.routes.epoch(), options)?;
+        let sent = links.send(node.into(), request, self.routes.epoch(), options);
+        let waiting = sent.inspect_err(|unsent| {
+            if let Failure::PeerBusy { node, .. } = &unsent.1 {
+                self.runtime.note_overload(Cause::Peer(node.clone()));
+            }
+        })?;
         self.witnesses.note_backlog(waiting);
         Ok(())
     }

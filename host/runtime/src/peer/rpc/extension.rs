@@ -16,10 +16,11 @@ const TAG: u8 = 250;
 
 /// An RPC request. The order of the variants is part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Extension {
     /// Requests the node's [`ClockReport`](crate::clock::ClockReport).
     Clocks,
+    /// Asks whether the node's subscribers are too far behind on each of these channels.
+    Congested(Vec<Vec<u8>>),
 }
 
 impl Extension {
@@ -56,6 +57,10 @@ mod tests {
         assert_eq!(request, [250, 0]);
         assert_eq!(Extension::decode(&request), Some(Extension::Clocks));
         assert!(from_bytes::<Rpc>(&request).is_err());
+        assert_eq!(
+            Extension::Congested(vec![vec![9]]).encode(),
+            [250, 1, 1, 1, 9]
+        );
         let report = ClockReport {
             system_ms: 7,
             time_ms: Some(9),

@@ -20,9 +20,25 @@ pub struct Query {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Notice {
     /// A channel and a message.
-    Published(Arc<[u8]>, Arc<[u8]>),
+    Published(Arc<[u8]>, #[serde(with = "shared_bytes")] Arc<[u8]>),
     /// The tag with this hash has changed. Commands that are blocked on the tag must run again.
     Changed(u64),
+}
+
+/// Copies shared bytes in one piece. The encoding is that of a sequence, which serde would
+/// otherwise handle byte by byte.
+mod shared_bytes {
+    use std::sync::Arc;
+
+    use serde::{Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(bytes)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Arc<[u8]>, D::Error> {
+        serde_bytes::deserialize::<Vec<u8>, D>(from).map(Arc::from)
+    }
 }
 
 /// The stage of a graceful restart, as a node announces it to its peers. Variant order is part of

@@ -12,6 +12,7 @@ use vnode::request::Request;
 
 use super::backlog::Backlog;
 use super::quantum::Quantum;
+use super::shedding::{Shedding, is_shed};
 use crate::scheduler::blocking_pool::PageRequest;
 
 /// Requests in the order in which they must run.
@@ -27,6 +28,7 @@ pub(super) struct Mailbox {
     requests: Requests,
     backlog: Backlog,
     quantum: Quantum,
+    shedding: Shedding,
     /// The number of requests at the front of the queue that are known not to need a disk read.
     checked: usize,
     /// How many requests wait for rows to be [loaded from disk](vnode::cold).
@@ -56,8 +58,18 @@ impl Mailbox {
 
     /// Whether any queued request can run without waiting for a load from disk.
     pub(super) fn has_work(&self) -> bool {
-        let cold = if self.has_loaded { 0 } else { self.cold };
-        self.len() > cold || !self.pages.is_empty()
+        self.len() > self.still_cold() || !self.pages.is_empty()
+    }
+
+    /// Like [`Mailbox::has_work`], for the requests outside the backlog that pass `test`.
+    pub(super) fn has_work_in(&self, test: impl Fn(&Request) -> bool) -> bool {
+        let mut others = self.requests.iter().skip(self.still_cold());
+        others.any(|request| test(request))
+    }
+
+    /// How many requests at the front of the queue wait for a load that has not finished.
+    fn still_cold(&self) -> usize {
+        if self.has_loaded { 0 } else { self.cold }
     }
 
     pub(super) fn any(&self, test: impl Fn(&Request) -> bool) -> bool {
@@ -161,7 +173,7 @@ impl Mailbox {
 
     /// Begins the vnode's next run of queued requests. Returns the number of requests at the front
     /// of the mailbox that are known to need no row from disk. Commands that have timed out in the
-    /// backlog go to `late`.
+    /// backlog, or are shed, go to `late`.
     #[inline]
     pub(super) fn begin_turn(
         &mut self,
@@ -170,11 +182,22 @@ impl Mailbox {
         late: &mut Requests,
     ) -> usize {
         self.quantum.begin_turn();
+        if self.shedding.is_due(now) {
+            late.append(&mut self.take_out_of_turn(|one| is_shed(one, now)));
+        }
         if has_tags && self.cold == 0 && self.requests.len() > self.quantum.get().max(BURST_MAX) {
             self.spill();
         }
         if !self.backlog.is_empty() {
             self.refill(now, late);
+        }
+        // A request also counts as late if its caller has left, which says nothing about the load.
+        let oldest = self
+            .requests
+            .front()
+            .filter(|one| self.requests.len() > 1 && one.is_late(now));
+        if late.iter().chain(oldest).any(|one| is_shed(one, now)) {
+            self.shedding.note_refusal(now);
         }
         (self.cold, self.has_loaded) = (0, false);
         std::mem::take(&mut self.checked)
@@ -231,7 +254,7 @@ impl Mailbox {
     /// `checked`, because they count requests at the front of the queue, and some of those requests
     /// may be removed.
     pub(super) fn take_out_of_turn(&mut self, test: impl Fn(&Request) -> bool) -> Requests {
-        (self.cold, self.checked) = (0, 0);
+        (self.cold, self.checked, self.has_loaded) = (0, 0, false);
         self.take_if(test)
     }
 

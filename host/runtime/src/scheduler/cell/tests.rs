@@ -367,3 +367,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_throttled_cell_holds_its_commands_until_its_time_and_still_serves_replicas() {
+    let (mut cell, now) = (cell(), Instant::now());
+    let until = now + Duration::from_millis(50);
+    cell.throttled_until = Some(until);
+    assert_eq!(cell.wake_at(), None);
+    cell.enqueue_commands(&mut [request(1)].into(), usize::MAX);
+    cell.take(now, &mut Requests::new());
+    assert_eq!((cell.has_work(), cell.wake_at()), (false, Some(until)));
+
+    let mut merge = request(2);
+    merge.work = RequestWork::Merge;
+    cell.enqueue_commands(&mut [merge].into(), usize::MAX);
+    let job = cell.next_job(now, &mut Requests::new());
+    assert!(matches!(job, CellJob::Run { commands, .. } if ids(&commands) == [2]));
+
+    cell.take(until, &mut Requests::new());
+    assert_eq!((cell.has_work(), cell.wake_at()), (true, None));
+}

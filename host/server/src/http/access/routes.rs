@@ -42,6 +42,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/services", Cluster(Read)),
     ("GET", "/v1/services/{service}", Cluster(Read)),
     ("GET", "/v1/effects", Cluster(Read)),
+    ("GET", "/v1/quotas", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
     // Reading events needs access to all services, because events can contain the trap messages of

@@ -63,7 +63,7 @@ pub(in crate::http) async fn log_in(
         })?;
     let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());
     let access = &node.runtime().access;
-    let caller = access.log_in(&credentials, client).await?;
+    let caller = vnode_runtime::client::login::log_in(node.runtime(), &credentials, client).await?;
     let id = access.sessions.open(caller.clone());
     let id =
         id.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;

@@ -1,0 +1,190 @@
+//! Tracks the rows of a span that have changed since a backup read them, and slows the span's
+//! writers while the backup cannot catch up with them.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_store::{Batch, Change, StoreError};
+
+use super::is_transient;
+use crate::cursor;
+use crate::rows::RowStore;
+
+/// The size of one page of changed rows, in bytes.
+const CHANGED_BYTES: usize = 1024 * 1024;
+/// The memory limit of a watch, and the approximate overhead of each changed row.
+const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
+const ENTRY_BYTES: usize = 96;
+/// The memory limit of all watches of this process that a backup can do without.
+const OPTIONAL_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A watch counts as abandoned if it sees this many changes without being read.
+const UNREAD_CHANGES_MAX: usize = 1 << 24;
+/// How long writers wait for the reader's next page at most.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The most that writers owe after they have exceeded their allowance, so that they wait for only a
+/// few pages. The rest is forgiven.
+const DEBT_BYTES_MAX: i64 = 4 * 1024 * 1024;
+/// A watch is given up once this much was forgiven. Its reader is too slow ever to finish.
+const FORGIVEN_BYTES_MAX: i64 = 256 * 1024 * 1024;
+
+/// The memory that the optional watches use.
+static OPTIONAL_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// One backup's view of a span.
+pub(super) struct Watch {
+    pub(super) reader: u64,
+    pub(super) next_page: u64,
+    pub(super) span: RangeInclusive<u64>,
+    /// The cursors of the changed rows. Each maps to the row's last tombstone, if any, because a
+    /// causal replica may collect the tombstone before the backup has read it.
+    changed: BTreeMap<Vec<u8>, Vec<u8>>,
+    memory_bytes: usize,
+    /// This watch's part of [`OPTIONAL_BYTES`]; `None` if the backup needs the watch to finish.
+    optional_bytes: Option<usize>,
+    /// The number and the size of the changes since the last page.
+    unread_changes: usize,
+    unread_bytes: usize,
+    /// Set while the reader is fetching changed rows and has not got all of them.
+    allowance: Option<Allowance>,
+}
+
+/// Limits the writers to half of the reader's rate, so that the changed rows run out.
+struct Allowance {
+    /// How many more bytes of rows may change; negative if the writers have exceeded it.
+    bytes: i64,
+    forgiven_bytes: i64,
+    lapses_at: Instant,
+}
+
+fn signed(bytes: usize) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+fn entry_bytes(at: &[u8], tombstone: &[u8]) -> usize {
+    ENTRY_BYTES + at.len() + tombstone.len()
+}
+
+impl Watch {
+    pub(super) fn new(reader: u64, span: RangeInclusive<u64>, is_optional: bool) -> Watch {
+        Watch {
+            reader,
+            next_page: 0,
+            span,
+            changed: BTreeMap::new(),
+            memory_bytes: 0,
+            optional_bytes: is_optional.then_some(0),
+            unread_changes: 0,
+            unread_bytes: 0,
+            allowance: None,
+        }
+    }
+
+    /// Records the rows that a batch changes. Returns false if the watch must be dropped.
+    pub(super) fn note_batch(&mut self, batch: &Batch) -> bool {
+        for change in batch.changes() {
+            if self.span.contains(&change.row.hash) {
+                self.note(&change);
+            }
+        }
+        let forgiven = self.allowance.as_ref().map_or(0, |one| one.forgiven_bytes);
+        self.report_memory() <= OPTIONAL_BYTES_MAX
+            && self.memory_bytes <= MEMORY_BYTES_MAX
+            && self.unread_changes <= UNREAD_CHANGES_MAX
+            && forgiven <= FORGIVEN_BYTES_MAX
+    }
+
+    /// Updates and returns the memory of all optional watches; 0 if this one is not optional.
+    fn report_memory(&mut self) -> usize {
+        let Some(reported) = &mut self.optional_bytes else {
+            return 0;
+        };
+        let growth =
+            (self.memory_bytes).wrapping_sub(std::mem::replace(reported, self.memory_bytes));
+        (OPTIONAL_BYTES.fetch_add(growth, Ordering::Relaxed)).wrapping_add(growth)
+    }
+
+    fn note(&mut self, &Change { row, object, .. }: &Change<'_>) {
+        self.unread_changes += 1;
+        self.unread_bytes += row.key.len() + object.map_or(0, <[u8]>::len);
+        let at = cursor::encode(row.hash, row.key);
+        let tombstone = self.changed.entry(at).or_insert_with_key(|at| {
+            self.memory_bytes += entry_bytes(at, &[]);
+            if let Some(allowance) = &mut self.allowance {
+                allowance.bytes -= signed(at.len() + object.map_or(0, <[u8]>::len));
+            }
+            Vec::new()
+        });
+        if let Some(object) = object.filter(|object| super::is_tombstone(object)) {
+            self.memory_bytes = self.memory_bytes + object.len() - tombstone.len();
+            object.clone_into(tombstone);
+        }
+    }
+
+    /// Begins the reader's next page. Returns the bytes that were written since the last one.
+    pub(super) fn advance(&mut self) -> usize {
+        (self.next_page, self.unread_changes) = (self.next_page + 1, 0);
+        std::mem::take(&mut self.unread_bytes)
+    }
+
+    /// Forgets the changes at or after a cursor, since the scan has yet to read those rows.
+    pub(super) fn forget_from(&mut self, from: &[u8]) {
+        for (at, tombstone) in self.changed.split_off(from) {
+            self.memory_bytes -= entry_bytes(&at, &tombstone);
+        }
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Whether changed rows must be read now, so that the watch stays within its memory limit.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.memory_bytes > MEMORY_BYTES_MAX / 2
+    }
+
+    /// Removes the next page of changed rows, and returns their current state.
+    pub(super) fn take_changes(&mut self, store: &mut RowStore) -> Result<Batch, StoreError> {
+        let mut rows = Batch::new();
+        while rows.as_bytes().len() < CHANGED_BYTES
+            && let Some((at, tombstone)) = self.changed.pop_first()
+        {
+            self.memory_bytes -= entry_bytes(&at, &tombstone);
+            let row = cursor::row(&at);
+            if !tombstone.is_empty() && !store.is_strong() && store.get(row)?.is_none() {
+                rows.pass_on(row, &tombstone);
+            } else {
+                store.copy_changed(row, |object| !is_transient(row.key, object), &mut rows)?;
+            }
+        }
+        self.report_memory();
+        let earlier = self.allowance.take();
+        let (debt, forgiven) = earlier.map_or((0, 0), |one| (-one.bytes, one.forgiven_bytes));
+        self.allowance = self.has_changes().then(|| Allowance {
+            bytes: signed(rows.as_bytes().len() / 2) - debt.clamp(0, DEBT_BYTES_MAX),
+            forgiven_bytes: forgiven + (debt - DEBT_BYTES_MAX).max(0),
+            lapses_at: Instant::now() + WAIT_MAX,
+        });
+        Ok(rows)
+    }
+
+    /// Lets the writers run freely while the reader fetches no changed rows.
+    pub(super) fn release_writers(&mut self) {
+        self.allowance = None;
+    }
+
+    /// The time until which the span's writers must wait, unless a page is read before.
+    pub(super) fn throttled_until(&self) -> Option<Instant> {
+        let allowance = self.allowance.as_ref()?;
+        (allowance.bytes < 0).then_some(allowance.lapses_at)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.memory_bytes = 0;
+        self.report_memory();
+    }
+}

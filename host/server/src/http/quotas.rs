@@ -1,0 +1,68 @@
+//! Lists and changes the quotas of services.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use vnode::service::Service;
+use vnode_api::quotas::{QuotaChange, Quotas, ServiceQuota};
+use vnode_ring::map::quotas::Quota;
+use vnode_runtime::Runtime;
+use vnode_runtime::quotas::stored_bytes;
+
+use super::body::JsonBody;
+use super::problem::Problem;
+use super::{Node, deploys, services};
+
+/// List the quotas
+#[utoipa::path(
+    get,
+    path = "/v1/quotas",
+    tag = "services",
+    responses((status = 200, description = "What each service may use of each node", body = Quotas)),
+)]
+pub(super) async fn list_quotas(State(node): Node) -> Json<Quotas> {
+    let services = node.runtime().services().filter(|one| !one.is_staged());
+    let services = services.map(|one| describe(node.runtime(), one)).collect();
+    Json(Quotas { services })
+}
+
+/// Change the quota of a service
+#[utoipa::path(
+    patch,
+    path = "/v1/services/{service}/quota",
+    tag = "services",
+    params(("service" = String, Path, description = "Name of the service")),
+    request_body = QuotaChange,
+    responses(
+        (status = 200, description = "The new quota; every live node has it", body = ServiceQuota),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "At least one member has not been upgraded"),
+        (status = 422, description = "A limit is out of range"),
+    ),
+)]
+pub(super) async fn change_quota(
+    State(node): Node,
+    Path(name): Path<String>,
+    JsonBody(change): JsonBody<QuotaChange>,
+) -> Result<Json<ServiceQuota>, Problem> {
+    let service = node.runtime().registry.service(&name);
+    let service = service.ok_or_else(|| services::not_found(&node, &name))?;
+    let change = Quota {
+        cpu_percent: change.cpu_percent,
+        storage_bytes: change.storage_bytes,
+        commands_per_second: change.commands_per_second,
+    };
+    let changed = node.rollouts().change_quota(service.name(), change).await;
+    changed.map_err(deploys::refused)?;
+    Ok(Json(describe(node.runtime(), service)))
+}
+
+fn describe(runtime: &Runtime, service: &Service) -> ServiceQuota {
+    let quota = runtime.view().map().quota(service.name());
+    ServiceQuota {
+        service: service.name().to_owned(),
+        cpu_percent: quota.cpu_percent,
+        storage_bytes: quota.storage_bytes,
+        commands_per_second: quota.commands_per_second,
+        stored_bytes: stored_bytes(runtime, service),
+    }
+}

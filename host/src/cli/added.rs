@@ -1,0 +1,40 @@
+//! The subcommands that are not variants of [`super::Command`], because adding a variant to that
+//! public enum would break the released API.
+
+use clap::{ArgMatches, FromArgMatches, Subcommand};
+
+use super::output::Session;
+use super::report::Exit;
+use super::{effects, quota};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum AddedCommand {
+    /// Count, pause and resume timers, messages and HTTP requests
+    #[command(subcommand)]
+    Effects(effects::Command),
+    /// Limit the CPU time, storage and command rate of services
+    #[command(subcommand)]
+    Quota(quota::Command),
+}
+
+impl AddedCommand {
+    /// The definitions of all added subcommands.
+    pub(super) fn all() -> Vec<clap::Command> {
+        let parent = AddedCommand::augment_subcommands(clap::Command::default());
+        parent.get_subcommands().cloned().collect()
+    }
+
+    /// The added subcommand of a command line, if it has one.
+    pub(super) fn of(matches: &ArgMatches) -> Result<Option<AddedCommand>, clap::Error> {
+        let is_added = (matches.subcommand_name()).is_some_and(AddedCommand::has_subcommand);
+        let command = is_added.then(|| AddedCommand::from_arg_matches(matches));
+        command.transpose()
+    }
+
+    pub(super) fn run(&self, session: &mut Session<'_>) -> anyhow::Result<Exit> {
+        match self {
+            AddedCommand::Effects(command) => effects::run(session, command),
+            AddedCommand::Quota(command) => quota::run(session, command),
+        }
+    }
+}
