@@ -185,11 +185,11 @@ docs:
 	@echo "== documentation"
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc $(TESTED) --no-deps --document-private-items
 
-bench: guests target/dist/host
+bench: conformance-guests target/dist/host
 	@$(CARGO) bench --locked --bench micro
 	@$(CARGO) bench --locked --bench micro -- tax
 	@$(CARGO) bench --locked --bench micro -- moves
-	@$(RUNNER) durable defaults start platforms
+	@$(RUNNER) durable defaults start platforms overload
 
 # Runs the scenarios in ARGS, for example: make measure ARGS='durable --rows "three SET"'.
 measure: guests

@@ -76,6 +76,39 @@ pub fn of_rows(name: &str, rows: &[Row]) -> Vec<(&'static str, String)> {
     ]
 }
 
+/// The result of offering one fixed rate of commands.
+#[doc(hidden)]
+pub struct LoadStep {
+    /// The offered commands per second.
+    pub offered: f64,
+    /// The successful commands per second.
+    pub goodput: f64,
+    /// The 99th percentile of the latency of the successful commands, in milliseconds.
+    pub p99_ms: f64,
+}
+
+/// Returns an SVG of goodput and latency against the offered load.
+#[doc(hidden)]
+pub fn of_offered_load(steps: &[LoadStep]) -> String {
+    let largest = |pick: fn(&LoadStep) -> f64| steps.iter().map(pick).fold(0.0, f64::max);
+    let panel = |name: &str, unit: &str, pick: fn(&LoadStep) -> f64| Panel {
+        title: String::new(),
+        x: Axis::from_zero("offered commands per second", largest(|step| step.offered)),
+        y: Axis::from_zero(unit, largest(pick)),
+        series: vec![Series {
+            name: name.into(),
+            colour: ALL,
+            points: Vec::from_iter(steps.iter().map(|step| (step.offered, Some(pick(step))))),
+        }],
+        marks: Vec::new(),
+    };
+    let panels = [
+        panel("goodput", "successes per second", |step| step.goodput),
+        panel("p99", "milliseconds", |step| step.p99_ms),
+    ];
+    picture("Goodput and latency by offered load", "", &panels)
+}
+
 /// Plots operations per second. Failures get their own panel, since a few would be invisible on the
 /// same scale.
 fn throughput(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<Panel> {

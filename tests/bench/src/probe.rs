@@ -4,7 +4,11 @@
 use serde_json::Value;
 use tests::Node;
 
+use crate::row::median;
 use crate::system::Process;
+
+/// The length of the windows in which a probe counts.
+const WINDOW_MS: f64 = 100.0;
 
 pub(crate) struct Probe(Process);
 
@@ -16,6 +20,19 @@ pub(crate) struct Seen {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) slowest_ms: f64,
+    /// The successes and the p99 in milliseconds of each window but the last, which also has the
+    /// replies that came after the load had stopped.
+    windows: Vec<(f64, f64)>,
+}
+
+impl Seen {
+    /// The successes per second in the second half of the run, and the median of its windows' p99.
+    pub(crate) fn steady(&self) -> (f64, f64) {
+        let windows = &self.windows[self.windows.len() / 2..];
+        let (successes, p99): (Vec<_>, Vec<_>) = windows.iter().copied().unzip();
+        let seconds = WINDOW_MS / 1e3 * successes.len() as f64;
+        (successes.iter().sum::<f64>() / seconds, median(p99))
+    }
 }
 
 impl Probe {
@@ -24,7 +41,8 @@ impl Probe {
     pub(crate) fn start(nodes: &[Node], command: Option<&str>, flags: &str) -> Probe {
         let mut bench = tests::command();
         bench.args(["--endpoint", &format!("http://{}", nodes[0].http)]);
-        bench.args("bench run --duration 1h --window 100ms --out report".split(' '));
+        bench.args("bench run --duration 1h --out report".split(' '));
+        bench.arg(format!("--window={WINDOW_MS}ms"));
         bench.args(nodes.iter().map(|node| format!("--node={}", node.resp)));
         bench
             .args(command.map(|command| format!("--command={command}")))
@@ -54,7 +72,16 @@ impl Probe {
                 .expect("a figure")
         };
         let latency = |name| number(&format!("/operations/0/latency_microseconds/{name}")) / 1e3;
+        let windows = report["operations"][0]["windows"].as_array();
+        let windows = (0..windows.map_or(0, Vec::len).saturating_sub(1)).map(|nth| {
+            let of_window = |name| number(&format!("/operations/0/windows/{nth}/{name}"));
+            (
+                of_window("successful"),
+                of_window("latency_microseconds/p99") / 1e3,
+            )
+        });
         Seen {
+            windows: windows.collect(),
             failed: number("/failed"),
             per_second: number("/operations/0/rate_per_second"),
             p50_ms: latency("median"),

@@ -3,6 +3,7 @@
 mod data;
 mod failures;
 mod operations;
+mod overload;
 mod platforms;
 mod throughput;
 
@@ -53,6 +54,8 @@ pub(crate) enum Scenario {
     Rollouts,
     /// How much access control and a running backup slow clients down
     Production,
+    /// Goodput and latency at up to ten times the load that a node can take
+    Overload,
     /// Instructions, allocations, system calls and peer messages per command
     Costs,
 }
@@ -74,6 +77,7 @@ impl Scenario {
             Scenario::Failover => failures::failover(bench),
             Scenario::Rollouts => operations::rollouts(bench),
             Scenario::Production => operations::production(bench),
+            Scenario::Overload => overload::run(bench),
             Scenario::Costs => costs::run(bench),
         }
     }
