@@ -29,6 +29,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         (_, "users" | "backups" | "plan" | "slowlog", _) | (_, "services", "export" | "import") => {
             "admin"
         }
+        (_, "services", "quota") => "admin",
         ("GET", "services", "dead-letters") => "deploy",
         ("GET", ..) => "read",
         ("POST", "services", "{command}") => "write",
