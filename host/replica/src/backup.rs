@@ -16,6 +16,7 @@ use vnode_store::{Batch, Scan, StoreError};
 use self::watch::Watch;
 use crate::internal::is_internal;
 use crate::rows::RowStore;
+use crate::tasks::NodeState;
 use crate::{cursor, memo, tasks};
 
 /// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
@@ -88,6 +89,7 @@ impl Watches {
         &mut self,
         store: &mut RowStore,
         read: &Read,
+        node: Option<&dyn NodeState>,
     ) -> Result<Option<RowPage>, StoreError> {
         let Some((reader, number)) = read.watch else {
             return scan_rows(store, read, PAGE_BYTES).map(Some);
@@ -97,11 +99,9 @@ impl Watches {
                 let size = store.ring_size();
                 let (of_range, _) = size.hash_range(size.range_of(read.to_hash));
                 let first = cursor::decode(&read.from).map_or(of_range, |row| row.hash);
-                Some(Watch::new(
-                    reader,
-                    first..=read.to_hash,
-                    read.from.is_empty(),
-                ))
+                let of_node = || node.map(NodeState::watch_memory).unwrap_or_default();
+                let of_node = read.from.is_empty().then(of_node);
+                Some(Watch::new(reader, first..=read.to_hash, of_node))
             }
             (watch, _) => watch,
         };

@@ -61,12 +61,13 @@ fn lease_ms(kind: Kind) -> u64 {
 pub async fn dispatch(runtime: Arc<Runtime>) {
     let (mut views, mut started) = (runtime.router.views(), BTreeSet::new());
     let (mut loops, mut cleaned) = (JoinSet::new(), BTreeSet::new());
+    let watch_memory = Arc::default();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let has_senders = runtime.services().any(|one| uses_tasks(&view, one));
         for service in runtime.services() {
             let of = || (Arc::clone(&runtime), Arc::clone(service));
-            node_state::connect(&runtime, service);
+            node_state::connect(&runtime, service, &watch_memory);
             // A service without tasks of its own can still receive messages.
             if has_senders && cleaned.insert(service.index) {
                 loops.spawn(cleanup::run(of()));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ const CHANGED_BYTES: usize = 1024 * 1024;
 /// The memory limit of a watch, and the approximate overhead of each changed row.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
 const ENTRY_BYTES: usize = 96;
-/// The memory limit of all watches of this process that a backup can do without.
+/// The memory limit of all watches of a node that a backup can do without.
 const OPTIONAL_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// A watch counts as abandoned if it sees this many changes without being read.
 const UNREAD_CHANGES_MAX: usize = 1 << 24;
@@ -30,9 +31,6 @@ const DEBT_BYTES_MAX: i64 = 4 * 1024 * 1024;
 /// A watch is given up once this much was forgiven. Its reader is too slow ever to finish.
 const FORGIVEN_BYTES_MAX: i64 = 256 * 1024 * 1024;
 
-/// The memory that the optional watches use.
-static OPTIONAL_BYTES: AtomicUsize = AtomicUsize::new(0);
-
 /// One backup's view of a span.
 pub(super) struct Watch {
     pub(super) reader: u64,
@@ -42,8 +40,9 @@ pub(super) struct Watch {
     /// causal replica may collect the tombstone before the backup has read it.
     changed: BTreeMap<Vec<u8>, Vec<u8>>,
     memory_bytes: usize,
-    /// This watch's part of [`OPTIONAL_BYTES`]; `None` if the backup needs the watch to finish.
-    optional_bytes: Option<usize>,
+    /// The memory of all optional watches of the node, and this watch's part of it; `None` if the
+    /// backup needs the watch to finish.
+    optional_bytes: Option<(Arc<AtomicUsize>, usize)>,
     /// The number and the size of the changes since the last page.
     unread_changes: usize,
     unread_bytes: usize,
@@ -68,14 +67,19 @@ fn entry_bytes(at: &[u8], tombstone: &[u8]) -> usize {
 }
 
 impl Watch {
-    pub(super) fn new(reader: u64, span: RangeInclusive<u64>, is_optional: bool) -> Watch {
+    /// An optional watch gets `of_node`, in which it counts its memory.
+    pub(super) fn new(
+        reader: u64,
+        span: RangeInclusive<u64>,
+        of_node: Option<Arc<AtomicUsize>>,
+    ) -> Watch {
         Watch {
             reader,
             next_page: 0,
             span,
             changed: BTreeMap::new(),
             memory_bytes: 0,
-            optional_bytes: is_optional.then_some(0),
+            optional_bytes: of_node.map(|of_node| (of_node, 0)),
             unread_changes: 0,
             unread_bytes: 0,
             allowance: None,
@@ -98,12 +102,12 @@ impl Watch {
 
     /// Updates and returns the memory of all optional watches; 0 if this one is not optional.
     fn report_memory(&mut self) -> usize {
-        let Some(reported) = &mut self.optional_bytes else {
+        let Some((of_node, reported)) = &mut self.optional_bytes else {
             return 0;
         };
         let growth =
             (self.memory_bytes).wrapping_sub(std::mem::replace(reported, self.memory_bytes));
-        (OPTIONAL_BYTES.fetch_add(growth, Ordering::Relaxed)).wrapping_add(growth)
+        (of_node.fetch_add(growth, Ordering::Relaxed)).wrapping_add(growth)
     }
 
     fn note(&mut self, &Change { row, object, .. }: &Change<'_>) {

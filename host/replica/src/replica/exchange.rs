@@ -158,7 +158,8 @@ impl Replica {
     /// Reads a page of rows for a backup. Returns `None` if the backup relies on this replica to
     /// track changed rows, and that tracking has stopped.
     pub fn read_rows(&mut self, read: &Read) -> Result<Option<RowPage>, StoreError> {
-        self.indexes.backups.read_rows(&mut self.rows, read)
+        let node = self.indexes.tasks.agenda().node();
+        self.indexes.backups.read_rows(&mut self.rows, read, node)
     }
 
     /// The time until which commands must wait, because they change rows faster than a backup reads

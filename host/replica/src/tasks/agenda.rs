@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -13,7 +13,7 @@ use vnode_ring::PartitionId;
 use super::census::Tally;
 use super::{Backlog, Census, Kind};
 
-/// What a replica must know about its node to accept a message or a publication.
+/// What a replica must know about its node to accept a message, a publication or a backup.
 #[doc(hidden)]
 pub trait NodeState: Send + Sync {
     /// Whether an attempt to deliver a message that began at `begun_ms` is so old that the
@@ -22,6 +22,9 @@ pub trait NodeState: Send + Sync {
 
     /// Whether a channel's subscribers are so far behind that nothing more may be published on it.
     fn is_congested(&self, channel: &[u8]) -> bool;
+
+    /// The counter of the bytes that the node's replicas use to track changes for backups.
+    fn watch_memory(&self) -> Arc<AtomicUsize>;
 }
 
 /// The timer schedule, shared by the replicas of one service on one node.

@@ -1,5 +1,6 @@
 //! Answers the questions that a service's replicas have about their node.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use vnode::service::Service;
@@ -12,12 +13,15 @@ use crate::{Runtime, pubsub};
 struct Node {
     runtime: Weak<Runtime>,
     service: usize,
+    watch_memory: Arc<AtomicUsize>,
 }
 
-pub(super) fn connect(runtime: &Arc<Runtime>, service: &Service) {
+/// Connects a service to its node. All services share `watch_memory`.
+pub(super) fn connect(runtime: &Arc<Runtime>, service: &Service, watch_memory: &Arc<AtomicUsize>) {
     service.agenda.connect(Node {
         runtime: Arc::downgrade(runtime),
         service: service.index.into(),
+        watch_memory: Arc::clone(watch_memory),
     });
 }
 
@@ -32,5 +36,9 @@ impl NodeState for Node {
     fn is_congested(&self, channel: &[u8]) -> bool {
         let runtime = self.runtime.upgrade();
         runtime.is_some_and(|runtime| pubsub::must_wait(&runtime, channel))
+    }
+
+    fn watch_memory(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.watch_memory)
     }
 }
