@@ -7,6 +7,8 @@
 
 mod caller;
 mod credentials;
+#[doc(hidden)]
+pub mod lanes;
 mod login;
 pub mod secret;
 mod sessions;

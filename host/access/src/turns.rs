@@ -5,17 +5,17 @@
 //! users' clients reconnect. Within a queue, users take turns: many clients of one user delay
 //! another user by one verification.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::lanes::{Lane, Lanes};
 
 /// The queues of the logins that wait for Argon2. Each is a fair mutex.
 #[derive(Default)]
 pub(crate) struct Turns {
-    /// One queue for each user who has a login waiting. Only the first login in a user's queue also
-    /// waits in `admins` or `others`.
-    by_user: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+    /// Only the first login in a user's lane also waits in `admins` or `others`.
+    by_user: Lanes,
     admins: Arc<Mutex<()>>,
     others: Arc<Mutex<()>>,
 }
@@ -23,36 +23,23 @@ pub(crate) struct Turns {
 /// A guard that permits one password verification. Dropping it lets the next login proceed.
 pub(crate) struct Turn {
     _shared: OwnedMutexGuard<()>,
-    _user: OwnedMutexGuard<()>,
+    _user: Lane,
 }
-
-/// A guard that a login attempt holds once it is first in its user's queue.
-pub(crate) struct First(OwnedMutexGuard<()>);
 
 impl Turns {
     /// Waits until the earlier logins of a user have finished.
-    pub(crate) async fn first_of(&self, user: &str) -> First {
-        First(self.queue_of(user).lock_owned().await)
+    pub(crate) async fn first_of(&self, user: &str) -> Lane {
+        self.by_user.enter(user).await
     }
 
     /// Waits for this login's turn to verify its password. Admins have a separate queue from other
     /// users. Logins that entered the same queue earlier go first.
-    pub(crate) async fn take(&self, first: First, is_admin: bool) -> Turn {
+    pub(crate) async fn take(&self, first: Lane, is_admin: bool) -> Turn {
         let shared = if is_admin { &self.admins } else { &self.others };
         Turn {
             _shared: Arc::clone(shared).lock_owned().await,
-            _user: first.0,
+            _user: first,
         }
-    }
-
-    fn queue_of(&self, user: &str) -> Arc<Mutex<()>> {
-        let mut queues = self.by_user.lock();
-        queues.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            queues.retain(|_, queue| queue.strong_count() > 0);
-            let queue = Arc::default();
-            queues.insert(user.to_owned(), Arc::downgrade(&queue));
-            queue
-        })
     }
 }
 

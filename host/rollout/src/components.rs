@@ -28,6 +28,8 @@ const PINNED_FOR: Duration = Duration::from_secs(300);
 
 /// How many uploads are compiled at once. A compile uses every core and much memory.
 pub(crate) const COMPILES_MAX: usize = 2;
+/// How many uploads of one uploader may wait for their compile or be in it.
+const UPLOADS_MAX: usize = 16;
 
 /// The components that are protected from cleanup because a deploy is in progress, by digest. Each
 /// entry has the time at which it was added, and the compiled guest if there is one yet.
@@ -52,6 +54,18 @@ impl RolloutManager {
         (loaded.await)
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::load`], but uploaders take turns. Returns `None` if `uploader` already has too
+    /// many uploads waiting.
+    #[doc(hidden)]
+    pub async fn load_in_turn(
+        &self,
+        uploader: &str,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Option<Result<Arc<Guest>, String>> {
+        let _lane = self.uploaders.try_enter(uploader, UPLOADS_MAX).await?;
+        Some(self.load(bytes).await)
     }
 
     /// Stores a component so that other nodes can fetch it. The component is protected from cleanup

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use vnode_access::lanes::Lanes;
 use vnode_runtime::Runtime;
 use vnode_wasm::component_store::ComponentStore;
 
@@ -53,6 +54,8 @@ pub struct RolloutManager {
     pinned: Mutex<Pinned>,
     /// Limits how many uploaded components are compiled at once.
     compile_slots: Arc<Semaphore>,
+    /// Makes the uploaders take turns at `compile_slots`.
+    uploaders: Lanes,
     progress: Mutex<AllProgress>,
     /// When this node last renewed each lease.
     renewed: Mutex<BTreeMap<u64, Instant>>,
@@ -70,6 +73,7 @@ impl RolloutManager {
             runtime,
             components,
             compile_slots: Arc::new(Semaphore::new(components::COMPILES_MAX)),
+            uploaders: Lanes::default(),
             pinned: Mutex::default(),
             progress: Mutex::default(),
             renewed: Mutex::default(),

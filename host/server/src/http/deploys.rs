@@ -1,5 +1,6 @@
 //! Deploying, changing and removing services.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -96,7 +97,7 @@ async fn deploy(
     let bytes = component(body)?;
     let change = serde_html_form::from_str(&query.unwrap_or_default());
     let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
-    let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
+    let guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     authorize(identity, &name, &change)?;
@@ -339,6 +340,24 @@ pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Pr
         Problem::new(rejection.status(), rejection.body_text())
             .hint("send the component as the request body; component_bytes_max limits its size")
     })
+}
+
+/// Checks and compiles an upload. Users take turns, or services in a cluster without users.
+pub(super) async fn compile(
+    node: &Shared,
+    identity: &Identity,
+    service: Option<&str>,
+    bytes: Bytes,
+) -> Result<Arc<Guest>, Problem> {
+    let user = identity.caller().map(|caller| &**caller.name());
+    let uploader = user.or(service).unwrap_or_default();
+    let loaded = node.rollouts().load_in_turn(uploader, bytes).await;
+    let busy = || {
+        let detail = "too many of your uploads are waiting to be compiled";
+        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).code("BUSY");
+        problem.hint("nothing was changed; retry when the earlier uploads have been answered")
+    };
+    loaded.ok_or_else(busy)?.map_err(unfit)
 }
 
 /// The response for a component that cannot be served.

@@ -5,12 +5,12 @@ pub(super) mod report;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_api::rollout::{
@@ -27,6 +27,7 @@ use vnode_rollout::driver::nodes;
 use vnode_runtime::tasks::census;
 use vnode_wasm::Guest;
 
+use super::access::Identity;
 use super::backups::leases::require_unleased;
 use super::changes::propose;
 use super::deploys::{self, unfit};
@@ -60,6 +61,7 @@ const CANARY_PERCENT: u8 = 5;
 pub(super) async fn start_rollout(
     State(node): Node,
     Path(service): Path<String>,
+    Extension(identity): Extension<Identity>,
     query: Result<Query<RolloutQuery>, QueryRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
@@ -72,7 +74,7 @@ pub(super) async fn start_rollout(
         require_unleased(&node, &service, None).await?;
     }
     let service = services::find(&node, &service)?;
-    let guest = load(&node, &service, body.clone()).await?;
+    let guest = load(&node, &identity, &service, body.clone()).await?;
     let view = node.runtime().view();
     let from = served(&view, &service)?;
     let mut changes = Changes::new(
@@ -143,10 +145,11 @@ fn unverified_members(view: &View, to: &Release) -> Option<String> {
 /// Checks and compiles a component, and instantiates it once as a test.
 pub(super) async fn load(
     node: &Shared,
+    identity: &Identity,
     service: &Arc<Service>,
     body: Bytes,
 ) -> Result<Arc<Guest>, Problem> {
-    let guest = node.rollouts().load(body).await.map_err(unfit)?;
+    let guest = deploys::compile(node, identity, Some(service.name()), body).await?;
     let checked = node.rollouts().check_version(service, &guest).await;
     checked.map_err(unfit)?;
     let n = guest.descriptor().quorum.n;

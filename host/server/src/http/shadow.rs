@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use vnode::comparison::{Seen, Standing};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
@@ -22,6 +22,7 @@ use vnode_ring::rollout::times::Times;
 use vnode_ring::{PartitionId, Stage, Versions, View};
 use vnode_rollout::shadows::ShadowRun;
 
+use super::access::Identity;
 use super::monitoring::milliseconds;
 use super::problem::Problem;
 use super::rollouts::{load, served};
@@ -57,6 +58,7 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) async fn start_shadow(
     State(node): Node,
     Path(service): Path<String>,
+    Extension(identity): Extension<Identity>,
     query: Result<Query<ShadowQuery>, QueryRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<(StatusCode, Json<ShadowReport>), Problem> {
@@ -68,7 +70,7 @@ pub(super) async fn start_shadow(
     })?;
     let body = super::deploys::component(body)?;
     let service = services::find(&node, &service)?;
-    let guest = load(&node, &service, body).await?;
+    let guest = load(&node, &identity, &service, body).await?;
     let view = node.runtime().view();
     refuse_during_rollout(&view, &service)?;
     let running = served(&view, &service)?;

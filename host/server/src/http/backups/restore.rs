@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_api::backup::{
@@ -23,8 +23,9 @@ use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
 use vnode_store::Change;
 
+use super::super::access::Identity;
 use super::super::body::JsonBody;
-use super::super::deploys::{component, refused, unfit};
+use super::super::deploys::{compile, component, refused};
 use super::super::problem::Problem;
 use super::super::{Node, services};
 use super::leases::{holder, lapsed, require_unleased};
@@ -50,10 +51,11 @@ const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 )]
 pub(in crate::http) async fn offer_component(
     State(node): Node,
+    Extension(identity): Extension<Identity>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<StepDone>, Problem> {
     let bytes = component(body)?;
-    let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
+    let guest = compile(&node, &identity, None, bytes.clone()).await?;
     node.rollouts()
         .offer(&guest, bytes)
         .await
