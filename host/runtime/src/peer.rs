@@ -4,6 +4,7 @@
 //! and [`inbound`] implement the two ends, and `frame` defines the wire format. The executor has
 //! the tasks that act on what a link receives. Everything else is an [`rpc`] on the control link.
 
+mod admission;
 pub(crate) mod frame;
 pub mod health;
 pub mod inbound;

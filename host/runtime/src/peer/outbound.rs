@@ -20,14 +20,11 @@ use vnode_ring::{NodeName, View};
 
 use crate::REPLY_GRACE;
 use crate::outbox::{EAGER_BYTES, Outbox};
+use crate::peer::admission::Admission;
 use crate::peer::frame::{self, ServiceNames};
 use crate::peer::net::{OwnedReadHalf, OwnedWriteHalf};
 use crate::signal::Signal;
 
-/// Maximum pending commands for one node. Further ones get `BUSY`.
-const COMMANDS_MAX: usize = frame::PLACES;
-/// Maximum unsent bytes for one node. Further commands get `BUSY`.
-const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Buffer space reserved for one read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
 /// How long a failed link refuses commands before it tries to connect again.
@@ -81,6 +78,7 @@ pub(crate) struct Outbound {
     end: Cell<LinkEnd>,
     out: RefCell<Outbox>,
     pending: RefCell<Slab<Pending>>,
+    admission: RefCell<Admission>,
     sent: Cell<u32>,
     writer: RefCell<Option<Rc<PeerStream<OwnedWriteHalf>>>>,
     /// Whether the link's task is running.
@@ -108,6 +106,7 @@ impl Outbound {
             end: Cell::default(),
             out: RefCell::default(),
             pending: RefCell::default(),
+            admission: RefCell::default(),
             sent: Cell::new(0),
             writer: RefCell::default(),
             running: Cell::new(false),
@@ -388,8 +387,8 @@ impl OutboundLinks {
             let node = link.node.to_string();
             return Err(Box::new((request, Failure::Unreachable { node })));
         }
-        let waiting = link.pending.borrow().len();
-        if waiting >= COMMANDS_MAX || link.out.borrow().len() > OUT_BYTES_MAX {
+        let (waiting, unsent) = (link.pending.borrow().len(), link.out.borrow().len());
+        if !link.admission.borrow_mut().admit(&request, waiting, unsent) {
             let node = link.node.to_string();
             return Err(Box::new((request, Failure::PeerBusy { node, waiting })));
         }
