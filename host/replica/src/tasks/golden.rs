@@ -6,7 +6,10 @@ mod vectors;
 use vnode_ring::strong::{decode, encode};
 
 use self::vectors::Vectors;
-use super::{Action, Cause, Descendants, HttpRequest, Invocation, Kind, Row, Task, TaskId};
+use super::{
+    Action, Cause, CleanupStep, Descendants, HttpRequest, Invocation, Kind, Outboxes, Record,
+    Records, Row, Task, TaskId,
+};
 
 fn assert_bytes(kind: &str, bytes: &[u8]) {
     Vectors::load("tasks.txt").assert_bytes(kind, bytes);
@@ -85,4 +88,32 @@ fn task_ids_derived_from_a_message_match_golden_bytes() {
     let kinds = [Kind::Timer, Kind::Message, Kind::Http, Kind::Http];
     let identities = kinds.map(|kind| descendants.next(id(kind)).unwrap().to_le_bytes());
     assert_bytes("descendants", identities.as_flattened());
+}
+
+#[test]
+fn cleanup_steps_and_their_answers_match_golden_bytes() {
+    let (next, before_ms) = (Some(id(Kind::Message)), 9);
+    let records = || vec![decode::<Record>(b"\x01r").unwrap()];
+    assert_bytes("cleanup-outboxes", &encode(&CleanupStep::Outboxes(next)));
+    let after = b"a".into();
+    assert_bytes(
+        "cleanup-find",
+        &encode(&CleanupStep::Find { after, before_ms }),
+    );
+    let remove = CleanupStep::Remove {
+        records: records(),
+        before_ms,
+    };
+    assert_bytes("cleanup-remove", &encode(&remove));
+    let queues = [(1, 2)].into();
+    assert_bytes(
+        "cleanup-outboxes-answer",
+        &encode(&Some(Outboxes { queues, next })),
+    );
+    let found = Records {
+        old: records(),
+        has_newer: true,
+        next: Some(b"n".into()),
+    };
+    assert_bytes("cleanup-find-answer", &encode(&found));
 }
