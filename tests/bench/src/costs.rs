@@ -126,7 +126,7 @@ impl<'a> Counted<'a> {
         // does not depend on the disk's speed.
         let data = tempfile::tempdir_in("/dev/shm").expect("a folder in /dev/shm");
         // Use a small ring, because Valgrind has address space for only a few guest instances.
-        // Keep commands out of the slow log, whose cost would depend on the machine's speed.
+        // Keep commands out of the slow log, and passes whole, whatever the machine's speed.
         let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s \
             --slowlog-threshold 1h";
         let nodes = bench.build().cluster(&["redis", "wallet", "kv"], flags);

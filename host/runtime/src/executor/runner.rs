@@ -28,9 +28,10 @@ use crate::strong::notification;
 /// How long a guest call may block an executor. A command that needs more is rerun on the blocking
 /// pool.
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
-/// A pass with backlogged vnodes ends after this long, so that they do not hold back replies, new
-/// requests and timeouts.
-const PASS_FOR: Duration = Duration::from_millis(2);
+/// A backlogged vnode ends a pass that has run for this fraction of the command budget, so that it
+/// does not hold back replies, new requests and timeouts. That is 2 ms by default.
+const PASSES_PER_BUDGET: u32 = 100;
+const PASS_FOR_MIN: Duration = Duration::from_millis(2);
 /// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
 /// Limits on how long an executor runs one vnode. After this many commands, or after `TURN_FOR`,
@@ -51,8 +52,8 @@ pub(super) struct Runner {
     members: Vec<BatchMember>,
     /// Measures the running vnode if its service has a CPU quota. Such a vnode shares no call.
     timer: Option<CpuTimer>,
-    /// The last time at which a vnode returned to its cell with work left.
-    last_busy: Option<Instant>,
+    /// When a vnode last returned to its cell with work left, and how long a pass may take.
+    last_busy: Option<(Instant, Duration)>,
     answers: Answers,
     pool: BlockingPool,
 }
@@ -88,7 +89,7 @@ impl Runner {
     /// Whether the pass that began at `begun` must end. Only a vnode that has work left reads the
     /// clock, so a pass that can run all its commands is never cut short.
     pub(super) fn is_out_of_time(&self, begun: Instant) -> bool {
-        self.last_busy.is_some_and(|busy| busy > begun + PASS_FOR)
+        (self.last_busy).is_some_and(|(busy, pass_for)| busy > begun + pass_for)
     }
 
     /// Passes the responses of followers and of the disk to the primary vnodes that wait for them.
@@ -307,8 +308,10 @@ impl Runner {
             .recycle((self.runtime.scheduler.cells(), number), commands);
         let requests = match ran {
             Ran::All => {
+                let budget = vnode.guest_version().guest.limits().command_budget;
                 if put_back(dispatcher, (number, cell), vnode) {
-                    self.last_busy = Some(Instant::now());
+                    let pass_for = PASS_FOR_MIN.max(budget / PASSES_PER_BUDGET);
+                    self.last_busy = Some((Instant::now(), pass_for));
                 }
                 return;
             }
