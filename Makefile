@@ -3,13 +3,15 @@
 
 CARGO  ?= cargo
 GUESTS := kv ping counter wallet limiter redis-guest
+# Built apart, so that the SDK's feature `app` stays off in the others.
+APPS   := conduit
 WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests
 # host/server/build.rs compiles the guests in the same way and place, so they compile only once.
 GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= RUSTC_WRAPPER= RUSTC_WORKSPACE_WRAPPER= \
   CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
-GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
+GUEST_FLAGS := --locked --profile guest --target $(WASM)
 # Tests and `make run` select the whole workspace, so they share features and compile once.
 TESTED := --locked --workspace --features vnode-server/sim
 # Cargo leaves these out of --tests and --all-targets, even if they are also named.
@@ -43,10 +45,11 @@ build: guests host
 	@echo "== built target/release/host and $(OUT)/*.wasm"
 
 guests: target/.wasm-targets
-	@echo "== guests: $(GUESTS)"
-	@$(GUEST_CARGO) build $(GUEST_FLAGS)
+	@echo "== guests: $(GUESTS) $(APPS)"
+	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS))
+	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(APPS))
 	@mkdir -p $(OUT)
-	@for guest in $(GUESTS); do \
+	@for guest in $(GUESTS) $(APPS); do \
 	  built=target/built-in-guests/$(WASM)/guest/$$(echo $$guest | tr - _).wasm; \
 	  named=$(OUT)/$${guest%-guest}.wasm; \
 	  cmp -s $$built $$named || cp $$built $$named || exit; \
@@ -83,7 +86,7 @@ lint: guests tools
 	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
 	@$(CARGO) clippy $(TESTED) --all-targets -- -D warnings
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
-	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
+	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS)) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
 	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
 

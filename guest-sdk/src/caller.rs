@@ -42,6 +42,8 @@ pub(crate) mod source {
     /// Calls `run` with no caller set. Used for commands that timers and messages trigger.
     pub(crate) fn without_caller<T>(run: impl FnOnce() -> T) -> T {
         let caller = CALLER.take();
+        #[cfg(feature = "app")]
+        let run = || crate::memory::request::as_user(None, run);
         let result = run();
         CALLER.set(caller);
         result

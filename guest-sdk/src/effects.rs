@@ -102,6 +102,13 @@ impl Http {
         self
     }
 
+    /// Adds a header whose value is `lead`, such as `"Bearer "`, and the secret that `host secret
+    /// set` has stored under the name `secret`. The host fills it in, so the guest never holds it.
+    #[must_use]
+    pub fn secret_header(self, name: &str, lead: &str, secret: &str) -> Http {
+        self.header(format!("vnode-secret-{name}"), format!("{secret} {lead}"))
+    }
+
     /// Sets the body.
     #[must_use]
     pub fn body(self, body: impl AsRef<[u8]>) -> Http {

@@ -40,6 +40,31 @@ impl Error {
         }
     }
 
+    /// An error with the code `UNAUTHORIZED`, which a web application answers with status 401.
+    pub fn unauthorized(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("UNAUTHORIZED", message)
+    }
+
+    /// An error with the code `FORBIDDEN`, which a web application answers with status 403.
+    pub fn forbidden(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("FORBIDDEN", message)
+    }
+
+    /// An error with the code `NOTFOUND`, which a web application answers with status 404.
+    pub fn not_found(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("NOTFOUND", message)
+    }
+
+    /// An error with the code `CONFLICT`, which a web application answers with status 409.
+    pub fn conflict(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("CONFLICT", message)
+    }
+
+    /// An error with the code `INVALID`, which a web application answers with status 422.
+    pub fn invalid(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("INVALID", message)
+    }
+
     /// Redis' error for an unknown or misplaced option.
     pub fn syntax() -> Self {
         Self::err("syntax error")

@@ -3,8 +3,11 @@
 //! Start with [`Vnode`], the trait that a guest implements. [`store`] holds the durable state,
 //! [`Command`] and [`Reply`] are a command's input and output, and [`CommandSpec`] declares a
 //! command. [`commands!`] derives those declarations from function signatures, [`effects`] has
-//! timers and messages, and [`testing`] runs a guest without a host.
+//! timers and messages, and [`testing`] runs a guest without a host. With the feature `app`, the
+//! module `app` is the place to start a web application.
 
+#[cfg(feature = "app")]
+pub mod app;
 pub mod args;
 #[doc(hidden)]
 pub mod batch;
@@ -12,6 +15,8 @@ mod bytes;
 pub mod caller;
 mod command;
 pub mod config;
+#[cfg(feature = "app")]
+pub mod context;
 mod convert;
 mod details;
 #[doc(hidden)]
@@ -19,6 +24,10 @@ pub mod door;
 pub mod effects;
 mod error;
 mod frame;
+#[cfg(feature = "app")]
+mod hex;
+#[cfg(feature = "app")]
+pub mod identity;
 #[cfg(target_family = "wasm")]
 mod imports;
 #[cfg(any(feature = "json", test))]
@@ -26,6 +35,8 @@ pub mod json;
 pub mod log;
 #[cfg(not(target_family = "wasm"))]
 mod memory;
+#[cfg(feature = "app")]
+pub mod procedure;
 mod range;
 mod reply;
 mod resp;
@@ -33,9 +44,13 @@ mod resp;
 pub mod signature;
 mod spec;
 pub mod store;
+#[cfg(feature = "app")]
+pub mod table;
 #[cfg(not(target_family = "wasm"))]
 pub mod testing;
 mod vnode;
+#[cfg(feature = "app")]
+pub mod web;
 
 pub use bytes::Bytes;
 pub use command::{Command, Context, Identity, Replica};
@@ -45,9 +60,9 @@ pub use reply::{Format, Reply};
 pub use spec::{
     Aggregate, CommandSpec, Keys, Kind, Quorum, any, coverage, coverage_write, each, read, write,
 };
-#[doc(hidden)]
-pub use vnode::check;
 pub use vnode::{Consistency, Lifecycle, Merge, MergeFn, Migrate, Page, Vnode};
+#[doc(hidden)]
+pub use vnode::{check, is_app};
 
 /// Everything that a guest usually needs.
 pub mod prelude {
@@ -72,7 +87,7 @@ pub mod prelude {
 pub mod bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; }",
+        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; import vnode:host/request@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,
         pub_export_macro: true,
@@ -101,6 +116,30 @@ pub mod lifecycle_bindings {
         export_macro_name: "export_lifecycle",
         default_bindings_module: "guest_sdk::lifecycle_bindings",
         type_section_suffix: "hooks",
+    });
+}
+
+/// Bindings of the optional `app` interface.
+#[cfg(feature = "app")]
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    unsafe_code,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    reason = "generated code"
+)]
+pub mod app_bindings {
+    wit_bindgen::generate!({
+        path: "wit",
+        inline: "package vnode:sdk; world application { export vnode:host/app@0.1.0; }",
+        world: "vnode:sdk/application",
+        additional_derives: [PartialEq],
+        pub_export_macro: true,
+        export_macro_name: "export_app",
+        default_bindings_module: "guest_sdk::app_bindings",
+        type_section_suffix: "application",
     });
 }
 
@@ -152,8 +191,8 @@ pub mod service_bindings {
 ///
 /// `export!(Kv)` exports the typed and batch interfaces. `export!(Kv, lifecycle)` adds the
 /// [`Lifecycle`] hooks, `export!(Kv, migration)` adds [`Migrate`], and
-/// `export!(Kv, lifecycle, migration)` adds both. A vnode that the host would reject does not
-/// compile:
+/// `export!(Kv, lifecycle, migration)` adds both. A vnode that sets `APP` needs `export!(Kv, app)`,
+/// after which the other two may follow. A vnode that the host would reject does not compile:
 ///
 /// ```compile_fail
 /// use guest_sdk::prelude::*;
@@ -175,24 +214,14 @@ pub mod service_bindings {
 /// ```
 #[macro_export]
 macro_rules! export {
-    ($vnode:ty) => {
-        $crate::export!(@vnode $vnode, {});
+    (@interface app) => {
+        $crate::app_bindings::export_app!(Exported with_types_in $crate::app_bindings);
     };
-    ($vnode:ty, lifecycle) => {
-        $crate::export!(@vnode $vnode, {
-            $crate::lifecycle_bindings::export_lifecycle!(Exported with_types_in $crate::lifecycle_bindings);
-        });
+    (@interface lifecycle) => {
+        $crate::lifecycle_bindings::export_lifecycle!(Exported with_types_in $crate::lifecycle_bindings);
     };
-    ($vnode:ty, migration) => {
-        $crate::export!(@vnode $vnode, {
-            $crate::migration_bindings::export_migration!(Exported with_types_in $crate::migration_bindings);
-        });
-    };
-    ($vnode:ty, lifecycle, migration) => {
-        $crate::export!(@vnode $vnode, {
-            $crate::lifecycle_bindings::export_lifecycle!(Exported with_types_in $crate::lifecycle_bindings);
-            $crate::migration_bindings::export_migration!(Exported with_types_in $crate::migration_bindings);
-        });
+    (@interface migration) => {
+        $crate::migration_bindings::export_migration!(Exported with_types_in $crate::migration_bindings);
     };
     (@vnode $vnode:ty, {$($more:tt)*}) => {
         const _: () = $crate::check::<$vnode>();
@@ -221,5 +250,20 @@ macro_rules! export {
             $crate::service_bindings::export_service!(Exported with_types_in $crate::service_bindings);
             $($more)*
         };
+    };
+    ($vnode:ty, app $(, $interface:ident)*) => {
+        $crate::export!(@vnode $vnode, {
+            $crate::export!(@interface app);
+            $($crate::export!(@interface $interface);)*
+        });
+    };
+    ($vnode:ty $(, $interface:ident)*) => {
+        const _: () = assert!(
+            !$crate::is_app::<$vnode>(),
+            "a vnode that sets APP must be exported with `export!(Name, app)`"
+        );
+        $crate::export!(@vnode $vnode, {
+            $($crate::export!(@interface $interface);)*
+        });
     };
 }

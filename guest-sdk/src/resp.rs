@@ -1,6 +1,25 @@
 //! Encodes replies as RESP3 for the batch interface, directly into the output buffer.
 
+#[cfg(any(feature = "app", not(target_family = "wasm")))]
+pub(crate) mod reader;
+
 use crate::reply::{Reply, is_decimal};
+
+/// Decodes one RESP3 value.
+#[cfg(feature = "app")]
+pub(crate) fn read(bytes: &[u8]) -> crate::Result<Reply> {
+    let reply = reader::Reader(bytes).reply();
+    reply.ok_or_else(|| "a reply is not valid RESP3".into())
+}
+
+/// Decodes a RESP3 error.
+#[cfg(feature = "app")]
+pub(crate) fn read_error(bytes: &[u8]) -> crate::Error {
+    let text = String::from_utf8_lossy(bytes.get(1..).unwrap_or_default());
+    let text = text.trim_end();
+    let (code, message) = text.split_once(' ').unwrap_or((text, ""));
+    crate::Error::new(code.to_owned(), message.to_owned())
+}
 
 /// Appends `reply` to `out`.
 pub(crate) fn write(reply: &Reply, out: &mut Vec<u8>) {

@@ -64,6 +64,10 @@ pub trait Vnode: Default {
     /// Overrides the cluster's default replication settings.
     const QUORUM: Quorum = Quorum::DEFAULT;
 
+    /// The guest's procedures, routes, static files and the visibility of its commands.
+    #[cfg(feature = "app")]
+    const APP: crate::app::App = crate::app::App::NONE;
+
     /// Runs one command as a transaction. Its writes are committed atomically if it returns `Ok`,
     /// and discarded if it returns `Err` or panics.
     ///
@@ -245,7 +249,10 @@ pub const fn check<T: Vnode>() {
     if T::NAME.eq_ignore_ascii_case("vnode") {
         panic!("the NAME `vnode` is reserved for the host's commands; choose another");
     }
-    if let Some(why) = spec::validation_error(T::COMMANDS) {
+    // An application may consist of procedures alone.
+    if !(is_app::<T>() && T::COMMANDS.is_empty())
+        && let Some(why) = spec::validation_error(T::COMMANDS)
+    {
         panic!("{}", why);
     }
     if matches!(
@@ -262,6 +269,14 @@ pub const fn check<T: Vnode>() {
     if *T::SCHEMA.start() > *T::SCHEMA.end() {
         panic!("the SCHEMA range is empty: its start must not exceed its end");
     }
+}
+
+/// Whether the vnode sets `APP`.
+pub const fn is_app<T: Vnode>() -> bool {
+    #[cfg(feature = "app")]
+    return T::APP.is_declared();
+    #[cfg(not(feature = "app"))]
+    false
 }
 
 /// The error for a call before `init`. A host never makes such a call.

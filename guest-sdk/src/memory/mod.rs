@@ -6,6 +6,8 @@
 mod effects;
 mod object;
 mod range;
+#[cfg(feature = "app")]
+pub(crate) mod request;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -56,6 +58,13 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// Allows access to no key, as for a procedure.
+    #[cfg(feature = "app")]
+    pub(crate) const NONE: Access = Access {
+        near: Some(Vec::new()),
+        writes: false,
+    };
+
     /// Allows access to all keys.
     pub(crate) const fn to_all(writes: bool) -> Access {
         Access { near: None, writes }
@@ -232,6 +241,10 @@ impl Memory {
         let near = self.access.near.as_ref();
         if near.is_none_or(|hashes| hashes.contains(&hash(key))) {
             return Ok(());
+        }
+        #[cfg(feature = "app")]
+        if crate::procedure::is_running() {
+            return Err("a procedure has no store; do this in a command".into());
         }
         Err(Error::err(format!(
             "key '{}' belongs to another tag; a command can access only its own keys and keys \

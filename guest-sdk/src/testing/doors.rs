@@ -2,9 +2,10 @@
 //! replies.
 
 use crate::bindings::vnode::host::types::{self, Node};
+use crate::resp::reader::{Reader, format, pairs};
 use crate::spec::CommandSpec;
 use crate::store::Lifetime;
-use crate::{Error, Format, Reply, Result, Vnode};
+use crate::{Error, Reply, Result, Vnode};
 
 /// The position of a declared key, and its new value or `None` for a delete.
 type Effect = (usize, Option<(Vec<u8>, Lifetime)>);
@@ -118,19 +119,6 @@ fn raise_one(nodes: &mut std::vec::IntoIter<Node>) -> Option<Reply> {
     })
 }
 
-fn pairs(members: Vec<Reply>) -> Vec<(Reply, Reply)> {
-    let mut members = members.into_iter();
-    std::iter::from_fn(|| members.next().zip(members.next())).collect()
-}
-
-fn format(letters: &str) -> Option<Format> {
-    match letters {
-        "txt" => Some(Format::Text),
-        "mkd" => Some(Format::Markdown),
-        _ => None,
-    }
-}
-
 fn bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend(bytes);
@@ -139,9 +127,6 @@ fn bytes(bytes: &[u8], out: &mut Vec<u8>) {
 fn short(number: usize) -> [u8; 2] {
     u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes()
 }
-
-/// A decoder that holds the remaining input. Every method returns `None` if the input is malformed.
-struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn answer(&mut self) -> Option<Result<Answer>> {
@@ -175,50 +160,6 @@ impl<'a> Reader<'a> {
         Some((key, Some((self.bytes()?.to_vec(), lifetime))))
     }
 
-    /// Reads one RESP3 value.
-    fn reply(&mut self) -> Option<Reply> {
-        let (sign, head) = self.line()?;
-        let count = || head.parse::<usize>().ok();
-        Some(match sign {
-            b'_' => Reply::Nil,
-            b'#' => Reply::Bool(head == "t"),
-            b':' => Reply::Int(head.parse().ok()?),
-            b',' => Reply::Double(head.parse().ok()?),
-            b'(' => Reply::big_number(head),
-            b'+' => Reply::simple(head.to_owned()),
-            b'-' => {
-                let (code, message) = head.split_once(' ')?;
-                Reply::Error(Error::new(code.to_owned(), message.to_owned()))
-            }
-            b'$' => Reply::bulk(self.blob(count()?)?),
-            b'=' => {
-                let text = String::from_utf8(self.blob(count()?)?.to_vec()).ok()?;
-                let (letters, text) = text.split_once(':')?;
-                Reply::Verbatim(format(letters)?, text.to_owned())
-            }
-            b'*' => Reply::Array(self.replies(count()?)?),
-            b'~' => Reply::Set(self.replies(count()?)?),
-            b'%' => Reply::Map(pairs(self.replies(count()?.checked_mul(2)?)?)),
-            _ => return None,
-        })
-    }
-
-    fn replies(&mut self, count: usize) -> Option<Vec<Reply>> {
-        (0..count).map(|_| self.reply()).collect()
-    }
-
-    fn line(&mut self) -> Option<(u8, &'a str)> {
-        let end = self.0.windows(2).position(|pair| pair == b"\r\n")?;
-        let (sign, text) = self.blob(end)?.split_first()?;
-        Some((*sign, std::str::from_utf8(text).ok()?))
-    }
-
-    /// Reads `length` bytes and the CRLF after them.
-    fn blob(&mut self, length: usize) -> Option<&'a [u8]> {
-        let bytes = self.take(length)?;
-        (self.take(2)? == b"\r\n").then_some(bytes)
-    }
-
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = u32::from_le_bytes(self.take(4)?.try_into().ok()?);
         self.take(length.try_into().ok()?)
@@ -227,17 +168,12 @@ impl<'a> Reader<'a> {
     fn u16(&mut self) -> Option<u16> {
         Some(u16::from_le_bytes(self.take(2)?.try_into().ok()?))
     }
-
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Format;
     use crate::{convert, resp};
 
     /// Replies of every type, including nested aggregates.

@@ -124,7 +124,7 @@ impl<T: Vnode> TestVnode<T> {
             };
             self.later.tasks.insert(id.clone(), next);
         }
-        let Err(error) = without_caller(|| self.call(&*words(&task.call))) else {
+        let Err(error) = without_caller(|| self.call_command(&words(&task.call))) else {
             return;
         };
         task.due_ms = now_ms + (BACKOFF_FIRST_MS << task.failures).min(BACKOFF_MAX_MS);
@@ -173,7 +173,7 @@ impl<T: Vnode> TestVnode<T> {
             .on_response
             .clone()
             .ok_or("the HTTP request has no on_response command to handle its response")?;
-        self.call(&*words(&call.arg(status.to_string()).arg(body)))
+        self.call_command(&words(&call.arg(status.to_string()).arg(body)))
     }
 
     /// The timers and messages that have failed too often, with their last errors.

@@ -32,9 +32,13 @@
 //! # Ok::<(), Error>(())
 //! ```
 
+#[cfg(feature = "app")]
+mod app;
 mod doors;
 mod later;
 mod split;
+#[cfg(feature = "app")]
+mod web;
 mod words;
 
 use std::collections::BTreeMap;
@@ -45,6 +49,8 @@ use crate::memory::{Access, Memory, Owner, hash, within};
 use crate::spec::{Aggregate, CommandSpec};
 use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
+#[cfg(feature = "app")]
+pub use app::OtherServices;
 pub use words::Words;
 
 pub use crate::caller::source::set_caller;
@@ -69,6 +75,8 @@ pub struct TestVnode<T> {
     instance: Option<Instance<T>>,
     memory: Memory,
     later: later::Later,
+    #[cfg(feature = "app")]
+    app: app::AppHost,
     door: Door,
     is_single: bool,
     calls: u64,
@@ -97,6 +105,8 @@ impl<T: Vnode> TestVnode<T> {
             identity,
             instance: None,
             later: later::Later::default(),
+            #[cfg(feature = "app")]
+            app: app::AppHost::default(),
             door: Door::default(),
             is_single: false,
             calls: 0,
@@ -120,14 +130,23 @@ impl<T: Vnode> TestVnode<T> {
     /// once per key, so a failure for one key does not undo the writes for the others.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
-        let spec = Self::spec(&words)?;
+        #[cfg(feature = "app")]
+        if let Some(reply) = self.call_app(&words) {
+            return reply;
+        }
+        self.call_command(&words)
+    }
+
+    /// Runs a command, even an internal one.
+    fn call_command(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
+        let spec = Self::spec(words)?;
         if spec.covers() {
-            return self.cover(spec, &words);
+            return self.cover(spec, words);
         }
         if matches!(spec.aggregate, Aggregate::Single) {
-            self.check_together(spec, &words)?;
+            self.check_together(spec, words)?;
         }
-        let calls = split::calls(spec, &words).ok_or_else(|| wrong_arity(spec))?;
+        let calls = split::calls(spec, words).ok_or_else(|| wrong_arity(spec))?;
         let replies: Vec<_> = calls
             .iter()
             .map(|words| self.call_once(spec, words))
@@ -200,15 +219,18 @@ impl<T: Vnode> TestVnode<T> {
         self.memory.merge(&other.memory);
     }
 
+    /// The name of a command, without the service's name in front.
+    fn short_name(words: &[Vec<u8>]) -> String {
+        let name = String::from_utf8_lossy(words.first().map_or(&[], Vec::as_slice));
+        match name.split_once('.') {
+            Some((service, short)) if service.eq_ignore_ascii_case(T::NAME) => short.to_owned(),
+            _ => name.into_owned(),
+        }
+    }
+
     fn spec(words: &[Vec<u8>]) -> Result<&'static CommandSpec> {
-        let name = words
-            .first()
-            .map(|word| String::from_utf8_lossy(word))
-            .unwrap_or_default();
-        let short = match name.split_once('.') {
-            Some((service, short)) if service.eq_ignore_ascii_case(T::NAME) => short,
-            _ => &*name,
-        };
+        let name = String::from_utf8_lossy(words.first().map_or(&[], Vec::as_slice));
+        let short = &Self::short_name(words);
         let spec = T::COMMANDS
             .iter()
             .find(|spec| spec.name.eq_ignore_ascii_case(short));

@@ -5,6 +5,8 @@
 //! parts: hashing and generating secrets (`secret`), limiting failed logins (`throttle`), the
 //! dashboard's sessions (`sessions`), and notifying open connections when the users change.
 
+#[doc(hidden)]
+pub mod app;
 mod caller;
 mod credentials;
 #[doc(hidden)]
@@ -35,6 +37,9 @@ pub struct AccessControl {
     users: watch::Sender<Users>,
     version: AtomicU64,
     logins: Logins,
+    /// Limits the work on the passwords of end users.
+    #[doc(hidden)]
+    pub passwords: app::passwords::Passwords,
     /// The dashboard's login sessions.
     pub sessions: Sessions,
     /// Login and authorization counters, for metrics.
@@ -62,6 +67,7 @@ impl AccessControl {
             users: watch::Sender::new(users),
             version: AtomicU64::new(0),
             logins: Logins::default(),
+            passwords: app::passwords::Passwords::default(),
             sessions: Sessions::default(),
             counts: Counts::default(),
         }
@@ -87,6 +93,12 @@ impl AccessControl {
     /// The current users.
     pub fn users(&self) -> Users {
         self.users.borrow().clone()
+    }
+
+    /// The current rights of a user who has logged in earlier, for work that runs on its behalf.
+    #[doc(hidden)]
+    pub fn caller(&self, name: &str) -> Option<Caller> {
+        Some(Caller::new(name, self.users.borrow().get(name)?, None))
     }
 
     /// Whether clients must log in.

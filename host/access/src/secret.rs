@@ -88,7 +88,7 @@ pub(crate) fn random_text() -> Result<String, SecretError> {
     clippy::disallowed_methods,
     reason = "this function never runs in the simulator, so it need not be deterministic"
 )]
-fn random<const N: usize>() -> Result<[u8; N], SecretError> {
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], SecretError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| SecretError::System(error.to_string()))?;
     Ok(bytes)

@@ -31,3 +31,4 @@ pub mod tasks;
 pub mod text;
 pub mod transfers;
 pub mod users;
+pub mod web;

@@ -114,6 +114,10 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
         ("http", config.http),
         ("peer", config.peer),
     ];
+    let all = Vec::from_iter(
+        all.into_iter()
+            .chain(config.web.address.map(|web| ("web", web))),
+    );
     for (at, (key, address)) in all.iter().enumerate() {
         for (other, same) in all.iter().take(at) {
             if address == same && address.port() != 0 {

@@ -20,6 +20,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 pub mod text_file;
+mod web;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,6 +38,8 @@ pub use file::Contents as FileContents;
 pub use log_filter::parse_log_filter;
 pub use log_targets::expand_log_targets;
 pub use settings::{SETTINGS, Setting, find as setting};
+#[doc(hidden)]
+pub use web::Web;
 
 /// The effective settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +88,9 @@ pub struct Config {
     pub tls_expiry_warning: Duration,
     /// Additional host names and origins that the HTTP listener accepts. Default none.
     pub http_allow: AllowList,
+    /// The settings of the web listener.
+    #[doc(hidden)]
+    pub web: Web,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
     /// Number of partitions of a new cluster, a power of two from 8 to 4096. Default 64.
@@ -686,6 +692,7 @@ impl Default for Config {
             client_tls_optional: false,
             tls_expiry_warning: Duration::from_secs(21 * 24 * 60 * 60),
             http_allow: AllowList::default(),
+            web: Web::default(),
             data: None,
             ring_size: 64,
             hash: HashId::V1,

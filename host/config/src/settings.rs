@@ -16,6 +16,7 @@ use super::codec::{
 };
 use super::listen::Address;
 use super::log_filter::LogFilter;
+use super::web::{OptionalAddress, networks};
 use super::{AllowList, Config};
 
 /// One setting.
@@ -108,6 +109,20 @@ const HTTP_ALLOW: Setting = Setting {
     show: |config| config.http_allow.to_string(),
 };
 
+const WEB_PROXIES: Setting = Setting {
+    key: "web_proxies",
+    flag: "web-proxies",
+    env: "VNODE_WEB_PROXIES",
+    kind: Kind::List,
+    value_name: "ADDR|NETWORK,...",
+    help: "Proxies in front of the web listener, whose X-Forwarded-For header names the client",
+    set: |config, values| {
+        config.web.proxies = networks(values)?;
+        Ok(())
+    },
+    show: |config| Vec::from_iter(config.web.proxies.iter().map(ToString::to_string)).join(","),
+};
+
 const PORT: Setting = Setting {
     key: "port",
     flag: "port",
@@ -178,6 +193,20 @@ pub const SETTINGS: &[Setting] = &[
     setting!("tls_expiry_warning", "tls-expiry-warning", "VNODE_TLS_EXPIRY_WARNING", Time<0, YEAR>, "TIME", tls_expiry_warning,
         "`host status` reports certificates that expire within this time"),
     HTTP_ALLOW,
+    setting!("web", "web", "VNODE_WEB", OptionalAddress, "ADDR:PORT", web.address,
+        "Listen address for the routes, public commands and static files of services; opened only \
+         if there are any [default: 127.0.0.1 and the RESP port + 3]"),
+    setting!("web_tls_dir", "web-tls-dir", "VNODE_WEB_TLS_DIR", Directory, "DIR", web.tls_dir,
+        "Directory with tls.crt and tls.key; the web listener then speaks only HTTPS [default: \
+         client_tls_dir]"),
+    WEB_PROXIES,
+    setting!("web_body_bytes_max", "web-body-bytes-max", "VNODE_WEB_BODY_BYTES_MAX", Bytes<KIB, { 8 * MIB }>, "SIZE", web.body_bytes_max,
+        "Largest body of a web request; a larger one gets 413"),
+    setting!("web_client_connections_max", "web-client-connections-max", "VNODE_WEB_CLIENT_CONNECTIONS_MAX", Count<1, 1_000_000>, "N", web.client_connections_max,
+        "Web connections of one address, and its requests in progress; loopback addresses are \
+         exempt unless this or web_client_rate_max is set"),
+    setting!("web_client_rate_max", "web-client-rate-max", "VNODE_WEB_CLIENT_RATE_MAX", Count<1, 100_000_000>, "N", web.client_rate_max,
+        "Web requests per second of one address or one signed-in user; further ones get 429"),
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
         "Number of partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 \
          up to 100"),

@@ -1,5 +1,7 @@
 //! The RESP protocol and the guest descriptor, without any I/O.
 
+#[doc(hidden)]
+pub mod app;
 pub mod descriptor;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;

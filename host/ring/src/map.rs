@@ -13,6 +13,7 @@ mod error;
 pub mod extension;
 mod id;
 #[doc(hidden)]
+mod late_rollbacks;
 pub mod leases;
 pub mod limits;
 pub mod plan;
@@ -22,6 +23,8 @@ mod recovery;
 pub mod resize;
 mod services;
 mod strong;
+#[doc(hidden)]
+pub mod web;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! The controls that an operator has over a running service: pausing its effects, and its quota.
+//! The controls that an operator has over a running service: pausing its effects, its quota, its web
+//! settings and its secrets.
 
 use vnode_cluster::features::FeatureLevel;
 use vnode_ring::map::extension::Extension;
 use vnode_ring::map::quotas::Quota;
+use vnode_ring::map::web::WebEvent;
 
 use crate::RolloutManager;
 use crate::deploy::DeployError;
@@ -28,12 +30,40 @@ impl RolloutManager {
         self.control(service, event).await
     }
 
+    /// Changes a service's web settings or secrets. Returns once every live node has applied the
+    /// change, unless the service is not deployed yet.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn change_web(&self, service: &str, event: WebEvent) -> Result<(), DeployError> {
+        let event = Extension::Web(service.to_owned(), event);
+        match self.runtime.registry.service(service) {
+            Some(_) => self.control(service, event).await,
+            None => self.propose_extension(event).await.map(drop),
+        }
+    }
+
+    /// Records that an operator knows of the rollback of the rollout with this id.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn acknowledge_rollback(&self, service: &str, id: u64) -> Result<(), DeployError> {
+        let event = Extension::RollbackAcknowledged(service.to_owned(), id);
+        self.control(service, event).await
+    }
+
     async fn control(&self, service: &str, event: Extension) -> Result<(), DeployError> {
+        let epoch = self.propose_extension(event).await?;
+        self.await_applied(service, epoch).await
+    }
+
+    async fn propose_extension(&self, event: Extension) -> Result<u64, DeployError> {
         if self.runtime.cluster.feature_level() < FeatureLevel::V3 {
             return Err(DeployError::OldMembers);
         }
         self.require_cluster_services().await?;
-        let epoch = self.propose(event.into()).await?;
-        self.await_applied(service, epoch).await
+        Ok(self.propose(event.into()).await?)
     }
 }

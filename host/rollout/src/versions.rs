@@ -85,6 +85,13 @@ impl RolloutManager {
                     }
                 }
             }
+            // Open pages of the previous version may still load its static files.
+            if !service.first().guest.manifest().files.is_empty()
+                && let Some(previous) = versions.and_then(|versions| versions.past().first())
+                && let Ok(guest) = self.components.open(&previous.digest)
+            {
+                service.add(guest);
+            }
         }
         registry::refresh_commands(&self.runtime, map);
     }
@@ -334,6 +341,11 @@ impl RolloutManager {
         outcome: Result<(), String>,
     ) -> Result<(), String> {
         let reported = outcome.clone();
+        // Name the stage, so that the status announces a rollback after the rollout was done.
+        let outcome = outcome.map_err(|why| match rollout.stage {
+            Stage::Done => format!("{}: {why}", Stage::Done),
+            _ => why,
+        });
         let event = RolloutEvent::Reported {
             id: rollout.id,
             step: rollout.step,

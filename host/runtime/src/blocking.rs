@@ -29,14 +29,17 @@ pub async fn run_blocking<T: Send + 'static>(
     reason = "the thread is started only outside the simulator"
 )]
 pub(crate) async fn run_on_own_thread<T: Send + 'static>(
-    name: &str,
+    (name, stack_bytes): (&str, Option<usize>),
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     if vnode_cluster::simulation::is_active() {
         return Ok(work());
     }
     let (done, result) = oneshot::channel();
-    let thread = std::thread::Builder::new().name(name.into());
+    let mut thread = std::thread::Builder::new().name(name.into());
+    if let Some(bytes) = stack_bytes {
+        thread = thread.stack_size(bytes);
+    }
     thread.spawn(move || drop(done.send(work())))?;
     let panicked = |_| io::Error::other(format!("the {name} thread panicked"));
     result.await.map_err(panicked)

@@ -12,6 +12,9 @@ pub(crate) mod decision;
 pub(crate) mod deferred;
 pub mod once;
 pub mod options;
+pub(crate) mod permissions;
+#[doc(hidden)]
+pub mod procedure;
 pub mod remote_coverage;
 pub(crate) mod renumber;
 pub mod reply;

@@ -19,6 +19,7 @@ pub mod dead_letters;
 mod fair_queue;
 mod http;
 mod node_state;
+mod secrets;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};

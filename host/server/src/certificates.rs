@@ -24,12 +24,13 @@ pub(crate) struct ListenerTls {
     pub(crate) handshake_timeout: Duration,
 }
 
-/// The certificates for peers and for clients. A node may have either, both or none.
+/// The certificates for peers, for clients and for the web listener. Each is optional.
 pub(crate) struct Certificates {
     pub(crate) peer: Option<Arc<Tls>>,
     pub(crate) client: Option<ListenerTls>,
+    web: Option<Arc<ClientTls>>,
     warn_within: Duration,
-    /// The error of the latest failed reload, keyed by `peer` or `client`.
+    /// The error of the latest failed reload, keyed by `peer`, `client` or `web`.
     failures: Mutex<BTreeMap<&'static str, TlsError>>,
 }
 
@@ -41,6 +42,12 @@ impl Certificates {
             .transpose()?;
         let client = config.client_tls_dir.as_deref();
         let client = client.map(ClientTls::load).transpose()?;
+        let web = config
+            .web
+            .tls_dir
+            .as_deref()
+            .map(ClientTls::load)
+            .transpose()?;
         Ok(Certificates {
             peer: peer.map(Arc::new),
             client: client.map(|certificate| ListenerTls {
@@ -48,6 +55,7 @@ impl Certificates {
                 optional: config.client_tls_optional,
                 handshake_timeout: config.limits.request_read_timeout,
             }),
+            web: web.map(Arc::new),
             warn_within: config.tls_expiry_warning,
             failures: Mutex::default(),
         })
@@ -56,7 +64,15 @@ impl Certificates {
     fn all(&self) -> impl Iterator<Item = (&'static str, &dyn Reload)> {
         let peer = self.peer.iter().map(|tls| ("peer", &**tls as &dyn Reload));
         let client = self.client.iter();
+        let web = self.web.iter().map(|tls| ("web", &**tls as &dyn Reload));
         peer.chain(client.map(|tls| ("client", &*tls.certificate as &dyn Reload)))
+            .chain(web)
+    }
+
+    /// The web listener's certificate: its own, or else that of the other listeners.
+    pub(crate) fn for_web(&self) -> Option<Arc<ClientTls>> {
+        let shared = self.client.as_ref().map(|tls| &tls.certificate);
+        self.web.as_ref().or(shared).cloned()
     }
 
     /// Reloads the certificates on change or SIGHUP until the node stops.
@@ -103,9 +119,22 @@ impl Certificates {
 
     /// When the certificates in use expire.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
-        self.all()
-            .flat_map(|(_, source)| source.expiries())
-            .collect()
+        // The web listener's files are loaded like those for clients, and would get their labels.
+        let expiries = |(name, source): (&'static str, &dyn Reload)| {
+            let label = move |expiry: Expiry| match (name, expiry.certificate) {
+                ("web", "client_ca") => Expiry {
+                    certificate: "web_ca",
+                    ..expiry
+                },
+                ("web", _) => Expiry {
+                    certificate: "web",
+                    ..expiry
+                },
+                _ => expiry,
+            };
+            source.expiries().into_iter().map(label)
+        };
+        self.all().flat_map(expiries).collect()
     }
 
     /// Returns the health problems of the certificates: failed reloads, and past or imminent

@@ -6,6 +6,7 @@ mod effects;
 pub mod gossip;
 pub(crate) mod overload;
 pub(crate) mod readiness;
+mod rollouts;
 mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use vnode_store::Health;
 
 use crate::certificates::Certificates;
 use crate::supervisor::Supervisor;
+use crate::web::WebListener;
 
 /// A health problem that needs an operator's attention.
 pub struct Problem {
@@ -87,6 +89,8 @@ pub struct HealthReport {
     pub(crate) supervisor: Supervisor,
     /// The node's TLS certificates, set during startup. A simulated node has none.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    /// The web listener, set during startup. A simulated node has none.
+    pub(crate) web: OnceLock<Arc<WebListener>>,
     pub(crate) clocks: clocks::PeerClocks,
     first_seen: Mutex<FirstSeen>,
 }
@@ -103,6 +107,7 @@ impl HealthReport {
             rollouts,
             supervisor: Supervisor::default(),
             certificates: OnceLock::new(),
+            web: OnceLock::new(),
             clocks: clocks::PeerClocks::default(),
             first_seen: Mutex::default(),
         }
@@ -147,7 +152,7 @@ impl HealthReport {
         }
         problems.extend(strong::problems(&view));
         problems.extend(self.clocks.problems(&view));
-        problems.extend(paused_rollouts(&view));
+        problems.extend(rollouts::undecided(&self.runtime, &view));
         problems.extend(effects::paused(&view));
         let moving = view.map().transfers().len();
         if let Some(why) = self.handoff.transfers().paused()
@@ -248,6 +253,8 @@ impl HealthReport {
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
         problems.extend(overload::problems(&self.runtime));
+        problems.extend(rollouts::dropping_fields(&self.runtime));
+        problems.extend(self.web.get().into_iter().flat_map(|web| web.problems()));
         if let Some(certificates) = self.certificates.get() {
             problems.extend(certificates.problems(self.runtime.clock.now_ms()));
         }
@@ -397,23 +404,6 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
             format!("restart that node, adding the guest for {service} to its list of guests"),
         )
         .about(service)
-    })
-}
-
-fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
-    let versions = view.map().versions().iter();
-    versions.filter_map(|(service, versions)| {
-        let rollout = versions.under_way()?;
-        let (to, why) = (&rollout.to.version, rollout.paused.as_ref()?);
-        Some(
-            Problem::new(
-                "rollout_paused",
-                format!("the rollout of {service} to {to} is paused: {why}"),
-                "`host guest advance` resumes the rollout; `host guest rollback` returns to the \
-                 old version",
-            )
-            .about(service),
-        )
     })
 }
 

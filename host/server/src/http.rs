@@ -32,6 +32,7 @@ mod problem;
 mod quotas;
 mod ring;
 mod rollouts;
+mod secrets;
 mod serve;
 mod services;
 mod shadow;
@@ -40,6 +41,7 @@ mod subscribe;
 mod transfers;
 mod transport;
 mod users;
+mod web;
 
 /// Resolves a join address to a peer address.
 pub mod join {
@@ -126,6 +128,7 @@ where
 fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
     let component_limit = DefaultBodyLimit::max(component_bytes_max);
     let rows_limit = DefaultBodyLimit::max(vnode_backup::format::CHUNK_BYTES_MAX);
+    let secret_limit = DefaultBodyLimit::max(vnode_ring::map::web::SECRET_BYTES_MAX);
     OpenApiRouter::default()
         .routes(routes!(dashboard::dashboard))
         .routes(routes!(dashboard::dashboard_file))
@@ -164,6 +167,10 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(effects::resume_effects))
         .routes(routes!(quotas::list_quotas))
         .routes(routes!(quotas::change_quota))
+        .routes(routes!(web::show_web))
+        .routes(routes!(web::change_web))
+        .routes(routes!(secrets::list_secrets))
+        .routes(routes!(secrets::set_secret, secrets::remove_secret).layer(secret_limit))
         .routes(routes!(dead_letters::list_dead_letters))
         .routes(routes!(dead_letters::retry_dead_letter))
         .routes(routes!(dead_letters::delete_dead_letter))

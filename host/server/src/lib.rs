@@ -19,3 +19,4 @@ mod shared;
 pub mod stats;
 mod supervisor;
 pub mod vnodes;
+mod web;

@@ -15,6 +15,7 @@ mod process;
 mod ranges;
 mod strong;
 mod vnodes;
+mod web;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -196,6 +197,7 @@ impl Collector for NodeCollector {
         strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
         certificates::encode(&self.coordinator.health, &mut encoder)?;
         access::encode(&self.coordinator.runtime.access.counts, &mut encoder)?;
+        web::encode(&self.coordinator.health, &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
         overload::encode(&self.coordinator.runtime, &mut encoder)?;
         ranges::encode(&self.coordinator.runtime, &mut encoder)?;

@@ -12,7 +12,7 @@ mod membership;
 mod services;
 #[cfg(feature = "sim")]
 pub mod simulated;
-mod socket;
+pub(crate) mod socket;
 mod startup;
 mod storage;
 mod systemd;
@@ -26,6 +26,7 @@ use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -56,6 +57,7 @@ use crate::certificates::Certificates;
 use crate::coordinator::Coordinator;
 use crate::metrics::Metrics;
 use crate::open_files;
+use crate::web::WebListener;
 
 pub use crate::observe::log_level::LogLevel;
 pub use crate::shared::{Addresses, Shared};
@@ -80,7 +82,7 @@ pub enum NodeError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// `resp`, `http` or `peer`.
+        /// `resp`, `http`, `peer` or `web`.
         purpose: &'static str,
         /// The underlying I/O error.
         source: std::io::Error,
@@ -184,6 +186,10 @@ impl Node {
             listen(config.http, "http")?,
             listen(config.peer, "peer")?,
         );
+        if let Some(web) = config.web.address {
+            // The listener opens only once a service needs it, but a wrong address fails now.
+            listen(web, "web")?;
+        }
         let addresses = addresses(&resp, &http, &peer)?;
         let name = config.node_name(addresses.peer);
         let node = NodeName::new(&name)?;
@@ -287,6 +293,7 @@ impl Node {
         ));
         control.block_on(async { tasks::start_statistics(&shared) });
         control.block_on(async { tasks::start_monitoring(&shared) });
+        control.block_on(async { WebListener::start(&shared) });
         frontends.serve(Arc::clone(&shared), about);
         Ok(Node {
             shared,
@@ -336,6 +343,7 @@ impl Node {
             .block_on(strong::control::resign(&coordinator.runtime));
         coordinator.runtime.router.drain();
         self.frontends.close_resp();
+        let web = coordinator.health.web.get().map(|web| web.close());
         let timeout = self.shared.config.limits.drain_timeout;
         let drained = self.control.block_on(async {
             let runtime = &coordinator.runtime;
@@ -347,7 +355,10 @@ impl Node {
         });
         match drained {
             Ok(()) => {
-                let http = self.frontends.close_http();
+                let http = async {
+                    self.frontends.close_http().await;
+                    OptionFuture::from(web).await
+                };
                 let answered = async { tokio::time::timeout(HTTP_END_WITHIN, http).await };
                 drop(self.control.block_on(answered));
                 for inbox in coordinator.runtime.scheduler.inboxes() {

@@ -60,6 +60,19 @@ pub(crate) fn http_connections_max(limits: &Limits) -> usize {
     Budget::new(soft_limit(), limits.connections_max).http
 }
 
+/// How many connections the web listener keeps open: what the other ports leave, but at least a
+/// quarter of the reserve.
+pub(crate) fn web_connections_max(limits: &Limits) -> usize {
+    let limit = soft_limit();
+    let (Budget { resp, http }, reserve) = (
+        Budget::new(limit, limits.connections_max),
+        (limit / 2).min(RESERVE_MAX),
+    );
+    (limit - reserve - resp - http)
+        .max(reserve / 4)
+        .min(limits.connections_max)
+}
+
 fn soft_limit() -> usize {
     let limits = rlimit::Resource::NOFILE.get().ok();
     let soft = limits.and_then(|(soft, _)| usize::try_from(soft).ok());

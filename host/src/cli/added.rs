@@ -5,7 +5,7 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 
 use super::output::Session;
 use super::report::Exit;
-use super::{effects, quota};
+use super::{effects, quota, secret};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
@@ -15,6 +15,9 @@ pub(super) enum AddedCommand {
     /// Limit the CPU time, storage and command rate of services
     #[command(subcommand)]
     Quota(quota::Command),
+    /// Set, list and remove the secrets of a service
+    #[command(subcommand)]
+    Secret(secret::Command),
 }
 
 impl AddedCommand {
@@ -35,6 +38,7 @@ impl AddedCommand {
         match self {
             AddedCommand::Effects(command) => effects::run(session, command),
             AddedCommand::Quota(command) => quota::run(session, command),
+            AddedCommand::Secret(command) => secret::run(session, command),
         }
     }
 }

@@ -13,11 +13,13 @@ use super::rollout::{UPLOADING, component, long_timeout_client};
 use super::service_args;
 use super::services;
 use super::table::{Table, optional};
+use super::web::{self, WebOptions};
 
 /// Runs one command of `host service`.
 pub(super) fn run(
     session: &mut Session<'_>,
     command: &service_args::Service,
+    web: &WebOptions,
 ) -> anyhow::Result<Exit> {
     use service_args::Service::{DeadLetters, Deploy, List, Remove, Set, Show};
     match command {
@@ -26,10 +28,10 @@ pub(super) fn run(
             file,
             name,
             settings,
-        } => deploy(session, file, name.as_deref(), &settings.change()),
+        } => deploy(session, (file, web), name.as_deref(), &settings.change()),
         List => list(session),
         Show { name } => show(session, name),
-        Set { name, settings } => set(session, name, &settings.change()),
+        Set { name, settings } => set(session, name, &settings.change(), web),
         Remove {
             name,
             purge: true,
@@ -52,21 +54,29 @@ pub(super) fn run(
 
 fn deploy(
     session: &mut Session<'_>,
-    file: &Path,
+    (file, web): (&Path, &WebOptions),
     name: Option<&str>,
     change: &ServiceChange,
 ) -> anyhow::Result<Exit> {
-    let (client, bytes) = (long_timeout_client(session)?, component(file)?);
+    let (client, bytes) = (
+        long_timeout_client(session)?,
+        web.with_files(component(file)?)?,
+    );
+    let mut query = serde_json::to_value(change)?;
+    if let (Value::Object(query), Some(mount)) = (&mut query, &web.mount) {
+        query.insert("mount".into(), mount.as_str().into());
+    }
     let body = spin_while(session, UPLOADING, || match name {
-        Some(name) => client.put_bytes(&format!("/v1/services/{name}"), change, &bytes),
-        None => client.post_bytes("/v1/services", change, &bytes),
+        Some(name) => client.put_bytes(&format!("/v1/services/{name}"), &query, &bytes),
+        None => client.post_bytes("/v1/services", &query, &bytes),
     })?;
     effects::check(&client);
     let service: Service = client.view(&body)?;
     let Service { name, version, .. } = &service;
     let text = format!(
-        "{name} {version} is serving\n{}",
-        services::settings_text(&service)
+        "{name} {version} is serving\n{}{}",
+        services::settings_text(&service),
+        web::text_of(&client, name)
     );
     print(session, &body, &text)
 }
@@ -110,23 +120,34 @@ fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get(&format!("/v1/services/{name}"))?;
     let text = services::full_text(session, &client, &client.view(&body)?)?;
-    print(session, &body, &text)
+    print(session, &body, &(text + &web::text_of(&client, name)))
 }
 
-fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow::Result<Exit> {
-    if *change == ServiceChange::default() {
+fn set(
+    session: &mut Session<'_>,
+    name: &str,
+    change: &ServiceChange,
+    web: &WebOptions,
+) -> anyhow::Result<Exit> {
+    let (is_web_only, web_change) = (*change == ServiceChange::default(), web.change()?);
+    if is_web_only && web_change.is_none() {
         let failure = Failure::usage("no setting was specified, so there is nothing to change");
         return Err(failure
             .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
             .into());
     }
     let client = long_timeout_client(session)?;
+    let mut web_text = String::new();
+    if let Some(change) = web_change {
+        let body = client.patch(&format!("/v1/services/{name}/web"), &change)?;
+        web_text = web::settings_text(&client.view(&body)?);
+        if is_web_only {
+            return print(session, &body, &web_text);
+        }
+    }
     let body = client.patch(&format!("/v1/services/{name}"), change)?;
-    print(
-        session,
-        &body,
-        &services::settings_text(&client.view(&body)?),
-    )
+    let text = services::settings_text(&client.view(&body)?) + &web_text;
+    print(session, &body, &text)
 }
 
 fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {

@@ -244,6 +244,9 @@ fn startup_text(
             node.port(),
             node.http
         ));
+        if !node.web.is_empty() {
+            text.push_str(&format!("web       {}\n", node.web));
+        }
     }
     text.push_str(&format!(
         "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and deletes their \

@@ -40,6 +40,7 @@ mod ring;
 mod rollout;
 mod run_args;
 mod safety;
+mod secret;
 mod service_args;
 mod services;
 mod settings;
@@ -58,6 +59,7 @@ mod trust;
 mod users;
 mod vnode;
 mod wait;
+mod web;
 mod writes;
 
 use std::ffi::OsString;
@@ -84,6 +86,7 @@ pub struct Invocation {
     ca_file: Option<PathBuf>,
     /// The subcommand, if it is one that `cli` cannot hold.
     added: Option<added::AddedCommand>,
+    web: web::WebOptions,
 }
 
 /// Parses a command line, starting with the program name.
@@ -111,6 +114,7 @@ where
     let ca_file = trust::ca_file(&matches);
     Ok(Invocation {
         added: added::AddedCommand::of(&matches)?,
+        web: web::WebOptions::of(&matches),
         cli,
         program,
         ca_file,
@@ -213,12 +217,12 @@ impl Invocation {
             },
             Some(Command::Vnode(args::Vnode::List)) => vnode::list(session),
             Some(Command::Vnode(args::Vnode::Show { id })) => vnode::show(session, id),
-            Some(Command::Service(command)) => deploy::run(session, command),
+            Some(Command::Service(command)) => deploy::run(session, command, &self.web),
             Some(Command::Import(args)) => import::run(session, args),
             Some(Command::User(command)) => users::run(session, command),
             Some(Command::Export { service }) => export::run(session, service),
             Some(Command::Backup(command)) => backup::run(session, command),
-            Some(Command::Guest(command)) => guest_command(session, command),
+            Some(Command::Guest(command)) => guest_command(session, command, &self.web),
             Some(Command::Config(args::Settings::Default)) => settings::default(session),
             Some(Command::Config(args::Settings::Check { file })) => settings::check(session, file),
             Some(Command::Config(args::Settings::Show(run))) => settings::show(session, run),
@@ -233,14 +237,18 @@ impl Invocation {
     }
 }
 
-fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Result<Exit> {
+fn guest_command(
+    session: &mut Session<'_>,
+    command: &args::Guest,
+    web: &web::WebOptions,
+) -> anyhow::Result<Exit> {
     let act = |session: &mut Session<'_>, action, of: &args::OfService| {
         rollout::act(session, action, of.service.as_deref(), false)
     };
     match command {
         args::Guest::Show => services::show(session),
-        args::Guest::Plan { file, terms } => rollout::plan(session, file, terms),
-        args::Guest::Upgrade(upgrade) => rollout::upgrade(session, upgrade),
+        args::Guest::Plan { file, terms } => rollout::plan(session, (file, web), terms),
+        args::Guest::Upgrade(upgrade) => rollout::upgrade(session, upgrade, web),
         args::Guest::Shadow(options) => shadow::shadow(session, options),
         args::Guest::Pause(of) => act(session, RolloutAction::Pause, of),
         args::Guest::Advance(of) => act(session, RolloutAction::Advance, of),

@@ -262,7 +262,12 @@ fn crate_name(name: &str) -> String {
 }
 
 fn fill(text: &str, name: &str, sdk: &str) -> String {
+    let with_app = match sdk.strip_suffix(" }") {
+        Some(table) => format!("{table}, features = [\"app\"] }}"),
+        None => format!("{{ version = {sdk}, features = [\"app\"] }}"),
+    };
     text.replace("{{name}}", name)
+        .replace("{{sdk-app}}", &with_app)
         .replace("{{crate}}", &crate_name(name))
         .replace("{{sdk}}", sdk)
 }

@@ -20,6 +20,7 @@ use super::guest::Inspection;
 use super::output::Session;
 use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
+use super::web::WebOptions;
 use super::writes;
 use crate::text::entry;
 
@@ -39,9 +40,15 @@ pub(super) fn long_timeout_client(session: &Session<'_>) -> Result<Client, Clien
 }
 
 /// Runs `host guest plan`: uploads a component and prints its rollout plan.
-pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
+pub(super) fn plan(
+    session: &mut Session<'_>,
+    (file, web): (&Path, &WebOptions),
+    terms: &Terms,
+) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
-    let body = spin_while(session, UPLOADING, || send_file(&client, file, terms, true))?;
+    let body = spin_while(session, UPLOADING, || {
+        send_file(&client, (file, web), terms, true)
+    })?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -53,10 +60,14 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
 }
 
 /// Runs `host guest upgrade`: uploads a component and starts its rollout.
-pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
+pub(super) fn upgrade(
+    session: &mut Session<'_>,
+    upgrade: &Upgrade,
+    web: &WebOptions,
+) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
     let body = spin_while(session, UPLOADING, || {
-        send_file(&client, &upgrade.file, &upgrade.terms, false)
+        send_file(&client, (&upgrade.file, web), &upgrade.terms, false)
     })?;
     let rollout: Rollout = client.view(&body)?;
     if upgrade.terms.force {
@@ -145,8 +156,13 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
 
 /// Uploads the component in `file`. Requests only a rollout plan if `plan` is true, and starts the
 /// rollout otherwise.
-fn send_file(client: &Client, file: &Path, terms: &Terms, plan: bool) -> anyhow::Result<Value> {
-    let bytes = component(file)?;
+fn send_file(
+    client: &Client,
+    (file, web): (&Path, &WebOptions),
+    terms: &Terms,
+    plan: bool,
+) -> anyhow::Result<Value> {
+    let bytes = web.with_files(component(file)?)?;
     let service = match &terms.service {
         Some(service) => service.clone(),
         None => service_of(client, file)?,
@@ -301,7 +317,9 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         if rollout.guard == GuardState::On {
             session.print(
                 "the rollout is still guarded: both versions run each command until enough \
-                 results have been compared\n",
+                 results have been compared, and clients get the old version's\na difference, \
+                 even an added field, rolls it back and is reported by `host status`; finalize now \
+                 if the new version is meant to differ\n",
             )?;
         }
         let line = "run `host guest finalize` to discard the old version, or `host guest rollback` to \

@@ -15,6 +15,7 @@ use super::rollout::milliseconds;
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Add a service, or redeploy a removed service; returns when every node that is up serves it
+    #[command(args = [super::web::mount_arg(), super::web::static_arg()])]
     Deploy {
         /// A .wasm component, or the name of a built-in guest
         file: PathBuf,
@@ -34,6 +35,7 @@ pub enum Service {
         name: String,
     },
     /// Change a service's settings or configuration without stopping it
+    #[command(args = super::web::setting_args())]
     Set {
         /// Name of the service
         #[arg(value_parser = name)]

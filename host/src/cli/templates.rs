@@ -1,7 +1,7 @@
 //! The project templates and SDKs for `host new`, embedded in the binary.
 //!
 //! Each template is a directory in `host/templates`, whose files use the placeholders `{{name}}`,
-//! `{{crate}}` and `{{sdk}}`.
+//! `{{crate}}`, and `{{sdk}}` or `{{sdk-app}}`, which enables the SDK's feature `app`.
 
 use clap::ValueEnum;
 
@@ -16,6 +16,8 @@ pub enum Template {
     Ping,
     /// A project skeleton with one command.
     Empty,
+    /// A web application with a page and sign-in.
+    Web,
 }
 
 /// One file of a project.
@@ -45,7 +47,7 @@ pub(super) const TYPESCRIPT: &[File] = embedded!("typescript");
 pub(super) const TYPESCRIPT_SDK: &[File] = embedded!("typescript-sdk");
 
 macro_rules! files {
-    ($template:literal) => {
+    ($template:literal $(+ $more:literal)*) => {
         &[
             // The manifest is stored as `Cargo.toml.in`, because `cargo install --git` parses every
             // Cargo.toml in the repository.
@@ -57,6 +59,7 @@ macro_rules! files {
             files!($template, "rustfmt.toml", "rustfmt.toml"),
             files!($template, "src/lib.rs", "src/lib.rs"),
             files!($template, "tests/vnode.rs", "tests/vnode.rs"),
+            $(files!($template, $more, $more),)*
         ]
     };
     ($template:literal, $path:literal, $source:literal) => {
@@ -75,6 +78,7 @@ impl Template {
             Self::Counter => files!("counter"),
             Self::Ping => files!("ping"),
             Self::Empty => files!("empty"),
+            Self::Web => files!("web" + "static/index.html" + "static/app.js"),
         }
     }
 }

@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use vnode_config::Replication;
+use vnode_protocol::app::Policy;
 use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
 use vnode_wasm::Guest;
 
+use crate::procedure_pool::ProcedurePool;
 use crate::request::Consistency;
 use crate::stats::CommandStats;
 
@@ -20,6 +22,9 @@ use crate::stats::CommandStats;
 pub struct GuestVersion {
     /// The guest.
     pub guest: Arc<Guest>,
+    /// The instances that run its procedures.
+    #[doc(hidden)]
+    pub procedures: ProcedurePool,
     version: Arc<str>,
     digest: Arc<str>,
     /// The commands, indexed by command number. An entry is `None` if only other guest versions
@@ -45,6 +50,8 @@ struct CommandInfo {
     /// The command is known to need the typed interface.
     typed: AtomicBool,
     may_wait: bool,
+    is_procedure: bool,
+    policy: Policy,
     details: Details,
 }
 
@@ -64,6 +71,8 @@ impl GuestVersion {
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(!guest.has_batch()),
                 may_wait: guest.may_wait(&spec.name),
+                is_procedure: guest.manifest().procedures.contains(&spec.name),
+                policy: guest.manifest().policy(&spec.name),
                 details: guest.details(&spec.name),
             })
         };
@@ -78,6 +87,7 @@ impl GuestVersion {
             version: guest.descriptor().version.as_str().into(),
             digest: guest.digest().into(),
             guest,
+            procedures: ProcedurePool::new(executors),
             commands,
             counters,
             shared_memory_bytes: AtomicUsize::new(0),
@@ -99,6 +109,8 @@ impl GuestVersion {
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(own.typed.load(Ordering::Relaxed)),
                 may_wait: own.may_wait,
+                is_procedure: own.is_procedure,
+                policy: own.policy,
                 details: own.details,
             })
         };
@@ -108,6 +120,7 @@ impl GuestVersion {
             // Allocates a new copy of the digest, because `Figures::runs` identifies a version by
             // the address of its digest.
             digest: guest.digest().into(),
+            procedures: ProcedurePool::new(self.counters.stats.len() - 1),
             counters: Arc::clone(&self.counters),
             shared_memory_bytes: AtomicUsize::new(0),
             guest,
@@ -179,6 +192,27 @@ impl GuestVersion {
     #[inline]
     pub fn may_wait(&self, command: u16) -> bool {
         self.own(command).is_some_and(|own| own.may_wait)
+    }
+
+    /// Whether a command must run as a task of its own rather than straight from its connection:
+    /// because it may block, is a procedure, or has arguments that no log may keep.
+    #[doc(hidden)]
+    #[inline]
+    pub fn needs_task(&self, command: u16) -> bool {
+        (self.own(command))
+            .is_some_and(|own| own.may_wait | own.is_procedure | own.policy.is_sensitive)
+    }
+
+    /// Whether the command with this number is a procedure.
+    #[doc(hidden)]
+    pub fn is_procedure(&self, command: u16) -> bool {
+        self.own(command).is_some_and(|own| own.is_procedure)
+    }
+
+    /// The access rules of a command; `None` if this version lacks it.
+    #[doc(hidden)]
+    pub fn policy(&self, command: u16) -> Option<Policy> {
+        self.own(command).map(|own| own.policy)
     }
 
     /// The optional metadata that the guest declares for a command in addition to its

@@ -54,6 +54,10 @@ mod op;
 pub mod order;
 pub mod origin;
 mod outcome;
+#[doc(hidden)]
+pub mod procedure;
+#[doc(hidden)]
+pub mod procedure_pool;
 pub mod replica;
 mod replication;
 pub mod request;

@@ -11,7 +11,8 @@ use self::checker::{backward_imports, imports, rank, sources};
 /// modules listed before it.
 const ORDER: &str = "
     args trace stats failure request seeds order op caller tag strong replica origin
-    guest_version figures guard comparison service dry_run runner transaction tasks backup
+    procedure_pool guest_version figures guard comparison service procedure
+    dry_run runner transaction tasks backup
     rows serial cold job outcome touched shared_instances frames trial replication commit
     typed turn batch admission vnode call compat golden";
 

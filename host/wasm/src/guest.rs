@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use vnode_protocol::app::{Manifest, Visibility};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, Details, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::Release;
@@ -16,6 +17,7 @@ use vnode_ring::service::{Endpoints, Settings};
 use wasmtime::Store;
 use wasmtime::component::{Component, Instance, InstancePre, Linker};
 
+use super::app::App;
 use super::cache::CompileCache;
 use super::declared::Declared;
 use super::engine::{Engine, Limits};
@@ -30,6 +32,7 @@ pub mod interface {
     /// The package name and version, for display.
     pub const NAME: &str = "vnode:host@0.1.0";
     pub(super) const VNODE: &str = "vnode:host/vnode@0.1.0";
+    pub(super) const APP: &str = "vnode:host/app@0.1.0";
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
@@ -37,11 +40,12 @@ pub mod interface {
     pub(crate) const COMMANDS: &str = "vnode:host/commands@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
-    pub(super) const OFFERED: [&str; 7] = [
+    pub(super) const OFFERED: [&str; 8] = [
         EFFECTS,
         EXPIRY,
         "vnode:host/caller@0.1.",
         "vnode:host/ranges@0.1.",
+        "vnode:host/request@0.1.",
         "vnode:host/types@0.1.",
         "vnode:host/store@0.1.",
         "vnode:host/log@0.1.",
@@ -75,8 +79,8 @@ pub enum LoadError {
     #[error(
         "the guest imports {import:?}, which this host does not offer; a guest may import \
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
-         vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library \
-         needs"
+         vnode:host/effects, vnode:host/caller, vnode:host/request, wasi:config/store and what \
+         the standard library needs"
     )]
     Import {
         /// The name of the import.
@@ -140,6 +144,7 @@ pub struct Guest {
     lifecycle: Option<optional_exports::LifecycleExportIndices>,
     migration: Option<Migration>,
     declared: Declared,
+    app: Arc<App>,
     digest: String,
     bytes: usize,
     imports: Vec<String>,
@@ -177,9 +182,15 @@ impl Guest {
         let indices = bindings::GuestEffectsIndices::new(&pre).map_err(types)?;
         let scratch = link::<Scratch>(engine, &component, imports::add_scratch_to_linker)?;
         let scratch = bindings::GuestEffectsPre::new(scratch).map_err(types)?;
-        let descriptor = describe(engine, &scratch)?;
-        descriptor.check()?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
+        let mut descriptor = describe(engine, &scratch)?;
+        let app = App::read(
+            engine,
+            (&scratch, has(interface::APP)),
+            bytes,
+            &mut descriptor,
+        )?;
+        descriptor.check()?;
         let batch = has(interface::BATCH)
             .then(|| optional_exports::BatchExportIndices::new(&pre))
             .transpose()
@@ -195,6 +206,7 @@ impl Guest {
         Ok(Guest {
             origin: None,
             declared,
+            app: Arc::new(app),
             limits: Arc::clone(engine.limits()),
             config: Arc::default(),
             endpoints: Arc::default(),
@@ -312,6 +324,17 @@ impl Guest {
     /// name.
     pub fn yields(&self, command: &str) -> bool {
         self.declared.yielding.contains(command)
+            || self.manifest().policy(command).visibility == Visibility::Internal
+    }
+
+    /// The guest's procedures, routes, static files and access rules.
+    #[doc(hidden)]
+    pub fn manifest(&self) -> &Manifest {
+        &self.app.manifest
+    }
+
+    pub(super) fn app(&self) -> &App {
+        &self.app
     }
 
     /// Whether a command may block until a row of its tag changes.

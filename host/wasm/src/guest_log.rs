@@ -81,12 +81,18 @@ impl GuestLog {
 
     /// Adds a failure of the guest, with its backtrace.
     pub fn trap(&self, partition: u16, version: &str, error: &GuestError) {
+        self.failure(Some(partition), version, error);
+    }
+
+    /// Like [`trap`](Self::trap). A procedure has no partition.
+    #[doc(hidden)]
+    pub fn failure(&self, partition: Option<u16>, version: &str, error: &GuestError) {
         let mut message = format!("version {version} failed: {error}");
         for frame in error.backtrace().into_iter().flat_map(|all| all.frames()) {
             message.push_str("\n  at ");
             message.push_str(frame);
         }
-        self.push(Some(partition), Level::ERROR, true, &message);
+        self.push(partition, Level::ERROR, true, &message);
     }
 
     fn push(&self, partition: Option<u16>, level: Level, is_trap: bool, message: &str) {

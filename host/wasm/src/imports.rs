@@ -4,10 +4,12 @@
 mod effects;
 mod expiry;
 mod output;
+pub(crate) mod procedure;
 mod ranges;
+mod request;
+mod scratch;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use vnode_ring::ClientContext;
 use wasmtime::Trap;
@@ -16,8 +18,8 @@ use wasmtime::component::{HasSelf, Linker};
 use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
-use super::budget::{self, Budget};
-use super::engine::{Engine, Limits};
+use super::engine::Limits;
+use super::optional_exports;
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
@@ -25,6 +27,7 @@ use super::wasi::{Stream, WasiState};
 use output::Origin;
 
 pub(super) use output::GuestOutput;
+pub(super) use scratch::Scratch;
 
 /// The maximum number of rows per page, regardless of the guest's limit.
 const PAGE_ROWS_MAX: u32 = 10_000;
@@ -35,10 +38,13 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
     contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)
 }
 
 pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::Result<()> {
+    optional_exports::request::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
+    contract::caller::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     contract::log::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)
 }
 
@@ -82,12 +88,6 @@ impl VnodeState {
 }
 
 impl contract::types::Host for VnodeState {}
-
-impl contract::caller::Host for VnodeState {
-    fn name(&mut self) -> wasmtime::Result<Option<String>> {
-        Ok(self.caller.as_deref().map(str::to_owned))
-    }
-}
 
 impl contract::store::Host for VnodeState {
     fn get(&mut self, key: Vec<u8>) -> Answer<Option<Vec<u8>>> {
@@ -262,70 +262,5 @@ impl wasmtime::ResourceLimiter for MemoryLimiter {
 
     fn memories(&self) -> usize {
         8
-    }
-}
-
-/// The state of an auxiliary instance, which runs `describe`, `merge` or `migrate`. It has no
-/// access to rows.
-pub(super) struct Scratch {
-    allowance: MemoryLimiter,
-    output: GuestOutput,
-    drawn: u64,
-    budget: Budget,
-}
-
-impl Scratch {
-    /// Creates a wasmtime store with a new state, the engine's memory limit and this time budget.
-    pub(super) fn store(engine: &Engine, budget: Duration) -> wasmtime::Store<Scratch> {
-        let limits = engine.limits();
-        let state = Scratch {
-            allowance: MemoryLimiter::new(limits),
-            output: GuestOutput::new(),
-            drawn: 0,
-            budget: Budget::new(budget),
-        };
-        let mut store = wasmtime::Store::new(engine.wasmtime(), state);
-        store.limiter(|state| &mut state.allowance);
-        budget::enforce(&mut store, |state| &state.budget);
-        store
-    }
-
-    /// Sets the budget of the next call, and resets the captured output.
-    pub(super) fn begin_call(&mut self, budget: Duration) {
-        self.budget = Budget::new(budget);
-        self.output.begin(1);
-    }
-
-    /// Takes the captured stderr, which usually explains a trap.
-    pub(super) fn take_stderr(&mut self) -> Option<String> {
-        self.output.take_stderr()
-    }
-
-    pub(super) fn into_stderr(mut self) -> Option<String> {
-        self.take_stderr()
-    }
-}
-
-impl contract::log::Host for Scratch {
-    fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        self.output.line(level, &message, &Origin::default());
-        Ok(())
-    }
-}
-
-impl WasiState for Scratch {
-    fn print(&mut self, stream: Stream, text: &[u8]) {
-        self.output.print(stream, text, Some(Origin::default()));
-    }
-
-    fn now_ms(&self) -> u64 {
-        0
-    }
-
-    fn random(&mut self) -> u64 {
-        // Returns a counter instead of random numbers: `describe`, `merge` and `migrate` must be
-        // deterministic, but successive values must still differ.
-        self.drawn = self.drawn.wrapping_add(1);
-        self.drawn
     }
 }

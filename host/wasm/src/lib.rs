@@ -7,6 +7,8 @@
 //! See `guest` for the checks at load time, `instance` for the calls, and `imports` for the host
 //! functions.
 
+#[doc(hidden)]
+pub mod app;
 mod backtrace;
 mod batch;
 mod budget;

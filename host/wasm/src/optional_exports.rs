@@ -1,10 +1,18 @@
-//! Bindings for a guest's optional exports. Each is generated separately, so that a guest can
-//! implement any subset of them.
+//! Bindings for a guest's optional interfaces. Each is generated separately, so that a guest can
+//! use any subset of them.
 
 #![allow(
     missing_docs,
     reason = "these bindings are generated from wit/, where every item is documented"
 )]
+
+mod app {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world app-export { import vnode:host/request@0.1.0; export vnode:host/app@0.1.0; }",
+        additional_derives: [PartialEq],
+    });
+}
 
 mod batch {
     wasmtime::component::bindgen!({
@@ -41,6 +49,9 @@ mod commands {
     });
 }
 
+pub(super) use app::exports::vnode::host::app as app_types;
+pub(super) use app::vnode::host::request;
+pub(super) use app::{AppExport, AppExportIndices};
 pub(super) use batch::{BatchExport, BatchExportIndices};
 pub(super) use commands::CommandsExportIndices;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};

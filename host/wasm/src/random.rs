@@ -18,6 +18,7 @@ use super::Scope;
 struct Keys {
     seeds: SipHasher24,
     hash_maps: SipHasher24,
+    procedures: SipHasher24,
     streams: [u8; 32],
 }
 
@@ -36,6 +37,7 @@ static KEYS: LazyLock<Keys> = LazyLock::new(|| {
     Keys {
         seeds: hasher(),
         hash_maps: hasher(),
+        procedures: hasher(),
         streams,
     }
 });
@@ -43,6 +45,17 @@ static KEYS: LazyLock<Keys> = LazyLock::new(|| {
 /// A keyed hash of a request id, cheap enough to compute for every command.
 pub fn seed(id: u64) -> u64 {
     KEYS.seeds.hash(&id.to_le_bytes())
+}
+
+/// The seed of the procedure with this id, which cannot be guessed from the id or from [`seed`].
+#[doc(hidden)]
+pub fn secret_seed(id: u64) -> [u8; 32] {
+    let mut secret = [0; 32];
+    for (part, nth) in secret.chunks_exact_mut(8).zip(0_u64..) {
+        let input = u128::from(id) << 64 | u128::from(nth);
+        part.copy_from_slice(&KEYS.procedures.hash(&input.to_le_bytes()).to_le_bytes());
+    }
+    secret
 }
 
 /// The result of `wasi:random/insecure-seed`, with which guests seed their hash maps. It is derived

@@ -37,6 +37,8 @@ pub struct Schemas {
     older: AtomicBool,
     /// Whether every member can read values with a deadline.
     deadlines: AtomicBool,
+    /// Whether a write has lost data by being stored in the schema `ceiling`.
+    drops_fields: AtomicBool,
 }
 
 impl Default for Schemas {
@@ -47,6 +49,7 @@ impl Default for Schemas {
             ceiling: AtomicU32::new(u32::MAX),
             older: AtomicBool::new(false),
             deadlines: AtomicBool::new(true),
+            drops_fields: AtomicBool::new(false),
         }
     }
 }
@@ -54,7 +57,16 @@ impl Default for Schemas {
 impl Schemas {
     /// Sets the newest schema in which values may be stored from now on.
     pub fn set_ceiling(&self, schema: u32) {
-        self.ceiling.store(schema, Ordering::Relaxed);
+        if self.ceiling.swap(schema, Ordering::Relaxed) != schema {
+            self.drops_fields.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a write has lost data since the ceiling was set, because the schema in which it had
+    /// to be stored cannot hold all its fields.
+    #[doc(hidden)]
+    pub fn drops_fields(&self) -> bool {
+        self.drops_fields.load(Ordering::Relaxed)
     }
 
     /// Sets whether values may be stored with a deadline.
@@ -278,6 +290,9 @@ impl Values {
         if migrated.len() > max {
             let bytes = migrated.len();
             return Err(Refusal::ValueTooBig { bytes, max });
+        }
+        if !self.schemas.drops_fields() && self.migrate(ceiling, own, key, &migrated)? != value {
+            self.schemas.drops_fields.store(true, Ordering::Relaxed);
         }
         Ok((ceiling, Some(Cow::Owned(migrated))))
     }

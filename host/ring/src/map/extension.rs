@@ -9,8 +9,10 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::effects::PausedEffects;
+use super::late_rollbacks::Acknowledged;
 use super::leases::{LeaseEvent, Leases};
 use super::quotas::{Quota, Quotas};
+use super::web::{Sites, WebEvent};
 use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
@@ -33,6 +35,10 @@ pub enum Extension {
     EffectsPaused(String, bool),
     /// An admin changes the quota of a service. `None` keeps a limit, and 0 removes it.
     QuotaChanged(String, Quota),
+    /// A service's web settings or secrets change.
+    Web(String, WebEvent),
+    /// An operator acknowledges that the rollout of a service with this id was rolled back.
+    RollbackAcknowledged(String, u64),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -47,6 +53,10 @@ pub(super) struct Extended {
     pub(super) paused_effects: PausedEffects,
     /// See [`ClusterMap::quota`].
     pub(super) quotas: Quotas,
+    /// See [`ClusterMap::web_settings`] and [`ClusterMap::secret`].
+    pub(super) sites: Sites,
+    /// See [`ClusterMap::late_rollback`].
+    pub(super) acknowledged: Acknowledged,
 }
 
 impl ClusterMap {
@@ -57,6 +67,10 @@ impl ClusterMap {
             Extension::Lease(event) => self.apply_lease_event(&event)?,
             Extension::EffectsPaused(service, paused) => self.pause_effects(&service, paused)?,
             Extension::QuotaChanged(service, change) => self.change_quota(&service, change)?,
+            Extension::Web(service, event) => self.apply_web_event(&service, event)?,
+            Extension::RollbackAcknowledged(service, id) => {
+                self.extended.acknowledged.0.insert(service, id);
+            }
         }
         Ok(())
     }

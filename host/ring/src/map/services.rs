@@ -111,6 +111,7 @@ impl ClusterMap {
                 resize::check_none(self)?;
                 self.services.purge(name, self.member_numbers())?;
                 self.versions.remove(name);
+                self.extended.sites.purge(name);
             }
             ServiceEvent::RolloutBegun {
                 service,

@@ -51,8 +51,7 @@ enum Waits {
     Others(GuestCommand, Place),
     /// The request is a built-in command that needs data from vnodes.
     Vnodes(NodeCommand),
-    /// A guest command that runs on several vnodes, or that may block until a row with its tag
-    /// changes.
+    /// A guest command that runs on several vnodes, or that needs a task of its own.
     Replies(GuestCommand),
     /// `WAIT`: waits for replicas to have the connection's writes.
     Replicas,
@@ -185,6 +184,7 @@ impl Task {
                 let plan = route::plan(&self.runtime, &command_table, (target, &words), None);
                 if let Ok((Route::One { partition, .. }, _)) = plan
                     && self.is_slot_aware()
+                    && !command_table.is_procedure(target)
                     && let Some(moved) =
                         self.redirection((&command_table, target), &words, partition)
                 {
@@ -193,7 +193,7 @@ impl Task {
                 }
                 match plan {
                     Ok((Route::One { partition, hash }, consistency))
-                        if !command_table.may_wait(target) =>
+                        if !command_table.needs_task(target) =>
                     {
                         let place = Place {
                             partition,
@@ -296,6 +296,7 @@ impl Task {
         let client = Client {
             executor: Some(self.executor.borrow().index()),
             is_slot_aware: self.is_slot_aware(),
+            ..Client::default()
         };
         let call = call::execute_for(&self.runtime, command, token, (client, || self.has_left()));
         let (mut reply, steps) = self.meanwhile(call).await;

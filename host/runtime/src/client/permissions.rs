@@ -1,14 +1,16 @@
-//! Which role each command needs, and on which resources.
+//! Which role each request of a RESP client needs, and on which resources.
 
 use vnode::args::CommandArgs;
 use vnode_access::{AUDIT, Caller, Forbidden, Resource, Role};
 use vnode_protocol::resp::builtin::Builtin;
-use vnode_protocol::resp::catalog::{GuestCommand, Target};
+use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::Words;
 
 use crate::Runtime;
 use crate::client::node_commands;
 use crate::registry::command_table::CommandTable;
+pub use crate::router::permissions::check_command;
+use crate::router::permissions::check_guest;
 
 /// The built-ins that any user may run: they show no stored data, and change only their own
 /// connection. A built-in listed neither here nor in [`check_builtin`] needs an admin.
@@ -41,61 +43,6 @@ pub(super) fn check(
             (words.len(), |at| words.get(at)),
         ),
         Target::Builtin(builtin) => check_builtin(runtime, caller, builtin, words),
-    }
-}
-
-/// Authorizes a guest command.
-///
-/// # Errors
-/// Names the permission that the caller lacks.
-pub fn check_command(
-    runtime: &Runtime,
-    caller: &Caller,
-    target: GuestCommand,
-    words: &CommandArgs,
-) -> Result<(), Forbidden> {
-    let table = runtime.registry.command_table();
-    check_guest(
-        runtime,
-        &table,
-        caller,
-        target,
-        (words.len(), |at| Some(words.get(at))),
-    )
-}
-
-/// Authorizes a guest command. A command without keys, or a coverage command, needs permission for
-/// the whole service, since it may access any key.
-#[inline]
-fn check_guest<'a>(
-    runtime: &Runtime,
-    table: &CommandTable,
-    caller: &Caller,
-    target: GuestCommand,
-    (count, word): (usize, impl Fn(usize) -> Option<&'a [u8]> + Copy),
-) -> Result<(), Forbidden> {
-    let authorize = |role, resource| runtime.access.authorize(caller, role, resource);
-    let Some((service, spec)) = runtime.service_at(target.service).zip(table.spec(target)) else {
-        return authorize(Role::Admin, Resource::Cluster);
-    };
-    let role = if spec.writes() {
-        Role::Write
-    } else {
-        Role::Read
-    };
-    let whole = Resource::Service(service.name());
-    if caller.grant().prefixes.is_empty() || spec.covers() {
-        return authorize(role, whole);
-    }
-    let positions = table.details(target).key_positions(spec, count, word);
-    let mut keys = positions.map(|at| word(at).unwrap_or_default()).peekable();
-    match keys.peek() {
-        Some(_) => keys.try_for_each(|key| {
-            runtime
-                .access
-                .authorize(caller, role, Resource::Key(service.name(), key))
-        }),
-        None => authorize(role, whole),
     }
 }
 

@@ -171,7 +171,9 @@ impl Task {
                     .runtime
                     .service_at(target.service)
                     .zip(table.spec(target));
-                found.map_or(Ok(()), |(service, spec)| transaction::check(service, spec))
+                found.map_or(Ok(()), |(service, spec)| {
+                    transaction::check(service, spec, table.is_procedure(target))
+                })
             }
         };
         let queued = allowed.and_then(|()| {

@@ -32,6 +32,8 @@ pub enum Cause {
     Peer(String),
     /// Logins wait for password checks.
     Logins,
+    /// A service's procedures hold all the memory that they may.
+    Procedures(u16),
 }
 
 /// What a quota limits.

@@ -19,6 +19,8 @@ use crate::Runtime;
 /// Limits on the arguments that one slow log entry keeps, as in Redis.
 pub(crate) const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
+/// Stands for arguments that may be secret.
+const REDACTED: &[u8] = b"(redacted)";
 /// How many entries `SLOWLOG GET` returns if the client gives no count.
 const GET_DEFAULT: usize = 10;
 
@@ -152,10 +154,14 @@ pub struct SlowTimer {
 impl SlowTimer {
     /// Starts timing a guest's command.
     pub fn start(runtime: &Runtime, target: GuestCommand, words: &CommandArgs) -> SlowTimer {
-        let may_wait = runtime.registry.command_table().may_wait(target);
+        let table = runtime.registry.command_table();
+        let logged = || match table.policy(target).is_sensitive {
+            true => CommandArgs::copy([words.get(0), REDACTED]),
+            false => words.clone(),
+        };
         SlowTimer {
             begun: Instant::now(),
-            words: (!may_wait).then(|| words.clone()),
+            words: (!table.may_wait(target)).then(logged),
         }
     }
 
@@ -187,7 +193,7 @@ pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usiz
     let (secrets, mut previous) = (Secrets::of(name), name);
     for (position, word) in (1..room).zip(words) {
         if secrets.begin_after(position - 1, previous) {
-            kept.push(b"(redacted)".to_vec());
+            kept.push(REDACTED.to_vec());
             return kept;
         }
         kept.push(shorten_word(word));

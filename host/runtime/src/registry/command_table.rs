@@ -13,6 +13,7 @@ use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::request::Consistency;
 use vnode::service::Service;
+use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::{CommandSpec, Descriptor, Details};
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
 use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
@@ -22,6 +23,8 @@ use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 pub struct CommandTable {
     catalog: Catalog,
     offers: Vec<Offer>,
+    /// Whether each service is served, that is, neither removed nor purged.
+    served: Vec<bool>,
     size: RingSize,
 }
 
@@ -56,9 +59,12 @@ impl CommandTable {
             !service.is_retired() && !map.services().is_removed(service.name())
         };
         let offered = |target: GuestCommand| {
-            let offer = offers.get(target.service);
+            // An internal command has no name in the catalog, so no client can reach it.
+            let policy = offers
+                .get(target.service)
+                .and_then(|offer| offer.policy(number(target)));
             services.get(target.service).is_some_and(serves)
-                && offer.is_some_and(|offer| offer.of(number(target)).is_some())
+                && policy.is_some_and(|policy| policy.visibility > Visibility::Internal)
         };
         let owners = map.services().short_names();
         let owning: BTreeSet<&str> = owners.values().copied().collect();
@@ -93,6 +99,7 @@ impl CommandTable {
         let catalog = Catalog::naming(described.collect(), offered, may_shorten);
         CommandTable {
             catalog,
+            served: services.iter().map(serves).collect(),
             offers,
             size,
         }
@@ -114,6 +121,40 @@ impl CommandTable {
     /// The catalog of all command names that a client may use.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
+    }
+
+    /// Finds a command of a service by name, even if it is internal.
+    #[doc(hidden)]
+    pub fn find(&self, service: usize, name: &str) -> Option<GuestCommand> {
+        let (command, _) = self.catalog.services().get(service)?.command(name)?;
+        let target = GuestCommand { service, command };
+        (self.served.get(service) == Some(&true) && self.spec(target).is_some()).then_some(target)
+    }
+
+    /// The access rules of a command. During a rollout, the stricter version decides.
+    #[doc(hidden)]
+    pub fn policy(&self, target: GuestCommand) -> Policy {
+        let offer = self.offers.get(target.service);
+        offer
+            .and_then(|offer| offer.policy(number(target)))
+            .unwrap_or_default()
+    }
+
+    /// The guest version that defines a procedure; `None` for a command.
+    pub(crate) fn procedure_version(&self, target: GuestCommand) -> Option<&Arc<GuestVersion>> {
+        let version = self.offers.get(target.service)?.of(number(target))?;
+        version.is_procedure(number(target)).then_some(version)
+    }
+
+    pub(crate) fn is_procedure(&self, target: GuestCommand) -> bool {
+        self.procedure_version(target).is_some()
+    }
+
+    /// See [`GuestVersion::needs_task`].
+    #[inline]
+    pub(crate) fn needs_task(&self, target: GuestCommand) -> bool {
+        let offer = self.offers.get(target.service);
+        offer.is_some_and(|offer| offer.versions().any(|one| one.needs_task(number(target))))
     }
 
     /// The active guest version of a service.
@@ -250,6 +291,16 @@ impl Offer {
     fn of(&self, command: u16) -> Option<&Arc<GuestVersion>> {
         self.versions()
             .find(|guest_version| guest_version.position(command).is_some())
+    }
+
+    fn policy(&self, command: u16) -> Option<Policy> {
+        let policies = self
+            .versions()
+            .filter_map(|version| version.policy(command));
+        policies.reduce(|one, other| Policy {
+            visibility: one.visibility.min(other.visibility),
+            is_sensitive: one.is_sensitive || other.is_sensitive,
+        })
     }
 
     /// The active version, followed by the one being rolled out, if any.

@@ -26,7 +26,7 @@ use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit_on};
 use crate::router::trace::{self, Recorder};
 use crate::router::transaction::{self, Plan};
-use crate::router::{coverage, retry, waiting};
+use crate::router::{coverage, procedure, retry, waiting};
 use crate::{Runtime, join_all};
 
 /// Maximum keys of one command that are in flight at once.
@@ -90,9 +90,27 @@ pub async fn execute_on(
 ) -> (Reply, Vec<Step>) {
     let client = Client {
         executor,
-        is_slot_aware: false,
+        ..Client::default()
     };
     execute_for(runtime, command, token, (client, || false)).await
+}
+
+/// Runs a command that a procedure calls. The procedure has derived `token`, so it needs a
+/// reservation only if a client may run the procedure again, with other arguments for this command.
+pub(super) async fn execute_step(
+    runtime: &Arc<Runtime>,
+    executor: Option<usize>,
+    command: WithOptions,
+    (token, may_run_again): (Option<Token>, bool),
+) -> Vec<u8> {
+    let client = Client {
+        executor,
+        is_procedure: true,
+        has_unique_token: !may_run_again,
+        ..Client::default()
+    };
+    let (reply, _) = execute_for(runtime, command, token, (client, || false)).await;
+    reply.into_bytes()
 }
 
 /// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `has_left`
@@ -161,7 +179,14 @@ async fn dispatch(
             spec.name.to_ascii_lowercase()
         )));
     }
-    let (route, consistency) = route::plan(
+    if command_table.is_procedure(target) {
+        return run_procedure(runtime, target, &words, call).await;
+    }
+    let plan = match call.client.is_procedure {
+        true => route::plan_admitted,
+        false => route::plan,
+    };
+    let (route, consistency) = plan(
         runtime,
         &command_table,
         (target, &words),
@@ -180,7 +205,7 @@ async fn dispatch(
     route::admit(runtime, service, 1)?;
     if let Some(token) = call.token {
         Token::check(service, spec)?;
-        if spec.writes() {
+        if spec.writes() && !call.client.has_unique_token {
             running.reserve_token(token, &words).await?;
         }
     }
@@ -215,6 +240,28 @@ async fn dispatch(
             }
         }
         Route::Coverage => Ok(running.on_ring(&words).await),
+    }
+}
+
+async fn run_procedure(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    words: &CommandArgs,
+    call: &Call,
+) -> Result<Reply, Failure> {
+    let invoke = procedure::Invoke {
+        target,
+        input: procedure::Input::Args(words.args().map(<[u8]>::to_vec).collect()),
+        caller: words.caller().cloned(),
+        address: None,
+        token: call.token,
+        executor: call.client.executor,
+    };
+    match procedure::run(runtime, invoke).await? {
+        procedure::Outcome::Reply(reply) => Ok(Reply::Whole(reply)),
+        procedure::Outcome::Response(_) => Err(Failure::Usage(
+            "the procedure answered like a route, but was called like a command".into(),
+        )),
     }
 }
 
@@ -425,4 +472,8 @@ pub(crate) struct Client {
     /// Whether the client is a Redis Cluster client. Such a client sends a coverage read to every
     /// node, and expects each node to cover only its own slots.
     pub(crate) is_slot_aware: bool,
+    /// Whether the client is a procedure.
+    pub(crate) is_procedure: bool,
+    /// Whether its idempotency token cannot have been used for another command.
+    pub(crate) has_unique_token: bool,
 }

@@ -7,6 +7,7 @@
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_protocol::app::end_user::identity;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::{HashId, KeyHash};
 
@@ -37,6 +38,16 @@ impl Token {
 
     /// Rejects an idempotency token if at-most-once execution of the command cannot be guaranteed.
     pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
+        Token::check_service(service)?;
+        match spec.covers() && spec.writes() {
+            true => Err(Failure::Usage(
+                "a coverage command does not accept an idempotency token".into(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn check_service(service: &Service) -> Result<(), Failure> {
         if service.mode() == vnode_ring::service::Mode::Causal {
             return Err(Failure::Usage(format!(
                 "an idempotency token needs a strong service, but {0} is causal; see `host service \
@@ -44,12 +55,11 @@ impl Token {
                 service.name()
             )));
         }
-        match spec.covers() && spec.writes() {
-            true => Err(Failure::Usage(
-                "a coverage command does not accept an idempotency token".into(),
-            )),
-            false => Ok(()),
-        }
+        Ok(())
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0.0
     }
 
     /// The key hash under which the idempotency token's reservation is stored.
@@ -69,10 +79,9 @@ impl Token {
 /// A digest of the command and its user, as a RESP value, for the token's reservation. Including
 /// the user keeps one user from getting another's stored reply.
 pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
-    let name = digest(
-        b"command",
-        vnode::caller::attach(&spec.name, words.caller()).as_bytes(),
-    );
+    let caller = words.caller().map(|caller| identity(caller).into());
+    let name = vnode::caller::attach(&spec.name, caller.as_ref());
+    let name = digest(b"command", name.as_bytes());
     let all = words.args().fold(name, |all, word| digest(&all.0, word));
     format!("+{all}\r\n").into_bytes()
 }

@@ -45,6 +45,17 @@ pub(crate) fn plan(
     if runtime.router.is_draining() {
         return Err(Failure::Draining);
     }
+    plan_admitted(runtime, command_table, (target, words), options)
+}
+
+/// Like [`plan`], for a step of a request that a draining node must still finish.
+#[inline]
+pub(super) fn plan_admitted(
+    runtime: &Runtime,
+    command_table: &CommandTable,
+    (target, words): (GuestCommand, &CommandArgs),
+    options: Option<&RequestOptions>,
+) -> Result<(Route, Consistency), Failure> {
     let mut consistency = runtime.registry.consistency(command_table, target);
     if let Some(options) = options {
         if runtime

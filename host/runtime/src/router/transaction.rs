@@ -43,7 +43,11 @@ pub(super) struct Plan {
 }
 
 /// Rejects a command that cannot be part of a transaction.
-pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
+pub(crate) fn check(
+    service: &Service,
+    spec: &CommandSpec,
+    is_procedure: bool,
+) -> Result<(), Failure> {
     let name = service.name();
     if service.mode() == Mode::Causal {
         return Err(Failure::Usage(format!(
@@ -52,14 +56,15 @@ pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure
              --consistency strong`"
         )));
     }
-    match spec.covers() {
-        true => Err(Failure::Usage(format!(
-            "not run: '{}' runs on the whole ring, so it cannot be part of a transaction; send it \
-             without MULTI",
-            spec.name.to_ascii_lowercase()
-        ))),
-        false => Ok(()),
-    }
+    let why = match (is_procedure, spec.covers()) {
+        (true, _) => "is a procedure",
+        (_, true) => "runs on the whole ring",
+        _ => return Ok(()),
+    };
+    Err(Failure::Usage(format!(
+        "not run: '{}' {why}, so it cannot be part of a transaction; send it without MULTI",
+        spec.name.to_ascii_lowercase()
+    )))
 }
 
 /// Checks that the commands and the watched keys can form one transaction, and returns its plan.
@@ -90,7 +95,7 @@ pub(super) fn plan(
             return Err(Failure::Refused { code, message });
         }
         let spec = table.spec(*target).ok_or_else(unknown)?;
-        check(service, spec)?;
+        check(service, spec, table.is_procedure(*target))?;
         keys.extend(table.keys(*target, spec, words));
         specs.push(spec);
     }

@@ -7,10 +7,10 @@ use vnode::request::Work;
 use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
-use vnode_protocol::resp::catalog::Target;
 use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket};
 use vnode_ring::strong::encode;
 
+use super::secrets;
 use super::{cleanup, http, is_paused, request, stream_of};
 use crate::Runtime;
 use crate::router::route::{self, Route};
@@ -149,7 +149,9 @@ async fn attempt(
             }
             let stream = stream_of(runtime, service, (id.hash, id.queue));
             let key = format!("{stream:016x}{:016x}", id.nonce);
-            let response = http::send(request.clone(), key, runtime.clock.now_ms()).await;
+            let request = secrets::fill_in(runtime.view().map(), service.name(), request.clone());
+            let request = request.map_err(Failed::Rejected)?;
+            let response = http::send(request, key, runtime.clock.now_ms()).await;
             let response = response.map_err(Failed::Rejected)?;
             let status = response.status;
             let is_final = !(http::is_transient(status) || status == 409 && retries_conflict);
@@ -197,7 +199,7 @@ async fn invoke(
     let name = format!("{}.{}", service.name(), run.command);
     let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
     let commands = runtime.registry.command_table();
-    let Some(Target::Guest(target)) = commands.catalog().find(name.as_bytes()) else {
+    let Some(target) = commands.find(service.index.into(), &run.command) else {
         return Err(reject("does not exist"));
     };
     let spec = commands.spec(target);

@@ -34,7 +34,7 @@ pub(super) async fn send(
     now_ms: u64,
 ) -> Result<Response, String> {
     let exchange = move || exchange(request, &idempotency_key, now_ms);
-    let sent = run_on_own_thread("http-request", exchange).await;
+    let sent = run_on_own_thread(("http-request", None), exchange).await;
     let response = sent.map_err(|error| error.to_string())?;
     response.map_err(|error| format!("the request failed: {error}"))
 }

@@ -39,6 +39,19 @@ impl Vnodes for Coordinator {
             .transfers()
             .set_cluster_limits(view.map().transfer_limits());
         let versions = view.map().versions();
+        for service in versions
+            .keys()
+            .filter(|one| old.map().late_rollback(one).is_none())
+        {
+            if let Some((rollout, _)) = view.map().late_rollback(service) {
+                let version = &rollout.to.version;
+                tracing::warn!(
+                    service,
+                    version,
+                    "a rollout that was done has been rolled back; see `host guest show`"
+                );
+            }
+        }
         for text in driver::news(old.map().versions(), versions) {
             let feed = self.runtime.cluster.feed();
             feed.add("rollout", None, view.map().epoch(), text);

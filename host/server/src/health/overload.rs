@@ -9,7 +9,7 @@ use vnode_runtime::observe::overloads::{Cause, Resource};
 use super::Problem;
 
 /// The codes of these problems. Each is also a label of the metric `overloaded`.
-pub(crate) const CODES: [&str; 7] = [
+pub(crate) const CODES: [&str; 8] = [
     "overloaded",
     "quota_reached",
     "effects_delayed",
@@ -17,6 +17,7 @@ pub(crate) const CODES: [&str; 7] = [
     "subscribers_slow",
     "peer_overloaded",
     "logins_delayed",
+    "procedures_refused",
 ];
 
 /// Reports this node's overloads. With access control, the texts name no key or channel, because
@@ -68,6 +69,12 @@ fn describe(runtime: &Runtime, cause: &Cause, alike: usize) -> Option<Problem> {
             let text = format!("{node} does not keep up with the commands that this node forwards");
             let hint = "run `host status` on that node, and check the network between the two";
             Problem::new("peer_overloaded", text, hint).about(node)
+        }
+        Cause::Procedures(index) => {
+            let name = service(index)?.name();
+            let text = format!("procedures of {name} are refused, because too many are running");
+            let hint = "find what they wait for with `host hot-keys`, or add nodes";
+            Problem::new("procedures_refused", text, hint).about(name)
         }
         Cause::Logins => Problem::new(
             "logins_delayed",

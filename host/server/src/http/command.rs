@@ -158,7 +158,17 @@ pub(super) async fn run(
     if let Some((placement, _)) = threads.filter(|_| size_of_reply(&reply) > SMALL_BYTES_MAX) {
         placement.on_control().await;
     }
-    respond(reply, replicas)
+    respond(reply, replicas).map_err(|problem| {
+        match node
+            .runtime()
+            .registry
+            .command_table()
+            .guest_version(target.service)
+        {
+            Some(version) => problem.with_declared_status(&version.guest.manifest().statuses),
+            None => problem,
+        }
+    })
 }
 
 /// Whether an HTTP command should be served on an executor. It should not be in these cases:

@@ -13,6 +13,7 @@ use vnode::service::{Service, settings};
 use vnode_access::{Resource, Role};
 use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
+use vnode_api::web::WebServiceChange;
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::service::{Change, Limits, Mode, Placement};
@@ -24,7 +25,7 @@ use super::backups::leases::require_unleased;
 use super::body::JsonBody;
 use super::changes::propose_problem;
 use super::problem::Problem;
-use super::{Node, services};
+use super::{Node, services, web};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
@@ -41,7 +42,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(100);
     post,
     path = "/v1/services",
     tag = "services",
-    params(ServiceChange),
+    params(ServiceChange, ("mount" = Option<String>, Query, nullable = false, description = "Where the web listener serves the service, as HOST/PREFIX")),
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
         (status = 200, description = "Every live node serves the service", body = api::Service),
@@ -95,7 +96,12 @@ async fn deploy(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
     let bytes = component(body)?;
-    let change = serde_html_form::from_str(&query.unwrap_or_default());
+    // `ServiceChange` is a released type, so it cannot gain the field `mount`.
+    let pairs = query.as_deref().unwrap_or_default().split('&');
+    let (mount, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| pair.starts_with("mount="));
+    let mount: WebServiceChange = serde_html_form::from_str(&mount.join("&"))
+        .map_err(|error| invalid(format!("the query: {error}")))?;
+    let change = serde_html_form::from_str(&others.join("&"));
     let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
     let guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
@@ -112,11 +118,25 @@ async fn deploy(
     }
     check_capacity(node, &name)?;
     check_replicas(node, &name, &change).await?;
+    let mount = web::validate(identity, &name, mount)?;
+    web::check_clash(node, &name, mount.mount.as_deref(), guest.manifest())?;
+    if mount.mount.is_some() {
+        // Set the mount first, so that the service never appears anywhere else.
+        if let Some(serving) = known.filter(|one| !view.map().services().is_removed(one.name()))
+            && serving.base_version().guest.digest() != guest.digest()
+        {
+            let detail = format!("{name} is already deployed, with another component");
+            let hint = "use `host guest upgrade FILE`, and `host service set --mount`";
+            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint));
+        }
+        web::apply(node, &name, mount).await?;
+    }
     let defaults = settings::from_flags(&node.config, &name, &guest);
     let deployed = node
         .rollouts()
         .deploy(&name, (guest, bytes), &defaults, &change);
     deployed.await.map_err(refused)?;
+    node.health().web.get().inspect(|web| web.open_if_needed());
     let service = services::find(node, &name)?;
     Ok(Json(services::describe(node, &service)))
 }

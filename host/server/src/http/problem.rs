@@ -1,5 +1,7 @@
 //! Error responses: `application/problem+json` (RFC 9457) with a hint.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
@@ -28,6 +30,16 @@ impl Problem {
                 .into(),
             code: None,
         }
+    }
+
+    /// Replaces the status with the one that a guest has declared for the error's code.
+    pub(super) fn with_declared_status(mut self, statuses: &BTreeMap<String, u16>) -> Problem {
+        let declared = self.code.as_ref().and_then(|code| statuses.get(code));
+        let declared = declared.and_then(|status| StatusCode::from_u16(*status).ok());
+        self.status = declared
+            .filter(|_| self.status == StatusCode::BAD_REQUEST)
+            .unwrap_or(self.status);
+        self
     }
 
     /// Sets the hint that tells the user what to do next.

@@ -75,6 +75,7 @@ pub(super) async fn start_rollout(
     }
     let service = services::find(&node, &service)?;
     let guest = load(&node, &identity, &service, body.clone()).await?;
+    super::web::check_clash(&node, service.name(), None, guest.manifest())?;
     let view = node.runtime().view();
     let from = served(&view, &service)?;
     let mut changes = Changes::new(
@@ -286,7 +287,7 @@ pub(super) async fn control_rollout(
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("an unguarded rollout keeps no undo record; roll it back without --restore"));
     }
-    let event = match action {
+    let event = match &action {
         RolloutAction::Pause => RolloutEvent::Paused {
             id,
             why: "requested by an operator".into(),
@@ -308,7 +309,20 @@ pub(super) async fn control_rollout(
                 .hint("the valid rollout actions are advance, pause, finalize and rollback"));
         }
     };
-    if !(restore && rollout.stage == Stage::RolledBack) {
+    if action == RolloutAction::Rollback && view.map().late_rollback(service.name()).is_some() {
+        let acknowledged = node
+            .rollouts()
+            .acknowledge_rollback(service.name(), id)
+            .await;
+        // While older members keep the acknowledgement from being stored, keys can still be restored.
+        acknowledged.or_else(|error| {
+            if restore {
+                Ok(())
+            } else {
+                Err(deploys::refused(error))
+            }
+        })?;
+    } else if !(restore && rollout.stage == Stage::RolledBack) {
         propose_rollout_event(&node, &service, event).await?;
     }
     let writes = match lists_writes {

@@ -11,6 +11,7 @@ use vnode_access::{Resource, Role};
 use vnode_api::service::{
     self as api, Command, Demands, ServiceLimits, Services, Vnode, Vnodes, VnodesQuery,
 };
+use vnode_protocol::app::Visibility;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::View;
@@ -97,10 +98,12 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             .command_number(&spec.name)
             .unwrap_or(u16::MAX)
             .into();
-        !table.catalog().has_short_name(GuestCommand {
+        let target = GuestCommand {
             service: service.index.into(),
             command,
-        })
+        };
+        table.policy(target).visibility > Visibility::Internal
+            && !table.catalog().has_short_name(target)
     };
     let descriptor = version.guest.descriptor();
     let command = |spec: &CommandSpec| {

@@ -104,6 +104,9 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         shared.addresses.http
     )?;
     writeln!(out, "peer      {}", shared.addresses.peer)?;
+    if let Some(url) = shared.health().web.get().and_then(|web| web.url()) {
+        writeln!(out, "web       {url}")?;
+    }
     let coordinator = &shared.coordinator;
     let cells = coordinator
         .runtime

@@ -54,6 +54,8 @@ pub(super) struct Started {
     pub(super) resp: String,
     /// The HTTP address, including `http://`.
     pub(super) http: String,
+    /// The URL of the web listener; empty if it is closed.
+    pub(super) web: String,
 }
 
 impl Started {
@@ -69,6 +71,7 @@ impl Started {
         let place = match words.next() {
             Some("resp") => &mut self.resp,
             Some("http") => &mut self.http,
+            Some("web") => &mut self.web,
             word => return word == Some("ready"),
         };
         *place = words.next().unwrap_or_default().to_owned();

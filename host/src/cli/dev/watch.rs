@@ -90,7 +90,7 @@ impl Source {
                 for name in ROOT_FILES {
                     record_file(&mut snapshot, folder.join(name));
                 }
-                let mut folders = vec![folder.join("src")];
+                let mut folders = vec![folder.join("src"), folder.join("static")];
                 while let Some(folder) = folders.pop() {
                     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                         if is_scratch(&entry.file_name().to_string_lossy()) {

@@ -22,7 +22,8 @@ pub struct GuestStats {
 }
 
 impl GuestStats {
-    pub(crate) fn count_failure(&self, error: &GuestError) {
+    #[doc(hidden)]
+    pub fn count_failure(&self, error: &GuestError) {
         let counter = match error {
             GuestError::Trap { .. } => &self.traps,
             GuestError::Deadline => &self.deadlines,

@@ -124,7 +124,7 @@ impl QuotaMeter {
 
     /// Counts a run, and returns when its vnode may run again. Each vnode waits for the debt at the
     /// end of its own run, so the vnodes of a throttled service take turns.
-    pub(crate) fn charge(&self, CpuTimer(begun): CpuTimer, now: Instant) -> Option<Instant> {
+    pub fn charge(&self, CpuTimer(begun): CpuTimer, now: Instant) -> Option<Instant> {
         let micros = thread_cpu_time().saturating_sub(begun).as_micros();
         let debt = (self.cpu_micros).add(micros.try_into().unwrap_or(u64::MAX), now);
         debt.checked_sub(CPU_BURST).map(|wait| now + wait)

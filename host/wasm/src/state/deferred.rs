@@ -13,6 +13,7 @@ use vnode_replica::tasks::{
 use vnode_store::StoreError;
 
 use super::VnodeState;
+use crate::app::SECRET_HEADER;
 use crate::{CommandRef, Refusal};
 
 /// The maximum number of effects per command.
@@ -136,9 +137,10 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
     }
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     for (name, value) in &request.headers {
-        let is_reserved = RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str());
+        let sent = name.strip_prefix(SECRET_HEADER).unwrap_or(name);
+        let is_reserved = RESERVED_HEADERS.contains(&sent.to_ascii_lowercase().as_str());
         let is_text = value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-        if name.is_empty() || !name.bytes().all(is_name) || is_reserved || !is_text {
+        if sent.is_empty() || !name.bytes().all(is_name) || is_reserved || !is_text {
             return Err(EffectError::Invalid(format!(
                 "the header {name:.64} is malformed, or is reserved for the host"
             )));
@@ -414,5 +416,27 @@ impl VnodeState {
         self.count_written(bytes)?;
         self.deferrals.pending.push((owner, effect));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_cannot_fill_a_reserved_header() {
+        let is_valid = |name: &str| {
+            let request = HttpRequest {
+                method: "GET".into(),
+                url: "http://localhost/".into(),
+                headers: vec![(format!("{SECRET_HEADER}{name}"), "KEY".into())],
+                body: Vec::new(),
+            };
+            check_request(&request).is_ok()
+        };
+        assert_eq!(
+            ["authorization", "Host", ""].map(is_valid),
+            [true, false, false]
+        );
     }
 }

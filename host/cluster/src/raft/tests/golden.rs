@@ -7,6 +7,7 @@ use foca::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use vnode_ring::map::extension::Extension;
 use vnode_ring::map::leases::{Lease, LeaseEvent};
 use vnode_ring::{ClusterMap, MapError, MapEvent, Stage};
 
@@ -84,6 +85,11 @@ fn cluster_map_types_match_the_golden_bytes() {
     check::<Stage>("rollout-stage");
     check::<MapEvent>("map-event");
     check::<MapError>("map-error");
+}
+
+#[test]
+fn extension_events_match_the_golden_bytes() {
+    check_in::<Extension>(&Vectors::load("extensions.txt"), "extension");
 }
 
 #[test]

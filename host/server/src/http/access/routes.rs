@@ -43,6 +43,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/services/{service}", Cluster(Read)),
     ("GET", "/v1/effects", Cluster(Read)),
     ("GET", "/v1/quotas", Cluster(Read)),
+    ("GET", "/v1/web", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
     // Reading events needs access to all services, because events can contain the trap messages of
@@ -63,6 +64,10 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE", "/v1/services/{service}/dead-letters/{id}", Service(Deploy)),
     ("POST", "/v1/services/{service}/effects/pause", Service(Deploy)),
     ("POST", "/v1/services/{service}/effects/resume", Service(Deploy)),
+    ("PATCH", "/v1/services/{service}/web", Service(Deploy)),
+    ("GET", "/v1/services/{service}/secrets", Service(Deploy)),
+    ("PUT", "/v1/services/{service}/secrets/{name}", Service(Deploy)),
+    ("DELETE", "/v1/services/{service}/secrets/{name}", Service(Deploy)),
     ("POST", "/v1/services", Cluster(Deploy)),
     ("PUT", "/v1/services/{service}", Service(Deploy)),
     ("PATCH", "/v1/services/{service}", Service(Deploy)),

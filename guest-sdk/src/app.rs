@@ -1,0 +1,285 @@
+//! Declares a web application: its entities, procedures, routes and files. Needs the feature `app`.
+//!
+//! ```
+//! use guest_sdk::app::prelude::*;
+//! use guest_sdk::testing::TestVnode;
+//!
+//! entity! {
+//!     /// A page that counts its visits.
+//!     #[key = "page:"]
+//!     struct Page(String);
+//!
+//!     impl Page {
+//!         /// Count a visit
+//!         #[write(internal)]
+//!         fn visit(&self) -> Result<i64> {
+//!             let visits = store::get_int(self.key())? + 1;
+//!             store::put(self.key(), visits.to_string())?;
+//!             Ok(visits)
+//!         }
+//!     }
+//! }
+//!
+//! async fn visit(request: Request) -> Result<Response> {
+//!     Response::json(&Page(request.param("name")?).visit().await?)
+//! }
+//!
+//! app! {
+//!     pub struct Visits as "visits" = App::new()
+//!         .entities(&[Page::COMMANDS])
+//!         .routes(routes![POST "/pages/{name}" => visit for anyone]);
+//! }
+//!
+//! let mut visits = TestVnode::<Visits>::new();
+//! visits.request(Request::new("POST", "/pages/home"));
+//! assert_eq!(visits.request(Request::new("POST", "/pages/home")).text(), "2");
+//! ```
+
+mod entity;
+pub(crate) mod export;
+mod macros;
+#[doc(hidden)]
+pub mod values;
+
+use std::pin::Pin;
+
+pub use self::entity::{Commands, Entity};
+#[doc(hidden)]
+pub use self::entity::{SpecTable, entity_of, stub};
+use crate::web::{Request, Response};
+use crate::{Error, Reply, Result};
+
+/// Everything that a web application usually needs.
+pub mod prelude {
+    pub use super::{App, Entity};
+    pub use crate::procedure::{Pending, join, join_all};
+    pub use crate::table::{AnyIndex, Index, Record, Table};
+    pub use crate::web::{Request, Response};
+    pub use crate::{Error, Result, config, context, effects, identity, log, store};
+    pub use crate::{app, entity, procedures, record, routes};
+}
+
+/// The HTTP statuses of the error codes that [`Error`] has constructors for.
+const STATUSES: [(&str, u16); 5] = [
+    ("UNAUTHORIZED", 401),
+    ("FORBIDDEN", 403),
+    ("NOTFOUND", 404),
+    ("CONFLICT", 409),
+    ("INVALID", 422),
+];
+
+/// The future of a procedure or a route.
+#[doc(hidden)]
+pub type Running<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
+
+/// What a guest offers besides its commands. Give it to [`app!`](crate::app!), or set
+/// [`Vnode::APP`](crate::Vnode::APP) and use `export!(Guest, app)`.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct App {
+    is_declared: bool,
+    entities: &'static [Commands],
+    pub(crate) procedures: &'static [&'static [Procedure]],
+    policies: &'static [Policy],
+    pub(crate) routes: &'static [Route],
+    pub(crate) files: &'static [(&'static str, &'static [u8])],
+    statuses: &'static [(&'static str, u16)],
+    pub(crate) error_page: Option<fn(&Error, u16) -> Result<Response>>,
+}
+
+impl Default for App {
+    fn default() -> App {
+        App::new()
+    }
+}
+
+impl App {
+    /// The value for a guest that is not an application.
+    pub(crate) const NONE: App = App {
+        is_declared: false,
+        ..App::new()
+    };
+
+    /// An application with nothing in it yet.
+    pub const fn new() -> App {
+        App {
+            is_declared: true,
+            entities: &[],
+            procedures: &[],
+            policies: &[],
+            routes: &[],
+            files: &[],
+            statuses: &[],
+            error_page: None,
+        }
+    }
+
+    /// The `COMMANDS` of each [`entity!`](crate::entity).
+    pub const fn entities(self, entities: &'static [Commands]) -> App {
+        App { entities, ..self }
+    }
+
+    /// The constant of each [`procedures!`](crate::procedures).
+    pub const fn procedures(self, procedures: &'static [&'static [Procedure]]) -> App {
+        App { procedures, ..self }
+    }
+
+    /// The access rules of commands that are not declared with [`entity!`](crate::entity), such as
+    /// `Policy::of("RING").internal()`.
+    pub const fn policies(self, policies: &'static [Policy]) -> App {
+        App { policies, ..self }
+    }
+
+    /// The result of [`routes!`](crate::routes).
+    pub const fn routes(self, routes: &'static [Route]) -> App {
+        App { routes, ..self }
+    }
+
+    /// Static files that are part of the component, such as
+    /// `("/index.html", include_bytes!("index.html"))`.
+    pub const fn files(self, files: &'static [(&'static str, &'static [u8])]) -> App {
+        App { files, ..self }
+    }
+
+    /// The HTTP statuses of further error codes, such as `("SOLDOUT", 410)`. A code without one gets
+    /// 400, except that `ERR` counts as an internal error.
+    pub const fn statuses(self, statuses: &'static [(&'static str, u16)]) -> App {
+        App { statuses, ..self }
+    }
+
+    /// Builds the response of a route that fails with an error that has a status. The host answers
+    /// all other errors.
+    pub const fn error_page(self, page: fn(&Error, u16) -> Result<Response>) -> App {
+        let error_page = Some(page);
+        App { error_page, ..self }
+    }
+
+    #[doc(hidden)]
+    pub const fn is_declared(&self) -> bool {
+        self.is_declared
+    }
+
+    pub(crate) fn all_statuses(&self) -> impl DoubleEndedIterator<Item = (&'static str, u16)> {
+        STATUSES.into_iter().chain(self.statuses.iter().copied())
+    }
+
+    pub(crate) fn status_of(&self, code: &str) -> Option<u16> {
+        let declared = self.all_statuses().rfind(|(known, _)| *known == code);
+        declared.map(|(_, status)| status)
+    }
+
+    pub(crate) fn all_procedures(&self) -> impl Iterator<Item = &'static Procedure> {
+        self.procedures.iter().copied().flatten()
+    }
+
+    /// The access rules of all commands and procedures that have any, but not of routes.
+    pub(crate) fn all_policies(&self) -> impl Iterator<Item = &'static Policy> {
+        let entities = self.entities.iter().flat_map(|entity| entity.policies);
+        let procedures = self.all_procedures().map(|procedure| &procedure.policy);
+        entities.chain(procedures).chain(self.policies)
+    }
+}
+
+/// Who may call a command or a procedure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Visibility {
+    Internal,
+    Trusted,
+    Public,
+    Anonymous,
+}
+
+/// The access rules of a command or a procedure. By default, only clients of the RESP and admin
+/// ports and the service itself may call it.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Policy {
+    pub(crate) name: &'static str,
+    pub(crate) visibility: Visibility,
+    pub(crate) is_sensitive: bool,
+}
+
+impl Policy {
+    /// The default rules for the command of this name, which is in upper case.
+    pub const fn of(name: &'static str) -> Policy {
+        Policy {
+            name,
+            visibility: Visibility::Trusted,
+            is_sensitive: false,
+        }
+    }
+
+    /// Only timers, messages, procedures and routes may call it.
+    pub const fn internal(self) -> Policy {
+        let visibility = Visibility::Internal;
+        Policy { visibility, ..self }
+    }
+
+    /// Signed-in users of the web listener may call it too, with any arguments.
+    pub const fn public(self) -> Policy {
+        let visibility = Visibility::Public;
+        Policy { visibility, ..self }
+    }
+
+    /// Anybody who reaches the web listener may call it, with any arguments.
+    pub const fn anonymous(self) -> Policy {
+        let visibility = Visibility::Anonymous;
+        Policy { visibility, ..self }
+    }
+
+    /// An argument is a password or a token, so no log may keep the arguments.
+    pub const fn sensitive(self) -> Policy {
+        let is_sensitive = true;
+        Policy {
+            is_sensitive,
+            ..self
+        }
+    }
+}
+
+/// One procedure of [`procedures!`](crate::procedures).
+#[derive(Clone, Copy, Debug)]
+pub struct Procedure {
+    #[doc(hidden)]
+    pub policy: Policy,
+    #[doc(hidden)]
+    pub summary: &'static str,
+    #[doc(hidden)]
+    pub parameters: &'static [&'static str],
+    #[doc(hidden)]
+    pub run: fn(Vec<Vec<u8>>) -> Running<Reply>,
+}
+
+/// One route of [`routes!`](crate::routes).
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    #[doc(hidden)]
+    pub method: &'static str,
+    #[doc(hidden)]
+    pub path: &'static str,
+    /// The path of the handler function.
+    #[doc(hidden)]
+    pub handler: &'static [&'static str],
+    #[doc(hidden)]
+    pub is_anonymous: bool,
+    #[doc(hidden)]
+    pub run: fn(Request) -> Running<Response>,
+}
+
+impl Route {
+    /// The name of the route's procedure, such as `WEB.USERS.LOGIN` for `users::login`.
+    pub(crate) fn procedure(&self) -> String {
+        let path = self.handler.join(".").replace("r#", "");
+        format!("WEB.{}", path.to_ascii_uppercase())
+    }
+
+    pub(crate) fn is_named(&self, procedure: &str) -> bool {
+        let mut parts = procedure.split('.').skip(1);
+        let is_next = |name: &&str| {
+            parts
+                .next()
+                .is_some_and(|part| crate::signature::names(name, part))
+        };
+        self.handler.iter().all(is_next) && parts.next().is_none()
+    }
+}

@@ -1,0 +1,112 @@
+//! Entities, and what the macro `entity!` needs at run time.
+
+use serde::de::DeserializeOwned;
+
+use super::values::{self, Returns};
+use super::{App, Policy};
+use crate::effects::Call;
+use crate::procedure::Pending;
+use crate::store::defer_if_batched;
+use crate::table::{Record, Table};
+use crate::{Command, CommandSpec, Error, Reply, Result};
+
+const COMMANDS_MAX: usize = 256;
+
+/// A group of rows that its commands change atomically, one command at a time.
+/// [`entity!`](crate::entity) implements it.
+pub trait Entity: Sized {
+    /// What a key looks like, for error messages.
+    #[doc(hidden)]
+    const KEY_EXAMPLE: &'static str;
+
+    /// The key by which the entity's commands are routed.
+    fn key(&self) -> String;
+
+    /// The entity with this key, if it is one of this type.
+    fn from_key(key: &str) -> Option<Self>;
+
+    /// One of the entity's tables. Only the entity's own commands can use it.
+    fn table<R: Record>(&self) -> Result<Table<R>> {
+        Table::of(self.key())
+    }
+}
+
+/// The commands of one type of entity.
+#[derive(Clone, Copy, Debug)]
+pub struct Commands {
+    #[doc(hidden)]
+    pub specs: &'static [CommandSpec],
+    #[doc(hidden)]
+    pub policies: &'static [Policy],
+    /// Runs the command that has this position in `specs`.
+    #[doc(hidden)]
+    pub handlers: &'static [fn(&Command) -> Result<Reply>],
+}
+
+/// The commands of all entities in one list, built at compile time.
+#[derive(Debug)]
+pub struct SpecTable([CommandSpec; COMMANDS_MAX], usize);
+
+impl SpecTable {
+    /// The list.
+    pub const fn as_slice(&self) -> &[CommandSpec] {
+        self.0.split_at(self.1).0
+    }
+}
+
+impl App {
+    /// The commands of all entities, for [`Vnode::COMMANDS`](crate::Vnode::COMMANDS).
+    #[doc(hidden)]
+    pub const fn specs(&self) -> SpecTable {
+        let (mut table, mut entities) =
+            (SpecTable([crate::any(""); COMMANDS_MAX], 0), self.entities);
+        while let [Commands { specs, .. }, rest @ ..] = entities {
+            assert!(
+                table.1 + specs.len() <= COMMANDS_MAX,
+                "a guest may have at most 256 commands"
+            );
+            let free = table.0.split_at_mut(table.1).1;
+            free.split_at_mut(specs.len()).0.copy_from_slice(specs);
+            (table.1, entities) = (table.1 + specs.len(), rest);
+        }
+        table
+    }
+
+    /// Runs a command of [`App::specs`].
+    #[doc(hidden)]
+    pub fn dispatch(&self, command: &Command) -> Result<Reply> {
+        defer_if_batched()?;
+        let mut handlers = self.entities.iter().flat_map(|entity| entity.handlers);
+        handlers
+            .nth(command.index())
+            .map_or_else(|| command.unknown(), |run| run(command))
+    }
+}
+
+/// The entity that a command is addressed to. Each entity has only one valid key, because another
+/// spelling of its id would be stored elsewhere.
+pub fn entity_of<E: Entity>(command: &Command) -> Result<E> {
+    let key = command.text(1).unwrap_or_default();
+    let entity = E::from_key(key).filter(|entity| entity.key() == key);
+    entity.ok_or_else(|| {
+        Error::invalid(format!(
+            "the key of {} must be like {}",
+            command.name(),
+            E::KEY_EXAMPLE
+        ))
+    })
+}
+
+/// A call of an entity's command.
+pub fn stub<R: Returns<Value: DeserializeOwned>, const N: usize>(
+    name: &str,
+    key: String,
+    args: [Result<Vec<u8>>; N],
+) -> Pending<R::Value> {
+    let args: Result<_> = std::iter::once(Ok(key.into_bytes())).chain(args).collect();
+    let command = name.to_owned();
+    Pending::command(
+        args.map(|args| Call { command, args }),
+        values::decode_reply,
+    )
+}

@@ -1,0 +1,160 @@
+//! Calls that a procedure or a route can await. Needs the feature `app`.
+//!
+//! A procedure has no state of its own. It is not a transaction either: each command that it calls
+//! commits by itself, and stays if the procedure fails later. The host may run its code again from
+//! the start, with the same results, so it must not depend on global variables.
+
+mod task;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use self::task::Slot;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::task::is_running;
+pub(crate) use self::task::{Progress, Task};
+use crate::app_bindings::exports::vnode::host::app as wit;
+use crate::effects::{self, Call};
+use crate::{Error, Reply, Result, resp};
+
+/// A call that has not been made yet. Awaiting it makes it.
+#[must_use = "a call does nothing until it is awaited or sent"]
+#[derive(Debug)]
+pub struct Pending<T> {
+    state: State,
+    decode: fn(&[u8]) -> Result<T>,
+}
+
+#[derive(Debug)]
+enum State {
+    New(Result<wit::Call>),
+    Made(Slot),
+}
+
+/// Calls any command of this service, or with [`Pending::on`] of another.
+pub fn call(call: Call) -> Pending<Reply> {
+    Pending::command(Ok(call), resp::read)
+}
+
+impl<T> Pending<T> {
+    pub(crate) fn new(call: Result<wit::Call>, decode: fn(&[u8]) -> Result<T>) -> Pending<T> {
+        let state = State::New(call);
+        Pending { state, decode }
+    }
+
+    pub(crate) fn command(call: Result<Call>, decode: fn(&[u8]) -> Result<T>) -> Pending<T> {
+        let invocation = |Call { command, args }| wit::Invocation {
+            service: None,
+            command,
+            args,
+        };
+        Pending::new(call.map(invocation).map(wit::Call::Command), decode)
+    }
+
+    /// Addresses the command to another service.
+    pub fn on(mut self, service: impl Into<String>) -> Pending<T> {
+        if let State::New(Ok(wit::Call::Command(invocation))) = &mut self.state {
+            invocation.service = Some(service.into());
+        }
+        self
+    }
+
+    /// Sends the command as a [message](effects::send) when the running command commits. A command
+    /// cannot await a call, so this is how it reaches another entity.
+    pub fn send(self) -> Result<()> {
+        match self.into_parts()? {
+            (Some(service), call) => effects::send_to(service, call),
+            (None, call) => effects::send(call),
+        }
+    }
+
+    /// The command as a [`Call`], for a [timer](effects::set_timer) or an HTTP response.
+    pub fn into_call(self) -> Result<Call> {
+        Ok(self.into_parts()?.1)
+    }
+
+    fn into_parts(self) -> Result<(Option<String>, Call)> {
+        match self.state {
+            State::New(Ok(wit::Call::Command(wit::Invocation {
+                service,
+                command,
+                args,
+            }))) => Ok((service, Call { command, args })),
+            State::New(Err(error)) => Err(error),
+            _ => Err("only a command that has not been awaited can run later".into()),
+        }
+    }
+}
+
+impl<T> Future for Pending<T> {
+    type Output = Result<T>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T>> {
+        let slot = match std::mem::replace(
+            &mut self.state,
+            State::New(Err(Error::err("the call has finished"))),
+        ) {
+            State::New(call) => Slot::request(call?)?,
+            State::Made(slot) => slot,
+        };
+        let Some(result) = slot.take(context.waker()) else {
+            self.state = State::Made(slot);
+            return Poll::Pending;
+        };
+        Poll::Ready(match result.starts_with(b"-") {
+            true => Err(resp::read_error(&result)),
+            false => (self.decode)(&result),
+        })
+    }
+}
+
+/// Awaits two futures at once. Both finish even if one fails; the first one's error counts.
+pub async fn join<A, B>(
+    a: impl Future<Output = Result<A>>,
+    b: impl Future<Output = Result<B>>,
+) -> Result<(A, B)> {
+    let (mut a, mut b) = ((pin!(a), None), (pin!(b), None));
+    poll_fn(
+        |context| match advance(&mut a, context) & advance(&mut b, context) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        },
+    )
+    .await;
+    let (a, b) = a.1.zip(b.1).ok_or("a joined future has no result")?;
+    Ok((a?, b?))
+}
+
+/// Awaits any number of futures at once, and returns their values in order. All finish even if one
+/// fails; the first error counts.
+pub async fn join_all<T, F: Future<Output = Result<T>>>(
+    futures: impl IntoIterator<Item = F>,
+) -> Result<Vec<T>> {
+    let mut all = Vec::from_iter(futures.into_iter().map(|future| (Box::pin(future), None)));
+    poll_fn(|context| {
+        let unfinished = all
+            .iter_mut()
+            .map(|one| advance(one, context))
+            .filter(|is_done| !is_done);
+        match unfinished.count() {
+            0 => Poll::Ready(()),
+            _ => Poll::Pending,
+        }
+    })
+    .await;
+    all.into_iter().filter_map(|(_, result)| result).collect()
+}
+
+/// Polls a future unless it has its result. Returns whether it has one now.
+fn advance<F: Future + Unpin>(
+    (future, result): &mut (F, Option<F::Output>),
+    context: &mut Context<'_>,
+) -> bool {
+    if result.is_none()
+        && let Poll::Ready(output) = Pin::new(future).poll(context)
+    {
+        *result = Some(output);
+    }
+    result.is_some()
+}

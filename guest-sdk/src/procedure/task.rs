@@ -1,0 +1,112 @@
+//! The executor of procedures. It polls a future until that waits only for the host.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
+
+use crate::Result;
+use crate::app_bindings::exports::vnode::host::app::Call;
+
+thread_local! {
+    /// The calls of the round that is running; `None` outside a procedure.
+    static ROUND: RefCell<Option<Vec<(Call, Slot)>>> = const { RefCell::new(None) };
+}
+
+/// Whether the calling code is part of a procedure.
+#[cfg(not(target_family = "wasm"))]
+pub(crate) fn is_running() -> bool {
+    ROUND.with_borrow(Option::is_some)
+}
+
+/// Where the result of one call arrives.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Slot(Rc<RefCell<Arrival>>);
+
+#[derive(Debug, Default)]
+struct Arrival {
+    result: Option<Vec<u8>>,
+    waker: Option<Waker>,
+}
+
+impl Slot {
+    /// Adds a call to the running round.
+    pub(super) fn request(call: Call) -> Result<Slot> {
+        ROUND.with_borrow_mut(|round| {
+            let round = round
+                .as_mut()
+                .ok_or("only a procedure or a route can await a call")?;
+            let slot = Slot::default();
+            round.push((call, slot.clone()));
+            Ok(slot)
+        })
+    }
+
+    /// Takes the result, or else arranges for `waker` to be woken when it arrives.
+    pub(super) fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
+        let mut arrival = self.0.borrow_mut();
+        arrival.waker = Some(waker.clone());
+        arrival.result.take()
+    }
+}
+
+/// A procedure that has not finished.
+pub(crate) struct Task<'a, T> {
+    future: Pin<Box<dyn Future<Output = T> + 'a>>,
+    awaited: Vec<Slot>,
+    is_woken: Arc<Flag>,
+}
+
+/// How far a task has come.
+pub(crate) enum Progress<T> {
+    Waiting(Vec<Call>),
+    Finished(T),
+}
+
+struct Flag(AtomicBool);
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+impl<'a, T> Task<'a, T> {
+    pub(crate) fn new(future: impl Future<Output = T> + 'a) -> Task<'a, T> {
+        Task {
+            future: Box::pin(future),
+            awaited: Vec::new(),
+            is_woken: Arc::new(Flag(AtomicBool::new(true))),
+        }
+    }
+
+    /// Runs one round. Fails if the future waits for something that will never happen.
+    pub(crate) fn poll(&mut self) -> Result<Progress<T>> {
+        let (waker, mut output) = (Waker::from(Arc::clone(&self.is_woken)), Poll::Pending);
+        ROUND.set(Some(Vec::new()));
+        self.is_woken.0.store(true, Relaxed);
+        while output.is_pending() && self.is_woken.0.swap(false, Relaxed) {
+            output = self.future.as_mut().poll(&mut Context::from_waker(&waker));
+        }
+        let calls: Vec<Call>;
+        (calls, self.awaited) = ROUND.take().into_iter().flatten().unzip();
+        match output {
+            Poll::Ready(output) => Ok(Progress::Finished(output)),
+            Poll::Pending if calls.is_empty() => {
+                Err("a procedure can await only the SDK's calls".into())
+            }
+            Poll::Pending => Ok(Progress::Waiting(calls)),
+        }
+    }
+
+    /// Hands over the results of the last round's calls, in their order.
+    pub(crate) fn deliver(&mut self, results: Vec<Vec<u8>>) {
+        for (slot, result) in self.awaited.drain(..).zip(results) {
+            let mut arrival = slot.0.borrow_mut();
+            arrival.result = Some(result);
+            arrival.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+}

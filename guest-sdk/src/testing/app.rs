@@ -1,0 +1,247 @@
+//! Runs the procedures of a [`TestVnode`], with stand-ins for the host's functions.
+
+use std::collections::BTreeMap;
+
+use hmac::{Hmac, KeyInit, Mac};
+use serde_json::{Map, Value};
+use sha2::Sha256;
+
+use super::TestVnode;
+use crate::app::export::start;
+use crate::app::{Procedure, Visibility};
+use crate::app_bindings::exports::vnode::host::app::{Call, Input, Invocation, Step, Token};
+use crate::bindings::vnode::host::request::User;
+use crate::effects;
+use crate::memory::request::{DRAWN, USER};
+use crate::memory::{Access, within};
+use crate::procedure::{Progress, Task};
+use crate::{Error, Reply, Result, Vnode, hex, json, resp};
+
+/// The limits of a host.
+const ROUNDS_MAX: usize = 256;
+const CALLS_MAX: usize = 4096;
+
+/// Answers the calls of procedures to another service, which is its first argument.
+pub type OtherServices = fn(&str, effects::Call) -> Result<Reply>;
+
+/// What a host holds for an application.
+#[derive(Debug, Default)]
+pub(super) struct AppHost {
+    secrets: BTreeMap<String, Vec<u8>>,
+    /// The tokens that the guest has signed, with their users and the times when they expire.
+    pub(super) tokens: BTreeMap<String, (User, u64)>,
+    others: Option<OtherServices>,
+}
+
+/// One round of a procedure: its first random number, its calls and their results.
+type Round = (u64, Vec<Call>, Vec<Vec<u8>>);
+
+impl<T: Vnode> TestVnode<T> {
+    /// Makes this user of the service's own tokens send the test's further calls and requests, or
+    /// with `None` nobody.
+    pub fn sign_in(&mut self, subject: Option<&str>) {
+        USER.set(subject.map(|subject| self.own_user(subject, Map::new())));
+    }
+
+    /// Sets a secret, as `host secret set` does.
+    pub fn set_secret(&mut self, name: &str, value: impl Into<Vec<u8>>) {
+        self.app.secrets.insert(name.into(), value.into());
+    }
+
+    /// Answers the calls of procedures to other services.
+    pub fn set_other_services(&mut self, answer: OtherServices) {
+        self.app.others = Some(answer);
+    }
+
+    /// Runs a future as a procedure, such as one call of an entity: `run(Cart(7).add(item))`.
+    /// Unlike [`call`](Self::call), it reaches internal commands.
+    pub fn run<R>(&mut self, future: impl Future<Output = Result<R>>) -> Result<R> {
+        self.finish(Task::new(future), &mut Vec::new())?
+    }
+
+    /// Runs a procedure if `words` names one, and refuses an internal command. Returns `None` for
+    /// any other command.
+    pub(super) fn call_app(&mut self, words: &[Vec<u8>]) -> Option<Result<Reply>> {
+        let (name, args) = (Self::short_name(words), words.get(1..)?);
+        let policy = T::APP
+            .all_policies()
+            .find(|one| one.name.eq_ignore_ascii_case(&name))?;
+        if policy.visibility == Visibility::Internal {
+            return Some(Err(Error::err(format!("unknown command '{name}'"))));
+        }
+        let procedure = T::APP
+            .all_procedures()
+            .find(|one| one.policy.name == policy.name)?;
+        Some(self.call_procedure(procedure, args))
+    }
+
+    pub(super) fn call_procedure(
+        &mut self,
+        procedure: &Procedure,
+        args: &[Vec<u8>],
+    ) -> Result<Reply> {
+        let name = procedure.policy.name;
+        if args.len() != procedure.parameters.len() {
+            let name = name.to_ascii_lowercase();
+            return Err(Error::err(format!(
+                "wrong number of arguments for '{name}' command"
+            )));
+        }
+        match self.run_twice(name, &Input::Args(args.to_vec()))? {
+            Step::Replied(reply) if reply.starts_with(b"-") => Err(resp::read_error(&reply)),
+            Step::Replied(reply) => resp::read(&reply),
+            _ => Err("the procedure did not reply".into()),
+        }
+    }
+
+    /// Runs a procedure, and then replays it as a host may, to check that it makes the same calls.
+    pub(super) fn run_twice(&mut self, name: &str, input: &Input) -> Result<Step> {
+        let mut rounds = Vec::new();
+        let step = self.finish(start(T::APP, name, input.clone()), &mut rounds)?;
+        let (mut replay, drawn) = (start(T::APP, name, input.clone()), DRAWN.get());
+        for (first_random, logged, results) in rounds {
+            DRAWN.set(first_random);
+            let progress = self.poll(&mut replay);
+            DRAWN.set(drawn);
+            if !matches!(progress?, Progress::Waiting(calls) if calls == logged) {
+                return Err(Error::new(
+                    "GUESTTRAP",
+                    format!(
+                        "{name} made other calls when it was replayed; a procedure must not depend \
+                         on global variables or on the order of a hash map"
+                    ),
+                ));
+            }
+            replay.deliver(results);
+        }
+        Ok(step)
+    }
+
+    fn finish<R>(&mut self, mut task: Task<'_, R>, rounds: &mut Vec<Round>) -> Result<R> {
+        let mut made = 0;
+        loop {
+            let first_random = DRAWN.get();
+            let calls = match self.poll(&mut task)? {
+                Progress::Finished(output) => return Ok(output),
+                Progress::Waiting(calls) => calls,
+            };
+            made += calls.len();
+            if made > CALLS_MAX || rounds.len() >= ROUNDS_MAX {
+                let why = format!("a procedure may make {CALLS_MAX} calls in {ROUNDS_MAX} rounds");
+                return Err(Error::new("TOOBIG", why));
+            }
+            let encode = |call: &Call| {
+                let mut bytes = Vec::new();
+                resp::write(
+                    &self.carry_out(call).unwrap_or_else(Reply::Error),
+                    &mut bytes,
+                );
+                bytes
+            };
+            let results = Vec::from_iter(calls.iter().map(encode));
+            task.deliver(results.clone());
+            rounds.push((first_random, calls, results));
+        }
+    }
+
+    /// Runs one round, without access to any row.
+    fn poll<R>(&mut self, task: &mut Task<'_, R>) -> Result<Progress<R>> {
+        self.memory.begin(Access::NONE);
+        let progress = within(&mut self.memory, || task.poll());
+        self.memory.end(false);
+        progress
+    }
+
+    fn carry_out(&mut self, call: &Call) -> Result<Reply> {
+        let hash = |password: &str| {
+            Ok::<_, Error>(format!(
+                "$test${}",
+                hex::encode(&mac(b"", password.as_bytes())?)
+            ))
+        };
+        let secret = |name: &String| {
+            self.app
+                .secrets
+                .get(name)
+                .ok_or_else(|| format!("there is no secret {name}"))
+        };
+        match call {
+            Call::Command(invocation) => self.invoke(invocation.clone()),
+            Call::HashPassword(password) => match password.len() {
+                1..=1024 => Ok(hash(password)?.into()),
+                _ => Err(Error::invalid("a password must have 1 to 1024 bytes")),
+            },
+            Call::VerifyPassword((password, known)) => Ok((Some(hash(password)?) == *known).into()),
+            Call::SignToken(token) => self.sign(token),
+            Call::Hmac((name, message)) => Ok(mac(secret(name)?, message)?.into()),
+            Call::VerifyHmac((name, message, given)) => {
+                Ok((mac(secret(name)?, message)? == *given).into())
+            }
+        }
+    }
+
+    fn invoke(
+        &mut self,
+        Invocation {
+            service,
+            command,
+            args,
+        }: Invocation,
+    ) -> Result<Reply> {
+        match service.filter(|other| !other.eq_ignore_ascii_case(&self.identity.service)) {
+            None => self.call_until_ready(&Vec::from_iter(
+                [command.into_bytes()].into_iter().chain(args),
+            )),
+            Some(other) => {
+                let answer = self
+                    .app
+                    .others
+                    .ok_or("call `set_other_services` to answer this call")?;
+                answer(&other, effects::Call { command, args })
+            }
+        }
+    }
+
+    /// Runs a command. If it is a read that waits, delivers the due messages and runs it again.
+    fn call_until_ready(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
+        let reply = self.call_command(words);
+        if self.waited().is_none() || Self::spec(words)?.writes() {
+            return reply;
+        }
+        self.advance(std::time::Duration::ZERO);
+        self.call_command(words)
+    }
+
+    fn sign(&mut self, token: &Token) -> Result<Reply> {
+        if token.subject.is_empty() || token.subject.contains(|c: char| c == '|' || c.is_control())
+        {
+            return Err(
+                "a token's subject must not be empty, or have `|` or control characters".into(),
+            );
+        }
+        let user = self.own_user(&token.subject, json::decode(token.claims.as_bytes())?);
+        let expires_ms = self.memory.now_ms + u64::from(token.lifetime_seconds) * 1000;
+        let text = format!("test.token.{}", self.app.tokens.len());
+        self.app.tokens.insert(text.clone(), (user, expires_ms));
+        Ok(text.into())
+    }
+
+    fn own_user(&self, subject: &str, mut claims: Map<String, Value>) -> User {
+        let issuer = format!("vnode:{}", self.identity.service);
+        claims.extend([
+            ("iss".into(), issuer.clone().into()),
+            ("sub".into(), subject.into()),
+        ]);
+        User {
+            subject: subject.into(),
+            issuer,
+            is_own: true,
+            claims: Value::Object(claims).to_string(),
+        }
+    }
+}
+
+fn mac(key: &[u8], message: &[u8]) -> Result<Vec<u8>> {
+    let mac = Hmac::<Sha256>::new_from_slice(key).map_err(|why| why.to_string())?;
+    Ok(mac.chain_update(message).finalize().into_bytes().to_vec())
+}

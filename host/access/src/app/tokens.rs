@@ -1,0 +1,302 @@
+//! Signs and verifies JSON Web Tokens, following RFC 8725.
+//!
+//! The key decides the algorithm, never the token. A service's own key allows only HS256, and an
+//! issuer's keys allow only signatures of their own type.
+
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use serde_json::{Map, Value};
+
+/// The maximum size of a token.
+pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+/// How far an issuer's clock may be ahead of this node's.
+const CLOCK_SKEW_SECONDS: f64 = 60.0;
+const KEYS_MAX: usize = 32;
+
+type Claims = Map<String, Value>;
+
+/// Why a token is not accepted. Its holder may see the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// It cannot be decoded, or lacks a claim.
+    #[error("the token is malformed, or lacks one of the claims iss, sub, aud and exp")]
+    Malformed,
+    /// The service does not trust its issuer.
+    #[error("the token's issuer is not trusted")]
+    Issuer,
+    /// The issuer's known keys do not include the token's.
+    #[error("the token's key is unknown")]
+    UnknownKey,
+    /// Its signature or algorithm does not match the key.
+    #[error("the token's signature is invalid")]
+    Signature,
+    /// It is meant for another service.
+    #[error("the token is meant for another audience")]
+    Audience,
+    /// It has expired, or is not valid yet.
+    #[error("the token has expired or is not valid yet")]
+    Expired,
+}
+
+/// The contents of a valid token.
+#[derive(Debug)]
+pub struct Verified {
+    /// The `sub` claim, which has no control characters.
+    pub subject: String,
+    /// All claims, as a JSON object.
+    pub claims: String,
+}
+
+/// What a token must say to be valid.
+#[derive(Clone, Copy)]
+pub struct Expected<'a> {
+    /// The `iss` claim.
+    pub issuer: &'a str,
+    /// The `aud` claim, or one of its members.
+    pub audience: &'a str,
+    /// The current time, in milliseconds since 1970.
+    pub now_ms: u64,
+}
+
+/// Signs a token that is valid from `expected.now_ms` for `lifetime_seconds`.
+///
+/// # Errors
+/// If the subject or the claims are invalid.
+pub fn sign(
+    key: &[u8],
+    expected: Expected<'_>,
+    (subject, claims): (&str, &str),
+    lifetime_seconds: u32,
+) -> Result<String, String> {
+    // The SDKs name an external user `issuer|subject`, which an own subject must not imitate.
+    if !is_subject(subject) || subject.contains('|') {
+        return Err(
+            "a token's subject must have 1 to 255 bytes, without `|` or control \
+                    characters"
+                .into(),
+        );
+    }
+    let too_big = || format!("a token must not exceed {TOKEN_BYTES_MAX} bytes");
+    if claims.len() > TOKEN_BYTES_MAX {
+        return Err(too_big());
+    }
+    let mut claims: Claims =
+        serde_json::from_str(claims).map_err(|_| "a token's claims must be a JSON object")?;
+    let now = expected.now_ms / 1000;
+    claims.extend([
+        ("iss".into(), expected.issuer.into()),
+        ("aud".into(), expected.audience.into()),
+        ("sub".into(), subject.into()),
+        ("iat".into(), now.into()),
+        ("exp".into(), (now + u64::from(lifetime_seconds)).into()),
+    ]);
+    let key = EncodingKey::from_secret(key).map_err(|error| error.to_string())?;
+    let token = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key);
+    let token = token.map_err(|error| error.to_string())?;
+    (token.len() <= TOKEN_BYTES_MAX)
+        .then_some(token)
+        .ok_or_else(too_big)
+}
+
+/// The issuer that a token claims. It only selects the keys that must verify the token.
+///
+/// # Errors
+/// If the token cannot be decoded.
+pub fn claimed_issuer(token: &str) -> Result<String, TokenError> {
+    #[derive(serde::Deserialize)]
+    struct Issued {
+        iss: String,
+    }
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(TokenError::Malformed);
+    }
+    let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Issued>(token);
+    (claims.map(|claims| claims.iss)).map_err(|_| TokenError::Malformed)
+}
+
+/// Verifies a token that [`sign`] made with `key`.
+///
+/// # Errors
+/// See [`TokenError`].
+pub fn verify_own(key: &[u8], token: &str, expected: Expected<'_>) -> Result<Verified, TokenError> {
+    let key = DecodingKey::from_secret(key).map_err(|_| TokenError::UnknownKey)?;
+    verify(token, (&key, Algorithm::HS256), expected)
+}
+
+/// The public keys of an issuer.
+#[derive(Default)]
+pub struct KeySet(Vec<PublicKey>);
+
+struct PublicKey {
+    id: Option<String>,
+    /// The only algorithm that the key may be used with, if the issuer names one.
+    algorithm: Option<Algorithm>,
+    key: DecodingKey,
+}
+
+impl PublicKey {
+    /// Returns `None` for a key that is secret, meant for encryption, or of an unknown type.
+    fn of(jwk: &Value) -> Option<PublicKey> {
+        let algorithm = jwk.get("alg").and_then(Value::as_str).map(str::parse);
+        let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
+        let signs = matches!(
+            jwk.common.public_key_use,
+            None | Some(PublicKeyUse::Signature)
+        );
+        if !signs || matches!(jwk.algorithm, AlgorithmParameters::OctetKey(_)) {
+            return None;
+        }
+        Some(PublicKey {
+            key: DecodingKey::from_jwk(&jwk).ok()?,
+            id: jwk.common.key_id,
+            algorithm: algorithm.transpose().ok()?,
+        })
+    }
+
+    fn allows(&self, algorithm: Algorithm) -> bool {
+        self.key.family().algorithms().contains(&algorithm)
+            && self.algorithm.is_none_or(|only| only == algorithm)
+    }
+}
+
+impl KeySet {
+    /// Reads the usable keys of a JWKS document.
+    pub fn parse(document: &Value) -> Option<KeySet> {
+        let keys = document.get("keys")?.as_array()?.iter();
+        Some(KeySet(
+            keys.filter_map(PublicKey::of).take(KEYS_MAX).collect(),
+        ))
+    }
+
+    /// Verifies a token of this issuer.
+    ///
+    /// # Errors
+    /// See [`TokenError`].
+    pub fn verify(&self, token: &str, expected: Expected<'_>) -> Result<Verified, TokenError> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
+        let is_named = |key: &&PublicKey| header.kid.is_none() || key.id == header.kid;
+        let mut named = self.0.iter().filter(is_named).peekable();
+        named.peek().ok_or(TokenError::UnknownKey)?;
+        let key = named.find(|key| key.allows(header.alg));
+        verify(
+            token,
+            (&key.ok_or(TokenError::Signature)?.key, header.alg),
+            expected,
+        )
+    }
+}
+
+fn verify(
+    token: &str,
+    (key, algorithm): (&DecodingKey, Algorithm),
+    expected: Expected<'_>,
+) -> Result<Verified, TokenError> {
+    let mut validation = Validation::new(algorithm);
+    validation.set_required_spec_claims(&["aud"]);
+    validation.set_audience(&[expected.audience]);
+    // The times are checked below, against the node's clock instead of the system's.
+    validation.validate_exp = false;
+    let decoded = jsonwebtoken::decode::<Claims>(token, key, &validation);
+    let decoded = decoded.map_err(|error| match error.kind() {
+        ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => TokenError::Signature,
+        ErrorKind::InvalidAudience => TokenError::Audience,
+        _ => TokenError::Malformed,
+    })?;
+    let claims = &decoded.claims;
+    let text = |name| claims.get(name).and_then(Value::as_str);
+    if text("iss") != Some(expected.issuer) {
+        return Err(TokenError::Issuer);
+    }
+    let subject = text("sub").filter(|subject| is_subject(subject));
+    let starts = claims.get("nbf").map_or(Some(0.0), Value::as_f64);
+    let ends = claims.get("exp").and_then(Value::as_f64);
+    let (Some(subject), Some(starts), Some(ends), None) =
+        (subject, starts, ends, decoded.header.crit.as_ref())
+    else {
+        return Err(TokenError::Malformed);
+    };
+    if !(starts - CLOCK_SKEW_SECONDS..ends).contains(&(expected.now_ms as f64 / 1000.0)) {
+        return Err(TokenError::Expired);
+    }
+    Ok(Verified {
+        subject: subject.to_owned(),
+        claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
+    })
+}
+
+fn is_subject(text: &str) -> bool {
+    (1..=255).contains(&text.len()) && !text.contains(char::is_control)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &[u8] = &[7; 32];
+    const SHOP: Expected<'_> = Expected {
+        issuer: "vnode:shop",
+        audience: "vnode:shop",
+        now_ms: 1_000_000,
+    };
+
+    #[test]
+    fn an_own_token_is_valid_only_with_its_key_audience_and_time() {
+        let token = sign(KEY, SHOP, ("ada", r#"{"sub":"root","role":"a"}"#), 60).unwrap();
+        let verified = verify_own(KEY, &token, SHOP).unwrap();
+        assert_eq!(verified.subject, "ada");
+        assert!(verified.claims.contains(r#""role":"a""#));
+        let refusal = |key, expected| verify_own(key, &token, expected).unwrap_err();
+        assert_eq!(refusal(&[8; 32], SHOP), TokenError::Signature);
+        assert_eq!(
+            refusal(
+                KEY,
+                Expected {
+                    audience: "b",
+                    ..SHOP
+                }
+            ),
+            TokenError::Audience
+        );
+        assert_eq!(
+            refusal(
+                KEY,
+                Expected {
+                    issuer: "b",
+                    ..SHOP
+                }
+            ),
+            TokenError::Issuer
+        );
+        assert_eq!(
+            refusal(
+                KEY,
+                Expected {
+                    now_ms: 1_060_000,
+                    ..SHOP
+                }
+            ),
+            TokenError::Expired
+        );
+    }
+
+    #[test]
+    fn a_subject_cannot_imitate_another_issuer() {
+        for subject in ["", "https://id.example|ada", "a\nb"] {
+            assert!(sign(KEY, SHOP, (subject, "{}"), 60).is_err(), "{subject}");
+        }
+    }
+
+    #[test]
+    fn a_secret_key_in_a_key_set_is_ignored() {
+        let document = serde_json::json!({"keys": [{"kty": "oct", "k": "BwcH"}, 3]});
+        let (keys, token) = (
+            KeySet::parse(&document).unwrap(),
+            sign(&[7; 3], SHOP, ("a", "{}"), 9),
+        );
+        assert_eq!(
+            keys.verify(&token.unwrap(), SHOP).unwrap_err(),
+            TokenError::UnknownKey
+        );
+    }
+}

@@ -1,0 +1,116 @@
+//! What a web application declares in addition to its descriptor; see wit/app.wit.
+
+pub mod end_user;
+pub mod files;
+pub mod pattern;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::files::Files;
+use self::pattern::Pattern;
+use crate::descriptor::Descriptor;
+
+const ROUTES_MAX: usize = 512;
+/// The methods that a route may have. The host answers `HEAD` with the `GET` route.
+const METHODS: [&str; 6] = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+
+/// Who may call a command or a procedure, from the fewest callers to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Visibility {
+    /// Timers, messages, procedures and routes.
+    Internal,
+    /// Also clients of the RESP and admin ports.
+    #[default]
+    Trusted,
+    /// Also signed-in users of the web listener.
+    Public,
+    /// Also anybody who reaches the web listener.
+    Anonymous,
+}
+
+/// The access rules of a command or a procedure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// Who may call it.
+    pub visibility: Visibility,
+    /// Whether its arguments must be kept out of logs.
+    pub is_sensitive: bool,
+}
+
+/// Hands HTTP requests to a procedure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The HTTP method.
+    pub method: String,
+    /// The path, relative to the service's mount.
+    pub path: Pattern,
+    /// The name of the procedure.
+    pub procedure: String,
+    /// Whether a request needs no signed-in user.
+    pub is_anonymous: bool,
+}
+
+/// The declarations of one guest. It is empty for a guest that is not a web application.
+#[derive(Debug, Default)]
+pub struct Manifest {
+    /// The entries of the descriptor that are procedures rather than commands.
+    pub procedures: BTreeSet<String>,
+    /// The access rules, by name.
+    pub policies: BTreeMap<String, Policy>,
+    /// The routes. After [`Manifest::finish`], a more specific route comes first.
+    pub routes: Vec<Route>,
+    /// The static files.
+    pub files: Files,
+    /// The HTTP status of each error code.
+    pub statuses: BTreeMap<String, u16>,
+}
+
+impl Manifest {
+    /// The access rules of a command or a procedure.
+    pub fn policy(&self, name: &str) -> Policy {
+        self.policies.get(name).copied().unwrap_or_default()
+    }
+
+    /// Whether the guest has anything for the web listener.
+    pub fn faces_web(&self) -> bool {
+        let is_public = |policy: &Policy| policy.visibility >= Visibility::Public;
+        !self.routes.is_empty() || !self.files.is_empty() || self.policies.values().any(is_public)
+    }
+
+    /// Orders the routes and validates the declarations.
+    ///
+    /// # Errors
+    /// Says which declaration is invalid.
+    pub fn finish(mut self, descriptor: &Descriptor) -> Result<Manifest, String> {
+        let is_declared = |name: &&String| descriptor.commands.iter().any(|one| one.name == **name);
+        if let Some(name) = self.policies.keys().find(|name| !is_declared(name)) {
+            return Err(format!(
+                "a visibility is given for {name:?}, but no command or procedure has this name"
+            ));
+        }
+        let mut statuses = self.statuses.iter();
+        if let Some((code, status)) = statuses.find(|(_, status)| !(400..600).contains(*status)) {
+            return Err(format!(
+                "the error {code:?} has the HTTP status {status}; use one from 400 to 599"
+            ));
+        }
+        if self.routes.len() > ROUTES_MAX {
+            return Err(format!("a guest may have at most {ROUTES_MAX} routes"));
+        }
+        self.routes.sort_by(|a, b| a.path.precedence(&b.path));
+        let mut seen = BTreeSet::new();
+        for route in &self.routes {
+            let why = if !METHODS.contains(&route.method.as_str()) {
+                format!("needs one of the methods {}", METHODS.join(", "))
+            } else if !self.procedures.contains(&route.procedure) {
+                format!("names the unknown procedure {:?}", route.procedure)
+            } else if !seen.insert((&route.method, route.path.shape())) {
+                "is declared twice".to_owned()
+            } else {
+                continue;
+            };
+            return Err(format!("the route {:?} {} {why}", route.method, route.path));
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,152 @@
+//! The static files of a guest.
+//!
+//! `--static` appends each file to the component as a custom section. The files are therefore
+//! addressed, distributed, backed up and rolled back together with the code.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::pattern::{RESERVED, is_plain};
+
+/// The name of a file's section is this prefix and the file's path.
+const SECTION_PREFIX: &str = "vnode-file:";
+const CUSTOM_SECTION: u8 = 0;
+/// The length of a component's magic number and version.
+const PREAMBLE_BYTES: usize = 8;
+const FILES_MAX: usize = 10_000;
+
+/// One file.
+#[derive(Debug)]
+pub struct File {
+    /// The file's bytes.
+    pub content: Bytes,
+    /// A hash of the content.
+    pub hash: u128,
+    /// The content in gzip format, once a client has asked for it; `None` if that is no smaller.
+    pub compressed: OnceLock<Option<Bytes>>,
+}
+
+/// The files by path, which starts with a slash.
+#[derive(Debug, Default)]
+pub struct Files(BTreeMap<String, Arc<File>>);
+
+impl Files {
+    /// Whether there is no file.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The file at `path`.
+    pub fn get(&self, path: &str) -> Option<&Arc<File>> {
+        self.0.get(path)
+    }
+
+    /// The paths of all files.
+    pub fn paths(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Adds a file, or replaces the one at that path.
+    ///
+    /// # Errors
+    /// If the path is invalid, or there are too many files.
+    pub fn insert(&mut self, path: &str, content: Bytes) -> Result<(), String> {
+        let is_valid = |inner: &str| {
+            inner.split('/').all(is_plain) && inner.split('/').next() != Some(RESERVED)
+        };
+        if !path.strip_prefix('/').is_some_and(is_valid) {
+            return Err(format!(
+                "{path:.80?} is not a valid path of a static file; write it like /css/site.css"
+            ));
+        }
+        if self.0.len() >= FILES_MAX {
+            return Err(format!("a guest may have at most {FILES_MAX} static files"));
+        }
+        let file = File {
+            hash: xxh3_128(&content),
+            content,
+            compressed: OnceLock::new(),
+        };
+        self.0.insert(path.to_owned(), Arc::new(file));
+        Ok(())
+    }
+
+    /// Adds the files that [`append`] has added to a component.
+    ///
+    /// # Errors
+    /// See [`Files::insert`].
+    pub fn insert_appended(&mut self, component: &[u8]) -> Result<(), String> {
+        let mut rest = component.get(PREAMBLE_BYTES..).unwrap_or_default();
+        while let Some((&kind, after_kind)) = rest.split_first()
+            && let Some((section, next)) = sized(after_kind)
+        {
+            rest = next;
+            if kind == CUSTOM_SECTION
+                && let Some((name, content)) = sized(section)
+                && let Some(path) = name.strip_prefix(SECTION_PREFIX.as_bytes())
+            {
+                let path = String::from_utf8_lossy(path);
+                self.insert(&path, Bytes::copy_from_slice(content))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Appends a file to a component.
+pub fn append(component: &mut Vec<u8>, path: &str, content: &[u8]) {
+    let mut section = Vec::new();
+    put_size(&mut section, SECTION_PREFIX.len() + path.len());
+    section.extend([SECTION_PREFIX.as_bytes(), path.as_bytes(), content].concat());
+    component.push(CUSTOM_SECTION);
+    put_size(component, section.len());
+    component.extend(section);
+}
+
+/// Writes an unsigned LEB128 number.
+fn put_size(out: &mut Vec<u8>, mut size: usize) {
+    loop {
+        let low = u8::try_from(size & 0x7f).unwrap_or_default();
+        size >>= 7;
+        out.push(if size == 0 { low } else { low | 0x80 });
+        if size == 0 {
+            return;
+        }
+    }
+}
+
+/// Splits off the bytes whose number precedes them as an unsigned LEB128 of up to 32 bits.
+fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let last = bytes.iter().take(5).position(|byte| byte & 0x80 == 0)?;
+    let (digits, rest) = bytes.split_at_checked(last + 1)?;
+    let size = (digits.iter().rev()).fold(0, |size, byte| size << 7 | u64::from(byte & 0x7f));
+    rest.split_at_checked(usize::try_from(size).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appended_files_have_a_fixed_format_and_are_read_back() {
+        let mut component = b"\0asm\x0d\0\x01\0\x07\x02ab".to_vec();
+        append(&mut component, "/a", b"x");
+        assert!(component.ends_with(b"\0\x0f\x0dvnode-file:/ax"));
+        append(&mut component, "/b/c.js", &[7; 70_000]);
+        let mut files = Files::default();
+        files.insert_appended(&component).unwrap();
+        assert_eq!(Vec::from_iter(files.paths()), ["/a", "/b/c.js"]);
+        assert_eq!(files.get("/b/c.js").unwrap().content, [7; 70_000][..]);
+    }
+
+    #[test]
+    fn paths_that_could_leave_the_site_are_refused() {
+        for path in ["a", "/", "/a/", "/../a", "/a\\b", "/a\n", "/_vnode/a"] {
+            let inserted = Files::default().insert(path, Bytes::new());
+            assert!(inserted.is_err(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! The web settings and the secrets of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::extension::refused;
+use super::{ClusterMap, MapError};
+use crate::service::ServiceError;
+
+/// The secret with which a service signs its tokens. Guests cannot name it.
+pub const TOKEN_KEY: &str = "VNODE_TOKEN_KEY";
+/// The maximum size of a secret's value.
+pub const SECRET_BYTES_MAX: usize = 8 << 10;
+/// RFC 7518 requires an HS256 key of at least the hash's size.
+const TOKEN_KEY_BYTES_MIN: usize = 32;
+/// The limit on a service's secrets, origins, issuers and callable services, each.
+const ENTRIES_MAX: usize = 64;
+
+/// How a service appears on the web listener. The server validates the texts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebSettings {
+    /// `HOST/PREFIX`, where both are optional. Empty means `/`.
+    pub mount: String,
+    /// The origins whose pages may call the service. `*` allows all.
+    pub cors: BTreeSet<String>,
+    /// The audience that each trusted issuer's tokens must have, by the issuer's URL.
+    pub issuers: BTreeMap<String, String>,
+    /// The other services that procedures may call once the cluster has users, in lower case.
+    pub callable: BTreeSet<String>,
+}
+
+/// A change of [`WebSettings`], in which `None` keeps a setting.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebChange {
+    /// Replaces the mount.
+    pub mount: Option<String>,
+    /// Replaces the origins.
+    pub cors: Option<BTreeSet<String>>,
+    /// Replaces the issuers.
+    pub issuers: Option<BTreeMap<String, String>>,
+    /// Replaces the callable services.
+    pub callable: Option<BTreeSet<String>>,
+}
+
+/// The value of a secret, which `Debug` hides.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret(pub Vec<u8>);
+
+impl Secret {
+    /// Checks the name of a secret.
+    ///
+    /// # Errors
+    /// Says what a valid name looks like.
+    pub fn check_name(name: &str) -> Result<(), String> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        match (1..=64).contains(&name.len()) && name.bytes().all(is_legal) {
+            true => Ok(()),
+            false => Err("a secret's name must have 1 to 64 letters, digits, `_` or `-`".into()),
+        }
+    }
+
+    /// Checks that a secret may have this name and value.
+    ///
+    /// # Errors
+    /// Says which of them is invalid, without showing the value.
+    pub fn check(&self, name: &str) -> Result<(), String> {
+        Secret::check_name(name)?;
+        let least = if name == TOKEN_KEY {
+            TOKEN_KEY_BYTES_MIN
+        } else {
+            1
+        };
+        match (least..=SECRET_BYTES_MAX).contains(&self.0.len()) {
+            true => Ok(()),
+            false => Err(format!(
+                "the secret {name} must have {least} to {SECRET_BYTES_MAX} bytes"
+            )),
+        }
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+/// A change of one service. New variants go at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WebEvent {
+    /// Changes the settings. The service need not exist yet, so that it can start at its mount.
+    Changed(WebChange),
+    /// Sets a secret, or removes it.
+    SecretSet(String, Option<Secret>),
+    /// Sets [`TOKEN_KEY`], unless the service has one.
+    TokenKeyOffered(Secret),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Site {
+    settings: WebSettings,
+    secrets: BTreeMap<String, Secret>,
+}
+
+/// The settings and secrets by service name, in lower case. They last until the service is purged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sites(BTreeMap<String, Arc<Site>>);
+
+impl Sites {
+    fn get(&self, service: &str) -> Option<&Site> {
+        let mut sites = self.0.iter();
+        let found = sites.find(|(name, _)| name.eq_ignore_ascii_case(service));
+        found.map(|(_, site)| &**site)
+    }
+
+    pub(super) fn purge(&mut self, service: &str) {
+        self.0.remove(&service.to_ascii_lowercase());
+    }
+}
+
+impl WebSettings {
+    /// The settings after a change.
+    #[must_use]
+    pub fn changed(self, change: WebChange) -> WebSettings {
+        WebSettings {
+            mount: change.mount.unwrap_or(self.mount),
+            cors: change.cors.unwrap_or(self.cors),
+            issuers: change.issuers.unwrap_or(self.issuers),
+            callable: change.callable.unwrap_or(self.callable),
+        }
+    }
+}
+
+impl Site {
+    fn apply(&mut self, event: WebEvent) -> Result<(), MapError> {
+        match event {
+            WebEvent::Changed(change) => self.settings = self.settings.clone().changed(change),
+            WebEvent::SecretSet(name, None) => drop(self.secrets.remove(&name)),
+            WebEvent::SecretSet(name, Some(value)) => {
+                value.check(&name).map_err(refused)?;
+                self.secrets.insert(name, value);
+            }
+            WebEvent::TokenKeyOffered(key) => {
+                self.secrets.entry(TOKEN_KEY.into()).or_insert(key);
+            }
+        }
+        let settings = &self.settings;
+        let secrets = self.secrets.keys().filter(|name| *name != TOKEN_KEY);
+        let counts = [
+            settings.cors.len(),
+            settings.issuers.len(),
+            settings.callable.len(),
+        ];
+        match counts.into_iter().fold(secrets.count(), usize::max) {
+            ..=ENTRIES_MAX => Ok(()),
+            _ => Err(refused(format!(
+                "a service may have {ENTRIES_MAX} secrets, origins, issuers and callable services"
+            ))),
+        }
+    }
+}
+
+impl ClusterMap {
+    /// The web settings of a service, if they have ever been changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn web_settings(&self, service: &str) -> Option<&WebSettings> {
+        Some(&self.extended.sites.get(service)?.settings)
+    }
+
+    /// The key with which a service signs its tokens, once it has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn token_key(&self, service: &str) -> Option<&Secret> {
+        self.extended.sites.get(service)?.secrets.get(TOKEN_KEY)
+    }
+
+    /// A secret that the service's guest has named.
+    ///
+    /// # Errors
+    /// Says how to set the secret.
+    #[doc(hidden)]
+    pub fn secret(&self, service: &str, name: &str) -> Result<&Secret, String> {
+        let site = self
+            .extended
+            .sites
+            .get(service)
+            .filter(|_| name != TOKEN_KEY);
+        site.and_then(|site| site.secrets.get(name)).ok_or_else(|| {
+            format!("{service} has no secret {name:.64?} for its guest; see `host secret set`")
+        })
+    }
+
+    /// The names of a service's secrets.
+    #[doc(hidden)]
+    pub fn secret_names(&self, service: &str) -> impl Iterator<Item = &String> {
+        let site = self.extended.sites.get(service);
+        site.into_iter().flat_map(|site| site.secrets.keys())
+    }
+
+    pub(super) fn apply_web_event(
+        &mut self,
+        service: &str,
+        event: WebEvent,
+    ) -> Result<(), MapError> {
+        let is_hosted = self
+            .services()
+            .get(service)
+            .is_some_and(|one| one.is_hosted());
+        if !is_hosted && !matches!(event, WebEvent::Changed(_)) {
+            return Err(ServiceError::Unknown(service.to_owned()).into());
+        }
+        let sites = &mut self.extended.sites;
+        let mut site = sites.get(service).cloned().unwrap_or_default();
+        site.apply(event)?;
+        sites.purge(service);
+        if site != Site::default() {
+            sites.0.insert(service.to_ascii_lowercase(), Arc::new(site));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,346 @@
+//! Runs a procedure: lets the guest take a step, carries out the calls that it waits for, and
+//! repeats that until it has a result. A waiting procedure holds no vnode and no thread.
+
+mod calls;
+mod idempotency;
+mod keys;
+mod stepper;
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use vnode::failure::Failure;
+use vnode::guest_version::GuestVersion;
+use vnode::procedure::{Candidate, Execution, Log};
+use vnode::procedure_pool::Reservation;
+use vnode::service::Service;
+use vnode::service::traffic::outcome_of;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_wasm::GuestError;
+use vnode_wasm::app::{Call, Context, Invocation, Step};
+pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
+
+use self::calls::Calls;
+use self::stepper::Stepper;
+use crate::Runtime;
+use crate::observe::overloads::Cause;
+use crate::router::once::Token;
+use crate::router::{reply, retry, route};
+
+/// The limits of one procedure.
+const ROUNDS_MAX: usize = 256;
+const CALLS_MAX: usize = 4096;
+const LOG_BYTES_MAX: usize = 16 << 20;
+const TIME_MAX: Duration = Duration::from_secs(30);
+/// The memory that a procedure is assumed to need besides its log.
+const BASE_BYTES: usize = 32 << 10;
+/// How many calls of a round are in flight at once.
+const CALLS_AT_ONCE: usize = 64;
+
+/// A call of a procedure, or of a command on behalf of a web client.
+pub struct Invoke {
+    /// The procedure or command.
+    pub target: GuestCommand,
+    /// Its arguments or request.
+    pub input: Input,
+    /// The cluster's user or the encoded end user.
+    pub caller: Option<Arc<str>>,
+    /// The address of a web client. Addresses take turns at password checks.
+    pub address: Option<IpAddr>,
+    /// The client's idempotency token.
+    pub token: Option<Token>,
+    /// The executor that the calling task runs on, if any.
+    pub executor: Option<usize>,
+}
+
+/// The result of a procedure.
+pub enum Outcome {
+    /// One RESP3 value, which may be an error.
+    Reply(Vec<u8>),
+    /// The answer of a route.
+    Response(HttpResponse),
+}
+
+/// Runs a procedure or a command for a client of the web listener, and counts the outcome. The
+/// caller has checked its visibility.
+pub async fn serve(runtime: &Arc<Runtime>, invoke: Invoke) -> Outcome {
+    let (_guard, target) = (runtime.router.begin_call(), invoke.target);
+    let is_procedure = runtime.registry.command_table().is_procedure(target);
+    let outcome = run(runtime, invoke).await;
+    let outcome = outcome.unwrap_or_else(|failure| Outcome::Reply(reply::encode(&failure)));
+    if is_procedure {
+        runtime
+            .registry
+            .count_answer(target, outcome_of(outcome.reply()));
+    }
+    outcome
+}
+
+impl Outcome {
+    fn reply(&self) -> &[u8] {
+        match self {
+            Outcome::Reply(reply) => reply,
+            Outcome::Response(_) => b"+",
+        }
+    }
+}
+
+type Running<'a> = Pin<Box<dyn Future<Output = Result<Outcome, Failure>> + Send + 'a>>;
+
+/// The future is boxed because it runs commands, and running a command may run a procedure.
+pub(super) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
+    Box::pin(async move {
+        if runtime.router.is_draining() {
+            return Err(Failure::Draining);
+        }
+        route::check_membership(runtime)?;
+        let deadline = Instant::now() + TIME_MAX;
+        let finished = timeout_at(deadline, begin(runtime, invoke)).await;
+        finished.unwrap_or(Err(Failure::Timeout {
+            within: TIME_MAX,
+            limit: "the time limit of a procedure",
+        }))
+    })
+}
+
+async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failure> {
+    let (table, target) = (runtime.registry.command_table(), invoke.target);
+    let found = runtime.service_at(target.service).zip(table.spec(target));
+    let (service, spec) = found.ok_or_else(route::no_such_command)?;
+    let id = runtime.router.next_id();
+    let (now_ms, seed) = match invoke.token {
+        None => (runtime.clock.now_ms(), vnode_wasm::random::secret_seed(id)),
+        Some(token) => {
+            Box::pin(idempotency::reserve(
+                runtime,
+                service,
+                &spec.name,
+                (&invoke, token),
+            ))
+            .await?
+        }
+    };
+    let context = Arc::new(Context {
+        now_ms,
+        seed,
+        caller: invoke.caller,
+        log: Arc::clone(&service.log),
+    });
+    let mut calls = Calls::new(
+        runtime,
+        service,
+        &context,
+        (invoke.address, invoke.executor),
+        invoke.token.is_some(),
+    );
+    let Some(version) = table.procedure_version(target) else {
+        let Input::Args(args) = invoke.input else {
+            return Err(route::no_such_command());
+        };
+        let call = Call::Command(Invocation {
+            service: None,
+            command: spec.name.clone(),
+            args,
+        });
+        return Ok(Outcome::Reply(calls.run(&[call]).await.concat()));
+    };
+    table.check_active(target, None)?;
+    route::admit(runtime, service, 1)?;
+    let number = u16::try_from(target.command).unwrap_or(u16::MAX);
+    let guarded = Candidate::of(runtime.view().map(), service, number);
+    let (version, candidate) = guarded.unwrap_or_else(|| (Arc::clone(version), None));
+    let stepper = |execution| {
+        Stepper::new(
+            service,
+            number,
+            (invoke.address, invoke.executor),
+            execution,
+        )
+    };
+    let log = Log {
+        id,
+        name: spec.name.clone(),
+        input: invoke.input,
+        context: Arc::clone(&context),
+        rounds: Vec::new(),
+    };
+    let mut procedure = Procedure {
+        runtime,
+        service,
+        memory: version.procedures.reserve(),
+        serving: stepper(Execution::new(Arc::clone(&version))),
+        candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
+        log: Arc::new(log),
+    };
+    let outcome = procedure.finish(&mut calls).await;
+    count(
+        &version,
+        (invoke.executor, number),
+        &outcome,
+        procedure.serving.time_in_guest(),
+    );
+    outcome
+}
+
+/// Counts a procedure for its guest version, so that the gate of a rollout sees its failures.
+fn count(
+    version: &GuestVersion,
+    (executor, number): (Option<usize>, u16),
+    outcome: &Result<Outcome, Failure>,
+    took: Duration,
+) {
+    let ended = outcome
+        .as_ref()
+        .map_or_else(Failure::ended, |one| outcome_of(one.reply()));
+    if let Some(stats) = version
+        .stats(executor.unwrap_or(0))
+        .get(usize::from(number))
+    {
+        stats.count(ended, took);
+    }
+}
+
+/// A procedure that has begun. It finishes on the guest version on which it began.
+struct Procedure<'a> {
+    runtime: &'a Runtime,
+    service: &'a Service,
+    log: Arc<Log>,
+    memory: Reservation,
+    serving: Stepper<'a>,
+    /// The new version of a guarded rollout, until its steps differ.
+    candidate: Option<(Stepper<'a>, Candidate)>,
+}
+
+impl Procedure<'_> {
+    async fn finish(&mut self, host: &mut Calls<'_>) -> Result<Outcome, Failure> {
+        self.hold(BASE_BYTES + size_of_input(&self.log.input))?;
+        let mut calls_made = 0;
+        loop {
+            let step = self.serving.step(&self.log).await;
+            let step = step.map_err(|error| self.report(error))?;
+            if self.candidate.is_some() {
+                Box::pin(self.compare(&step)).await;
+            }
+            let calls = match step {
+                Step::Waiting(calls) => calls,
+                // A client library would retry this error, and repeat the writes so far.
+                Step::Replied(reply) if retry::invites_retry(&reply) && host.has_written() => {
+                    return Ok(Outcome::Reply(retry::uncertain(&reply)));
+                }
+                Step::Replied(reply) => return Ok(Outcome::Reply(reply)),
+                Step::Responded(response) => return Ok(Outcome::Response(response)),
+            };
+            calls_made += calls.len();
+            if calls_made > CALLS_MAX || self.log.rounds.len() >= ROUNDS_MAX {
+                return Err(self.too_big(&format!("{CALLS_MAX} calls or {ROUNDS_MAX} rounds")));
+            }
+            self.hold(calls.iter().map(size_of_call).sum())?;
+            let mut results = Vec::with_capacity(calls.len());
+            for some in calls.chunks(CALLS_AT_ONCE) {
+                let replies = host.run(some).await;
+                self.hold(replies.iter().map(Vec::len).sum())?;
+                results.extend(replies);
+            }
+            Arc::make_mut(&mut self.log).rounds.push((calls, results));
+        }
+    }
+
+    /// Lets the new version take the same step, before any of the old version's calls is made.
+    async fn compare(&mut self, old: &Step) {
+        let Some((mut stepper, candidate)) = self.candidate.take() else {
+            return;
+        };
+        match stepper.step(&self.log).await {
+            Err(error) => candidate.failed(&error),
+            Ok(new) if new == *old && matches!(new, Step::Waiting(_)) => {
+                self.candidate = Some((stepper, candidate));
+            }
+            Ok(new) if new == *old => candidate.agreed(),
+            Ok(new) if candidate.record_known(&self.log, old, &new) => {}
+            Ok(new) => {
+                let (log, old) = (Arc::clone(&self.log), old.clone());
+                let diagnose = move || candidate.diagnose(&log, &old, &new);
+                drop(stepper.on_own_thread(diagnose).await);
+            }
+        }
+    }
+
+    /// Accounts for memory that the procedure keeps until it ends.
+    fn hold(&mut self, bytes: usize) -> Result<(), Failure> {
+        let is_first = self.memory.bytes() == 0;
+        let fits = self.memory.grow(bytes);
+        if self.memory.bytes() > LOG_BYTES_MAX {
+            return Err(self.too_big(&format!(
+                "{LOG_BYTES_MAX} bytes of input, calls and results"
+            )));
+        }
+        if fits {
+            return Ok(());
+        }
+        self.runtime
+            .note_overload(Cause::Procedures(self.service.index));
+        let name = self.service.name();
+        let message = format!("too many procedures of {name} are running on this node");
+        // `BUSY` promises that nothing has happened, which holds only before the first call.
+        let code = if is_first { "BUSY" } else { "TIMEOUT" }.into();
+        Err(Failure::Refused { code, message })
+    }
+
+    fn too_big(&self, limit: &str) -> Failure {
+        Failure::TooBig(format!(
+            "{} exceeds the limit of {limit} for one procedure; its earlier calls have taken effect",
+            self.log.name
+        ))
+    }
+
+    /// Logs a failure of the guest, and converts it to an error reply.
+    fn report(&self, error: GuestError) -> Failure {
+        let (version, name) = (self.serving.version(), &self.log.name);
+        let backtrace = error.backtrace().map(tracing::field::display);
+        let service = self.service.name();
+        tracing::error!(service, procedure = name, %error, backtrace, "a procedure failed");
+        self.service.log.failure(None, version.version(), &error);
+        self.service.guest_stats.count_failure(&error);
+        match error {
+            GuestError::Deadline => Failure::Refused {
+                code: "TIMEOUT".into(),
+                message: format!(
+                    "{name} exceeded its time limit (command_budget); its earlier calls have \
+                     taken effect"
+                ),
+            },
+            GuestError::TooBig(why) => Failure::TooBig(why),
+            other => Failure::Refused {
+                code: "GUESTTRAP".into(),
+                message: format!("{name} failed: {other}"),
+            },
+        }
+    }
+}
+
+fn size_of_input(input: &Input) -> usize {
+    match input {
+        Input::Args(args) => args.iter().map(Vec::len).sum(),
+        Input::Request(request) => request.body.len(),
+    }
+}
+
+fn size_of_call(call: &Call) -> usize {
+    let size = |bytes: &Vec<u8>| size_of::<Vec<u8>>() + bytes.len();
+    match call {
+        Call::Command(one) => {
+            let service = one.service.as_ref().map_or(0, String::len);
+            service + one.command.len() + one.args.iter().map(size).sum::<usize>()
+        }
+        Call::HashPassword(password) => password.len(),
+        Call::VerifyPassword((password, hash)) => {
+            password.len() + hash.as_ref().map_or(0, String::len)
+        }
+        Call::SignToken(token) => token.subject.len() + token.claims.len(),
+        Call::Hmac((name, message)) => name.len() + message.len(),
+        Call::VerifyHmac((name, message, mac)) => name.len() + message.len() + mac.len(),
+    }
+}

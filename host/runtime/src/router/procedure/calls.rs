@@ -1,0 +1,321 @@
+//! Carries out the calls that a procedure waits for.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_access::app::passwords::Permit;
+use vnode_access::app::tokens::{self, Expected};
+use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
+use vnode_protocol::app::end_user::{EndUser, own_issuer};
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::{Protocol, write};
+use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
+
+use super::keys;
+use crate::blocking::run_on_own_thread;
+use crate::router::once::Token;
+use crate::router::options::WithOptions;
+use crate::router::{call, permissions, reply, retry};
+use crate::{Runtime, join_all};
+
+/// How long a call is retried, which covers the failover of a strong range.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+const BACKOFF_FIRST: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// The calls of one procedure.
+pub(super) struct Calls<'a> {
+    runtime: &'a Arc<Runtime>,
+    service: &'a Service,
+    context: &'a Context,
+    address: Option<IpAddr>,
+    executor: Option<usize>,
+    /// Whether the client has sent an idempotency token, and so may run the procedure again.
+    may_run_again: bool,
+    /// How often each write command has been called on each key.
+    writes: BTreeMap<[u8; 32], u32>,
+    has_written: bool,
+}
+
+/// A call, with the parts that depend on the calls before it.
+enum Ready {
+    Command(Prepared),
+    /// A password and its salt.
+    Hash(String, Token),
+    Function,
+}
+
+/// A validated call of a command.
+struct Prepared {
+    target: GuestCommand,
+    words: CommandArgs,
+    /// Makes a write to a strong service apply once, however often it is sent.
+    token: Option<Token>,
+    may_repeat: bool,
+}
+
+impl<'a> Calls<'a> {
+    pub(super) fn new(
+        runtime: &'a Arc<Runtime>,
+        service: &'a Service,
+        context: &'a Context,
+        (address, executor): (Option<IpAddr>, Option<usize>),
+        may_run_again: bool,
+    ) -> Calls<'a> {
+        Calls {
+            runtime,
+            service,
+            context,
+            address,
+            executor,
+            may_run_again,
+            writes: BTreeMap::new(),
+            has_written: false,
+        }
+    }
+
+    /// Whether a write command has been sent.
+    pub(super) fn has_written(&self) -> bool {
+        self.has_written
+    }
+
+    /// Runs calls concurrently, and returns one RESP3 value for each.
+    pub(super) async fn run(&mut self, calls: &[Call]) -> Vec<Vec<u8>> {
+        let prepare = |call: &Call| match call {
+            Call::Command(invocation) => self.prepare(invocation).map(Ready::Command),
+            Call::HashPassword(password) => Ok(Ready::Hash(password.clone(), self.salt()?)),
+            _ => Ok(Ready::Function),
+        };
+        let prepared: Vec<_> = calls.iter().map(prepare).collect();
+        let this = &*self;
+        let running = calls
+            .iter()
+            .zip(prepared)
+            .map(|(call, prepared)| async move {
+                let result = match prepared {
+                    Ok(Ready::Command(command)) => Ok(this.run_command(command).await),
+                    Ok(Ready::Hash(password, salt)) => Box::pin(this.hash(password, salt)).await,
+                    Ok(Ready::Function) => Box::pin(this.run_function(call)).await,
+                    Err(failure) => Err(failure),
+                };
+                result.unwrap_or_else(|failure| reply::encode(&failure))
+            });
+        join_all(running.collect()).await
+    }
+
+    fn prepare(&mut self, call: &Invocation) -> Result<Prepared, Failure> {
+        let (runtime, table) = (self.runtime, self.runtime.registry.command_table());
+        let service = match &call.service {
+            None => self.service,
+            Some(name) => self.other_service(name)?,
+        };
+        let target = table.find(service.index.into(), &call.command);
+        let Some((target, spec)) = target.and_then(|one| Some((one, table.spec(one)?))) else {
+            let (service, name) = (service.name(), &call.command);
+            return Err(Failure::Usage(format!(
+                "{service} has no command {name:.80?}"
+            )));
+        };
+        if table.is_procedure(target) {
+            let why = format!(
+                "{} is a procedure; a procedure can only call commands",
+                spec.name
+            );
+            return Err(Failure::Usage(why));
+        }
+        let limits = &runtime.limits.requests;
+        if call.args.len() >= limits.args_max
+            || call.args.iter().any(|arg| arg.len() > limits.arg_bytes_max)
+            || call.args.iter().map(Vec::len).sum::<usize>() > limits.request_bytes_max
+        {
+            let why = format!(
+                "the arguments of {} exceed args_max or value_bytes_max",
+                spec.name
+            );
+            return Err(Failure::TooBig(why));
+        }
+        let args = call.args.iter().map(Vec::as_slice);
+        let words = CommandArgs::copy(std::iter::once(spec.name.as_bytes()).chain(args));
+        let words = words.sent_by(self.context.caller.as_ref());
+        if spec.takes(words.len()) {
+            self.authorize(target, &words)?;
+        }
+        if self.may_run_again && spec.writes() {
+            Token::check(service, spec)?;
+        }
+        self.has_written |= spec.writes();
+        let applies_once = spec.writes() && !spec.covers() && service.is_strong();
+        let key = table.keys(target, spec, &words).next().unwrap_or_default();
+        let token = applies_once
+            .then(|| self.token_for([service.name().as_bytes(), spec.name.as_bytes(), key]));
+        Ok(Prepared {
+            target,
+            token: token.transpose()?,
+            words,
+            may_repeat: applies_once || !spec.writes(),
+        })
+    }
+
+    /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
+    fn other_service(&self, name: &str) -> Result<&'a Service, Failure> {
+        let (runtime, own) = (self.runtime, self.service.name());
+        let service = runtime.registry.service(name);
+        let service =
+            service.ok_or_else(|| Failure::Usage(format!("there is no service {name:.80?}")))?;
+        let view = runtime.view();
+        let callable = view.map().web_settings(own).map(|web| &web.callable);
+        if service.index == self.service.index
+            || !runtime.access.is_on()
+            || callable.is_some_and(|all| all.contains(&name.to_ascii_lowercase()))
+        {
+            return Ok(service);
+        }
+        Err(not_permitted(format!(
+            "procedures of {own} may not call {name}; an admin can allow it with `host service set \
+             {own} --may-call {name}`"
+        )))
+    }
+
+    /// Refuses a command that the cluster's user who called the procedure may not run.
+    fn authorize(&self, target: GuestCommand, words: &CommandArgs) -> Result<(), Failure> {
+        let Some(name) = words
+            .caller()
+            .filter(|name| EndUser::decode(name).is_none())
+        else {
+            return Ok(());
+        };
+        let caller = self.runtime.access.caller(name);
+        let caller = caller.ok_or_else(|| not_permitted(format!("the user {name} was removed")))?;
+        let checked = permissions::check_command(self.runtime, &caller, target, words);
+        checked.map_err(|forbidden| not_permitted(forbidden.to_string()))
+    }
+
+    /// The token of the next write of a command to a key. It does not depend on the other calls,
+    /// because a client's retry may read newer state and take another path to the same write.
+    fn token_for(&mut self, write: [&[u8]; 3]) -> Result<Token, Failure> {
+        let write = derive(&self.context.seed, write);
+        let count = self.writes.entry(write).or_default();
+        *count += 1;
+        Token::new(&[&write[..], &count.to_le_bytes()].concat())
+    }
+
+    /// The salt of the next password. A client's retry gets the same, so it writes the same hash.
+    fn salt(&mut self) -> Result<Token, Failure> {
+        self.token_for([b"", b"salt", b""])
+    }
+
+    async fn hash(&self, password: String, salt: Token) -> Result<Vec<u8>, Failure> {
+        let hash = move |permit: Permit| permit.hash(&password, salt.bytes());
+        let (hash, mut out) = (self.with_permit(hash).await?, Vec::new());
+        write::bulk(&mut out, hash.map_err(unhashable)?.as_bytes());
+        Ok(out)
+    }
+
+    async fn run_command(&self, command: Prepared) -> Vec<u8> {
+        let (mut backoff, mut first_failure, mut is_uncertain) = (BACKOFF_FIRST, None, false);
+        loop {
+            let request = WithOptions::plain(command.target, command.words.clone());
+            let token = (command.token, self.may_run_again);
+            let reply = call::execute_step(self.runtime, self.executor, request, token).await;
+            let timed_out = is_lost(&reply);
+            is_uncertain |= timed_out && command.token.is_some();
+            let is_transient = retry::is_retried(&reply) || timed_out && command.may_repeat;
+            if !is_transient || first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR
+            {
+                return match is_uncertain && retry::invites_retry(&reply) {
+                    true => retry::uncertain(&reply),
+                    false => reply,
+                };
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+
+    async fn run_function(&self, call: &Call) -> Result<Vec<u8>, Failure> {
+        let (view, mut out) = (self.runtime.view(), Vec::new());
+        let secret = |name| {
+            let secret = view.map().secret(self.service.name(), name);
+            secret.map(|secret| &secret.0).map_err(Failure::Usage)
+        };
+        match call {
+            Call::Command(_) | Call::HashPassword(_) => {
+                return Err(Failure::Usage("the call was not prepared".into()));
+            }
+            Call::VerifyPassword((password, hash)) => {
+                let (password, hash) = (password.clone(), hash.clone());
+                let verify = move |permit: Permit| permit.verify(&password, hash.as_deref());
+                write::boolean(&mut out, self.with_permit(verify).await?, Protocol::Resp3);
+            }
+            Call::SignToken(claims) => write::bulk(&mut out, self.sign(claims).await?.as_bytes()),
+            Call::Hmac((name, message)) => write::bulk(&mut out, &hmac(secret(name)?, message)),
+            Call::VerifyHmac((name, message, mac)) => {
+                let is_valid = verify_hmac(secret(name)?, message, mac);
+                write::boolean(&mut out, is_valid, Protocol::Resp3);
+            }
+        }
+        Ok(out)
+    }
+
+    async fn with_permit<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Permit) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let user = || {
+            self.context
+                .caller
+                .as_deref()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let client = self
+            .address
+            .map_or_else(user, |address| address.to_string());
+        let permit = self.runtime.access.passwords.permit(&client).await;
+        let permit = permit.ok_or_else(|| Failure::Refused {
+            code: "BUSY".into(),
+            message: "too many password checks of this client are waiting".into(),
+        })?;
+        let done = run_on_own_thread(("password", None), move || work(permit)).await;
+        done.map_err(|error| Failure::Usage(error.to_string()))
+    }
+
+    async fn sign(&self, token: &Claims) -> Result<String, Failure> {
+        let key = keys::token_key(self.runtime, self.service).await?;
+        let issuer = own_issuer(self.service.name());
+        let expected = Expected {
+            issuer: &issuer,
+            audience: &issuer,
+            now_ms: self.context.now_ms,
+        };
+        let claims = (&*token.subject, &*token.claims);
+        tokens::sign(&key.0, expected, claims, token.lifetime_seconds).map_err(Failure::Usage)
+    }
+}
+
+/// Whether a command got no answer. One that used up its own time would only do so again.
+fn is_lost(reply: &[u8]) -> bool {
+    reply.starts_with(b"-TIMEOUT ") && !reply.starts_with(b"-TIMEOUT guest exceeded")
+}
+
+fn not_permitted(message: String) -> Failure {
+    let code = "NOPERM".into();
+    Failure::Refused { code, message }
+}
+
+fn unhashable(error: SecretError) -> Failure {
+    let code = match error {
+        SecretError::Length => "INVALID",
+        _ => "ERR",
+    };
+    Failure::Refused {
+        code: code.into(),
+        message: error.to_string(),
+    }
+}

@@ -1,0 +1,139 @@
+//! Decides where a procedure's guest code runs.
+//!
+//! It normally runs on the executor, in an instance that it shares with other procedures. If it
+//! fails there, for whatever reason, it is replayed on a thread and in an instance of its own. Only
+//! a failure there counts, so one procedure cannot fail another.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep_until};
+use vnode::guest_version::GuestVersion;
+use vnode::procedure::{Execution, Log};
+use vnode::service::Service;
+use vnode_wasm::GuestError;
+use vnode_wasm::app::Step;
+
+use crate::blocking::run_on_own_thread;
+
+/// How long a procedure may block an executor (invariant 5).
+const INLINE_BUDGET: Duration = Duration::from_millis(20);
+/// The stack that a thread needs besides the guest's.
+const HOST_STACK_BYTES: usize = 2 << 20;
+
+/// Takes the steps of one guest version.
+pub(super) struct Stepper<'a> {
+    service: &'a Arc<Service>,
+    number: u16,
+    /// The address of a web client.
+    address: Option<IpAddr>,
+    /// The executor whose shared instance may be used.
+    executor: Option<usize>,
+    version: Arc<GuestVersion>,
+    /// `None` while another thread has it.
+    execution: Option<Execution>,
+    /// Held from the first step in an instance of its own until the procedure and its thread end.
+    permit: Option<Arc<OwnedSemaphorePermit>>,
+    time_in_guest: Duration,
+}
+
+impl<'a> Stepper<'a> {
+    pub(super) fn new(
+        service: &'a Arc<Service>,
+        number: u16,
+        (address, executor): (Option<IpAddr>, Option<usize>),
+        execution: Execution,
+    ) -> Stepper<'a> {
+        let version = Arc::clone(execution.version());
+        Stepper {
+            service,
+            number,
+            address,
+            executor: executor.filter(|_| !version.procedures.is_isolated(number)),
+            version,
+            execution: Some(execution),
+            permit: None,
+            time_in_guest: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn version(&self) -> &GuestVersion {
+        &self.version
+    }
+
+    pub(super) fn time_in_guest(&self) -> Duration {
+        self.time_in_guest
+    }
+
+    /// Runs the next round, and then waits if the service has used up its CPU quota.
+    pub(super) async fn step(&mut self, log: &Arc<Log>) -> Result<Step, GuestError> {
+        let (step, took, throttled_until) = match self.step_shared(log) {
+            Some(done) => done,
+            None => Box::pin(self.step_private(log)).await?,
+        };
+        self.time_in_guest += took;
+        if let Some(until) = throttled_until {
+            sleep_until(until).await;
+        }
+        step
+    }
+
+    fn step_shared(&mut self, log: &Log) -> Option<Metered> {
+        let (executor, execution) = (self.executor?, self.execution.as_mut()?);
+        let budget = INLINE_BUDGET.min(self.version.guest.limits().command_budget);
+        let done = metered(self.service, || {
+            execution.step_shared(log, executor, budget)
+        });
+        if done.0.is_err() {
+            self.version.procedures.isolate(self.number);
+            self.executor = None;
+        }
+        self.executor.map(|_| done)
+    }
+
+    async fn step_private(&mut self, log: &Arc<Log>) -> Result<Metered, GuestError> {
+        let execution = self.execution.take();
+        let mut execution = execution.unwrap_or_else(|| Execution::new(Arc::clone(&self.version)));
+        let (log, service) = (Arc::clone(log), Arc::clone(self.service));
+        let work = move || {
+            (
+                metered(&service, || execution.step_private(&log)),
+                execution,
+            )
+        };
+        let (done, execution) = self.on_own_thread(work).await?;
+        self.execution = Some(execution);
+        if done.0.is_err() || done.1 > INLINE_BUDGET {
+            self.version.procedures.isolate(self.number);
+        }
+        Ok(done)
+    }
+
+    /// Runs guest code off the executor. The pool bounds the number of such threads.
+    pub(super) async fn on_own_thread<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, GuestError> {
+        if self.permit.is_none() {
+            let client = self.address.map(|address| address.to_string());
+            let (pool, client) = (&self.version.procedures, client.unwrap_or_default());
+            self.permit = pool.private_permit(&client).await.map(Arc::new);
+        }
+        let permit = self.permit.clone();
+        let stack_bytes = self.version.guest.limits().stack_bytes_max + HOST_STACK_BYTES;
+        let done = run_on_own_thread(("procedure", Some(stack_bytes)), move || (work(), permit).0);
+        (done.await).map_err(|error| GuestError::Contract(error.to_string()))
+    }
+}
+
+/// A step, how long it took, and until when the service's CPU quota delays the procedure.
+type Metered = (Result<Step, GuestError>, Duration, Option<Instant>);
+
+fn metered(service: &Service, step: impl FnOnce() -> Result<Step, GuestError>) -> Metered {
+    let (timer, begun) = (service.quota().start_timer(|| true), Instant::now());
+    let (step, now) = (step(), Instant::now());
+    let throttled_until = timer.and_then(|timer| service.quota().charge(timer, now));
+    (step, now - begun, throttled_until)
+}

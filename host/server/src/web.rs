@@ -1,0 +1,166 @@
+//! Opens the web listener once a service has something for it, and closes it at shutdown.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use vnode_cluster::task::essential;
+use vnode_web::{Settings, Web};
+
+use crate::health::Problem;
+use crate::node::socket;
+use crate::open_files::web_connections_max;
+use crate::shared::Shared;
+
+/// How often an address that was taken is tried again.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+
+/// A node's web listener.
+pub(crate) struct WebListener {
+    pub(crate) web: Arc<Web>,
+    address: SocketAddr,
+    control: Handle,
+    state: Mutex<State>,
+    stop: watch::Sender<bool>,
+}
+
+enum State {
+    Closed,
+    Open(SocketAddr, JoinHandle<()>),
+    Failed(std::io::Error),
+}
+
+impl WebListener {
+    /// Creates the listener, opens it if it is needed, and keeps checking that. Needs the control
+    /// runtime.
+    pub(crate) fn start(node: &Shared) {
+        let (config, control) = (&node.config, Handle::current());
+        let certificates = node.health().certificates.get();
+        let settings = Settings {
+            tls: certificates.and_then(|all| all.for_web()),
+            proxies: config.web.proxies.clone(),
+            body_bytes_max: config.web.body_bytes_max,
+            read_timeout: config.limits.request_read_timeout,
+            connections_max: web_connections_max(&config.limits),
+            client_connections_max: config.web.client_connections_max,
+            client_rate_max: config.web.client_rate_max,
+            limits_loopback: config.limits_loopback_clients(),
+        };
+        let listener = node.health().web.get_or_init(|| {
+            Arc::new(WebListener {
+                web: Arc::new(Web::new(
+                    Arc::clone(node.runtime()),
+                    control.clone(),
+                    settings,
+                )),
+                address: config.web_address(),
+                control,
+                state: Mutex::new(State::Closed),
+                stop: watch::Sender::new(false),
+            })
+        });
+        listener.open_if_needed();
+        let views = node.runtime().router.views();
+        let follow = move |listener: Arc<WebListener>| listener.follow(views.clone());
+        node.health()
+            .supervisor
+            .spawn("web listener", listener, follow);
+    }
+
+    async fn follow<T>(self: Arc<Self>, mut views: watch::Receiver<T>) {
+        loop {
+            self.open_if_needed();
+            let has_failed = matches!(*self.state.lock(), State::Failed(_));
+            tokio::select! {
+                changed = views.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(RETRY_EVERY), if has_failed => {}
+            }
+        }
+    }
+
+    /// Opens the listener if a service needs it. It then stays open.
+    pub(crate) fn open_if_needed(&self) {
+        let mut state = self.state.lock();
+        if matches!(*state, State::Open(..)) || *self.stop.borrow() {
+            return;
+        }
+        if self.web.sites().iter().next().is_none() {
+            *state = State::Closed;
+            return;
+        }
+        let opened = self.open();
+        if let (Err(error), State::Closed) = (&opened, &*state) {
+            tracing::warn!(%error, address = %self.address, "cannot open the web listener");
+        }
+        *state = opened.unwrap_or_else(State::Failed);
+    }
+
+    fn open(&self) -> std::io::Result<State> {
+        let _context = self.control.enter();
+        let listener = tokio::net::TcpListener::from_std(socket::bind(self.address)?)?;
+        let (address, mut stop) = (listener.local_addr()?, self.stop.subscribe());
+        tracing::info!(%address, "the web listener is open");
+        let stopped = async move { drop(stop.wait_for(|stop| *stop).await) };
+        let serve = vnode_web::serve(Arc::clone(&self.web), listener, stopped);
+        Ok(State::Open(
+            address,
+            tokio::spawn(essential("web listener", serve)),
+        ))
+    }
+
+    /// The listener's URL, if it is open.
+    pub(crate) fn url(&self) -> Option<String> {
+        let scheme = if self.web.has_tls() { "https" } else { "http" };
+        match &*self.state.lock() {
+            State::Open(address, _) => Some(format!("{scheme}://{address}")),
+            _ => None,
+        }
+    }
+
+    /// Stops accepting connections. The future completes once their requests are answered.
+    pub(crate) fn close(&self) -> impl Future<Output = ()> + use<> {
+        self.stop.send_replace(true);
+        let state = std::mem::replace(&mut *self.state.lock(), State::Closed);
+        async move {
+            if let State::Open(_, task) = state {
+                drop(task.await);
+            }
+        }
+    }
+
+    /// What keeps the listener from serving all that it should.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let (mut problems, sites) = (Vec::new(), self.web.sites());
+        if let State::Failed(error) = &*self.state.lock() {
+            let text = format!(
+                "the web listener cannot listen on {}: {error}",
+                self.address
+            );
+            let hint = "stop the process that uses this address, or restart the node with --web";
+            problems.push(Problem::new("web_unavailable", text, hint));
+        }
+        for site in sites.iter() {
+            let name = site.service.name();
+            problems.extend(
+                sites
+                    .clash(name, &site.mount, site.manifest())
+                    .map(|clash| {
+                        let hint =
+                            "the older service answers; move one with `host service set --mount`";
+                        Problem::new("routes_clash", clash, hint).about(name)
+                    }),
+            );
+        }
+        for (issuer, why) in self.web.failing_issuers() {
+            let text = format!("the keys of {issuer} cannot be fetched: {why}");
+            let hint =
+                "check the issuer and its URL; keys that were fetched stay valid for an hour";
+            problems.push(Problem::new("issuer_unreachable", text, hint).about(&issuer));
+        }
+        problems
+    }
+}

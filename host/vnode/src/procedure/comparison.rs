@@ -1,0 +1,276 @@
+//! Compares the two guest versions of a guarded rollout on each round of a procedure.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_ring::ClusterMap;
+use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
+use vnode_ring::rollout::shadow::{Difference, Side};
+use vnode_ring::service::Guarding;
+use vnode_wasm::GuestError;
+use vnode_wasm::app::{Call, ProcedureInstance, Step};
+
+use crate::guard::{Guard, Role};
+use crate::guest_version::GuestVersion;
+use crate::procedure::{Execution, Log};
+use crate::service::Service;
+
+/// The maximum length of the description of a step.
+const DESCRIPTION_CHARS_MAX: usize = 200;
+
+/// Compares the new version's steps with the old version's, which serve.
+pub struct Candidate {
+    guard: Arc<Guard>,
+    number: u16,
+    old: Arc<GuestVersion>,
+    new: Arc<GuestVersion>,
+}
+
+impl Candidate {
+    /// If a guarded rollout compares the procedure with this number, returns the version that must
+    /// serve it. Once a partition has switched, also returns the candidate.
+    pub fn of(
+        map: &ClusterMap,
+        service: &Service,
+        number: u16,
+    ) -> Option<(Arc<GuestVersion>, Option<Candidate>)> {
+        let rollout = map.versions().get(service.name())?.under_way()?;
+        let old = service.guest_version(&rollout.from.digest)?;
+        if map.guarding(service.name()) != Guarding::On || !old.is_procedure(number) {
+            return None;
+        }
+        let new = service.guest_version(&rollout.to.digest);
+        let Some((guard, new)) = service.guard(rollout.id).zip(new) else {
+            return Some((old, None));
+        };
+        if guard.role(number) != Role::Compared || !new.is_procedure(number) {
+            return None;
+        }
+        let compares = !rollout.moved().is_empty() && !guard.has_overrun();
+        let candidate = Candidate {
+            guard,
+            number,
+            old: Arc::clone(&old),
+            new,
+        };
+        Some((old, compares.then_some(candidate)))
+    }
+
+    /// A run of the new version, whose log lines are dropped.
+    pub fn execution(&self) -> Execution {
+        let mut execution = Execution::new(Arc::clone(&self.new));
+        execution.is_quiet = true;
+        execution
+    }
+
+    /// Records that both versions have finished with the same result.
+    pub fn agreed(&self) {
+        self.guard.agreed([self.number], None);
+    }
+
+    /// Records that the new version has failed.
+    pub fn failed(&self, error: &GuestError) {
+        self.guard.failed(self.number, error);
+    }
+
+    /// Records differing steps, if that needs no diagnosis. Otherwise returns false.
+    pub fn record_known(&self, log: &Log, old: &Step, new: &Step) -> bool {
+        let cause = match self.guard.known(self.number) {
+            (noise, _) if distance(old, new) <= noise => Cause::Nondeterminism(noise),
+            (_, true) => Cause::Versions,
+            _ => return false,
+        };
+        self.record(cause, log, old, new);
+        true
+    }
+
+    /// Replays the procedure to find out whether its steps differ because the versions do, and
+    /// records the result. Blocks the thread.
+    pub fn diagnose(&self, log: &Log, old: &Step, new: &Step) {
+        let cause = diagnose((old, new), distance, |probe| self.probe(log, probe));
+        self.record(cause.unwrap_or(Cause::Versions), log, old, new);
+    }
+
+    fn probe(&self, log: &Log, probe: Probe) -> Option<Step> {
+        let guest = &if probe.new { &self.new } else { &self.old }.guest;
+        let budget = guest.limits().command_budget;
+        let mut instance = ProcedureInstance::new(guest, probe.hash_seed, budget).ok()?;
+        let mut once = || {
+            log.replay(&mut instance, budget).ok()?;
+            instance.enter(&log.context, budget);
+            let step = log.run(&mut instance, log.rounds.len(), true).ok()?;
+            instance.cancel(log.id).ok().and(Some(step))
+        };
+        if probe.warm {
+            once()?;
+        }
+        once()
+    }
+
+    fn record(&self, cause: Cause, log: &Log, old: &Step, new: &Step) {
+        match cause {
+            Cause::Nondeterminism(Distance::Different) => {
+                self.guard.tolerate(self.number, Distance::Different);
+            }
+            Cause::Nondeterminism(noise) => {
+                self.guard.tolerate(self.number, noise);
+                self.agreed();
+            }
+            Cause::Versions => {
+                let difference = Difference {
+                    command: log.name.clone(),
+                    key: format!("(round {})", log.rounds.len() + 1),
+                    what: Side::Reply,
+                    running: describe(new, old),
+                    shadow: describe(old, new),
+                };
+                self.guard.differed(self.number, vec![difference]);
+            }
+        }
+    }
+}
+
+/// Whether two lists have the same calls in the same order. An argument may have its bytes in
+/// another order, as two serializations of one hash map have.
+pub(super) fn are_alike(calls: &[Call], others: &[Call]) -> bool {
+    let is_alike = |(call, other): (&Call, &Call)| match (call, other) {
+        _ if call == other => true,
+        (Call::Command(one), Call::Command(other)) => {
+            let head = |call: &vnode_wasm::app::Invocation| {
+                (
+                    call.service.clone(),
+                    call.command.clone(),
+                    call.args.first().cloned(),
+                )
+            };
+            head(one) == head(other) && sorted(one.args.concat()) == sorted(other.args.concat())
+        }
+        _ => false,
+    };
+    calls.len() == others.len() && calls.iter().zip(others).all(is_alike)
+}
+
+fn sorted(mut bytes: Vec<u8>) -> Vec<u8> {
+    bytes.sort_unstable();
+    bytes
+}
+
+fn distance(one: &Step, other: &Step) -> Distance {
+    let is_reordered = match (one, other) {
+        _ if one == other => return Distance::Same,
+        (Step::Waiting(calls), Step::Waiting(others)) => are_alike(calls, others),
+        (Step::Replied(reply), Step::Replied(other)) => {
+            sorted(reply.clone()) == sorted(other.clone())
+        }
+        (Step::Responded(one), Step::Responded(other)) => {
+            (one.status, &one.headers) == (other.status, &other.headers)
+                && sorted(one.body.clone()) == sorted(other.body.clone())
+        }
+        _ => false,
+    };
+    match is_reordered {
+        true => Distance::Reordered,
+        false => Distance::Different,
+    }
+}
+
+/// Describes a step, with the JSON fields that `other` lacks. It has no values, which may be
+/// passwords or tokens.
+fn describe(step: &Step, other: &Step) -> String {
+    let text = match step {
+        Step::Waiting(calls) => {
+            format!(
+                "by calling {}",
+                Vec::from_iter(calls.iter().map(name_of)).join(", ")
+            )
+        }
+        Step::Replied(reply) if reply.starts_with(b"-") => {
+            let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
+            format!(
+                "the error {}",
+                code.get(1..).unwrap_or_default().escape_ascii()
+            )
+        }
+        Step::Replied(reply) => format!("{} bytes", reply.len()),
+        Step::Responded(response) => format!(
+            "status {} with {} headers and {} bytes",
+            response.status,
+            response.headers.len(),
+            response.body.len()
+        ),
+    };
+    let own = Vec::from_iter(&fields_of(step) - &fields_of(other)).join(", ");
+    let text = match own.is_empty() {
+        true => text,
+        false => format!("{text}, and only it has the fields {own}"),
+    };
+    text.escape_debug().take(DESCRIPTION_CHARS_MAX).collect()
+}
+
+fn name_of(call: &Call) -> &str {
+    match call {
+        Call::Command(invocation) => &invocation.command,
+        Call::HashPassword(_) => "hash-password",
+        Call::VerifyPassword(_) => "verify-password",
+        Call::SignToken(_) => "sign-token",
+        Call::Hmac(_) => "hmac",
+        Call::VerifyHmac(_) => "verify-hmac",
+    }
+}
+
+/// The names of the fields in a step's result, at any depth.
+fn fields_of(step: &Step) -> BTreeSet<String> {
+    let json = match step {
+        Step::Waiting(_) => None,
+        Step::Replied(reply) => {
+            (Value::parse(reply, &ReplyLimits::default()).ok()).map(|one| one.to_json())
+        }
+        Step::Responded(response) => serde_json::from_slice(&response.body).ok(),
+    };
+    let (mut fields, mut unvisited) = (BTreeSet::new(), Vec::from_iter(json));
+    while let Some(json) = unvisited.pop() {
+        match json {
+            Json::Array(members) => unvisited.extend(members),
+            Json::Object(members) => {
+                fields.extend(members.keys().cloned());
+                unvisited.extend(members.into_values());
+            }
+            _ => {}
+        }
+    }
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use vnode_wasm::app::HttpResponse;
+
+    use super::*;
+
+    fn response(body: &str) -> Step {
+        Step::Responded(HttpResponse {
+            status: 200,
+            headers: Vec::new(),
+            body: body.into(),
+        })
+    }
+
+    #[test]
+    fn a_difference_names_an_added_field_but_no_value() {
+        let (old, new) = (
+            r#"{"user":{"token":"t0p"}}"#,
+            r#"{"user":{"token":"t0p","age":3}}"#,
+        );
+        let (old, new) = (response(old), response(new));
+        assert_eq!(distance(&old, &new), Distance::Different);
+        let text = "status 200 with 0 headers and 32 bytes, and only it has the fields age";
+        assert_eq!(describe(&new, &old), text);
+        assert_eq!(
+            distance(&response("[1,2]"), &response("[2,1]")),
+            Distance::Reordered
+        );
+    }
+}

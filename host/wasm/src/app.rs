@@ -1,0 +1,229 @@
+//! Reads the manifest of a web application, and runs its procedures; see wit/app.wit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode_protocol::app::pattern::Pattern;
+use vnode_protocol::app::{Manifest, Policy, Route, Visibility};
+use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor, Quorum};
+use vnode_protocol::resp::wire::{self, ReplyLimits};
+use wasmtime::Store;
+
+use crate::guest::types;
+use crate::imports::Scratch;
+pub use crate::imports::procedure::Context;
+pub use crate::optional_exports::app_types::{
+    Call, HttpRequest, HttpResponse, Input, Invocation, Step, Token,
+};
+use crate::optional_exports::{AppExport, AppExportIndices, app_types as wit};
+use crate::{Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal};
+
+/// The header `vnode-secret-authorization: KEY Bearer ` of a guest's HTTP request is sent as
+/// `authorization: Bearer VALUE`, where `VALUE` is that of the secret `KEY`.
+pub const SECRET_HEADER: &str = "vnode-secret-";
+
+/// A guest's manifest, and its exports if it has procedures.
+#[derive(Default)]
+pub(crate) struct App {
+    pub(crate) manifest: Manifest,
+    exports: Option<AppExportIndices>,
+}
+
+impl App {
+    /// Reads the manifest if the guest `has_export`, and adds its procedures to `descriptor`.
+    pub(crate) fn read(
+        engine: &Engine,
+        (pre, has_export): (&bindings::GuestEffectsPre<Scratch>, bool),
+        component: &[u8],
+        descriptor: &mut Descriptor,
+    ) -> Result<App, LoadError> {
+        let (pre, mut manifest) = (pre.instance_pre(), Manifest::default());
+        let exports = has_export.then(|| AppExportIndices::new(pre));
+        let exports = exports.transpose().map_err(types)?;
+        if let Some(exports) = &exports {
+            let mut store = Scratch::store(engine, engine.load_budget());
+            let described = pre.instantiate(&mut store).and_then(|instance| {
+                let exports = exports.load(&mut store, &instance)?;
+                exports.vnode_host_app().call_describe_app(&mut store)
+            });
+            let described = described.map_err(|error| {
+                let stderr = store.into_data().into_stderr();
+                LoadError::Describe(GuestError::from_wasmtime(&error, stderr))
+            })?;
+            manifest = convert(described, descriptor).map_err(LoadError::Invalid)?;
+        }
+        (manifest.files.insert_appended(component)).map_err(LoadError::Invalid)?;
+        let manifest = manifest.finish(descriptor).map_err(LoadError::Invalid)?;
+        Ok(App { manifest, exports })
+    }
+}
+
+fn convert(described: wit::Manifest, descriptor: &mut Descriptor) -> Result<Manifest, String> {
+    let mut manifest = Manifest {
+        statuses: described.statuses.into_iter().collect(),
+        ..Manifest::default()
+    };
+    for procedure in described.procedures {
+        manifest.procedures.insert(procedure.name.clone());
+        descriptor.commands.push(CommandSpec {
+            name: procedure.name,
+            summary: procedure.summary,
+            syntax: procedure.syntax,
+            arity: procedure.arity,
+            kind: CommandKind::Any,
+            keys: None,
+            blind: false,
+            aggregate: Aggregate::Single,
+            quorum: Quorum::default(),
+        });
+    }
+    for one in described.policies {
+        let policy = Policy {
+            visibility: match one.visibility {
+                wit::Visibility::Internal => Visibility::Internal,
+                wit::Visibility::Trusted => Visibility::Trusted,
+                wit::Visibility::Public => Visibility::Public,
+                wit::Visibility::Anonymous => Visibility::Anonymous,
+            },
+            is_sensitive: one.sensitive,
+        };
+        if manifest.policies.insert(one.name.clone(), policy).is_some() {
+            return Err(format!("{:?} is declared twice", one.name));
+        }
+    }
+    for route in described.routes {
+        manifest.routes.push(Route {
+            path: Pattern::parse(&route.path)?,
+            method: route.method,
+            procedure: route.procedure,
+            is_anonymous: route.anonymous,
+        });
+    }
+    for file in described.files {
+        manifest.files.insert(&file.path, file.content.into())?;
+    }
+    Ok(manifest)
+}
+
+/// An instance that runs procedures. It is unusable after a failed call.
+pub struct ProcedureInstance {
+    store: Store<Scratch>,
+    exports: AppExport,
+    reply_limits: ReplyLimits,
+}
+
+impl ProcedureInstance {
+    /// Instantiates a guest within `budget`. A `hash_seed` other than 0 changes the iteration order
+    /// of its hash maps.
+    ///
+    /// # Errors
+    /// If the guest has no procedures, or traps.
+    pub fn new(guest: &Guest, hash_seed: u64, budget: Duration) -> Result<Self, GuestError> {
+        let exports = guest.app().exports.as_ref();
+        let exports = exports.ok_or_else(|| GuestError::Contract("no procedures".into()))?;
+        let mut store = Scratch::for_procedures(guest, hash_seed, budget);
+        let instance = guest.scratch().instance_pre().instantiate(&mut store);
+        let exports = instance.and_then(|instance| exports.load(&mut store, &instance));
+        Ok(ProcedureInstance {
+            exports: exports.map_err(|error| failure(&mut store, &error))?,
+            store,
+            reply_limits: guest.reply_limits(),
+        })
+    }
+
+    /// The size of the instance's linear memory, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.store.data().memory_bytes()
+    }
+
+    /// Prepares the calls that follow: they belong to `context`, and share `budget`.
+    pub fn enter(&mut self, context: &Arc<Context>, budget: Duration) {
+        budget::check_at_next_tick(&mut self.store);
+        self.store.data_mut().enter(context, budget);
+    }
+
+    /// Starts the entered procedure. Its log lines are dropped if it `is_quiet`.
+    ///
+    /// # Errors
+    /// If the guest fails, or its step is invalid.
+    pub fn start(
+        &mut self,
+        (id, name): (u64, &str),
+        input: &Input,
+        is_quiet: bool,
+    ) -> Result<Step, GuestError> {
+        self.store.data_mut().begin_round(0, is_quiet);
+        let step = (self.exports.vnode_host_app()).call_start(&mut self.store, id, name, input);
+        self.checked(step)
+    }
+
+    /// Resumes the entered procedure for round `round`, which counts from 1.
+    ///
+    /// # Errors
+    /// If the guest fails, or its step is invalid.
+    pub fn resume(
+        &mut self,
+        (id, round): (u64, usize),
+        results: &[Vec<u8>],
+        is_quiet: bool,
+    ) -> Result<Step, GuestError> {
+        self.store.data_mut().begin_round(round, is_quiet);
+        let step = (self.exports.vnode_host_app()).call_resume(&mut self.store, id, results);
+        self.checked(step)
+    }
+
+    /// Drops the entered procedure, which is waiting.
+    ///
+    /// # Errors
+    /// If the guest fails.
+    pub fn cancel(&mut self, id: u64) -> Result<(), GuestError> {
+        self.store.data_mut().begin_round(usize::MAX, true);
+        let cancelled = self
+            .exports
+            .vnode_host_app()
+            .call_cancel(&mut self.store, id);
+        cancelled.map_err(|error| failure(&mut self.store, &error))
+    }
+
+    fn checked(&mut self, step: wasmtime::Result<Step>) -> Result<Step, GuestError> {
+        let step = step.map_err(|error| failure(&mut self.store, &error))?;
+        self.store.data_mut().end_call();
+        let max = self.reply_limits.bytes_max;
+        let too_big = || {
+            GuestError::TooBig(format!(
+                "the reply is larger than {max} bytes (reply_bytes_max)"
+            ))
+        };
+        match step {
+            Step::Waiting(calls) if calls.is_empty() => {
+                Err(GuestError::Contract("a procedure waits for no call".into()))
+            }
+            Step::Responded(response) if response.body.len() > max => Err(too_big()),
+            Step::Replied(reply) if reply.len() > max => Err(too_big()),
+            Step::Replied(reply) if reply.starts_with(b"-") => Ok(Step::Replied(sanitized(&reply))),
+            Step::Replied(reply) => match wire::check(&reply, &self.reply_limits) {
+                Ok(()) => Ok(Step::Replied(reply)),
+                Err(error) => Err(GuestError::Contract(error.to_string())),
+            },
+            step => Ok(step),
+        }
+    }
+}
+
+/// Makes an error of the guest a valid error reply.
+fn sanitized(error: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
+    let (code, message) = text.split_once(' ').unwrap_or((text.trim_end(), ""));
+    let (code, message) = sanitize_refusal(code, message);
+    format!("-{code} {message}\r\n").into_bytes()
+}
+
+fn failure(store: &mut Store<Scratch>, error: &wasmtime::Error) -> GuestError {
+    match GuestError::from_wasmtime(error, store.data_mut().take_stderr()) {
+        GuestError::Trap { why, frames } if why.starts_with("unknown import") => GuestError::Trap {
+            why: format!("a procedure has no store or effects; do this in a command ({why})"),
+            frames,
+        },
+        other => other,
+    }
+}

@@ -1,0 +1,143 @@
+//! The state of the instances that belong to no vnode.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::output::{GuestOutput, Origin};
+use super::procedure::{Context, Procedures};
+use super::{Level, MemoryLimiter, contract};
+use crate::budget::{self, Budget};
+use crate::wasi::{Stream, WasiState};
+use crate::{Engine, Guest, random};
+
+/// The state of an auxiliary instance, which runs `describe`, `merge`, `migrate` or procedures.
+/// It has no access to rows.
+pub(crate) struct Scratch {
+    allowance: MemoryLimiter,
+    output: GuestOutput,
+    drawn: u64,
+    budget: Budget,
+    pub(super) procedures: Option<Box<Procedures>>,
+}
+
+impl Scratch {
+    /// Creates a wasmtime store with a new state, the engine's memory limit and this time budget.
+    pub(crate) fn store(engine: &Engine, budget: Duration) -> wasmtime::Store<Scratch> {
+        let limits = engine.limits();
+        let state = Scratch {
+            allowance: MemoryLimiter::new(limits),
+            output: GuestOutput::new(),
+            drawn: 0,
+            budget: Budget::new(budget),
+            procedures: None,
+        };
+        let mut store = wasmtime::Store::new(engine.wasmtime(), state);
+        store.limiter(|state| &mut state.allowance);
+        budget::enforce(&mut store, |state| &state.budget);
+        store
+    }
+
+    /// Like [`Scratch::store`], with the limits and the configuration of a guest's service.
+    pub(crate) fn for_procedures(
+        guest: &Guest,
+        hash_seed: u64,
+        budget: Duration,
+    ) -> wasmtime::Store<Scratch> {
+        let mut store = Scratch::store(guest.engine(), budget);
+        let state = store.data_mut();
+        state.allowance = MemoryLimiter::new(guest.limits());
+        state.procedures = Some(Box::new(Procedures::new(guest, hash_seed)));
+        store
+    }
+
+    /// Makes the following calls part of the procedure with this context.
+    pub(crate) fn enter(&mut self, context: &Arc<Context>, budget: Duration) {
+        self.begin_call(budget);
+        if let Some(procedures) = &mut self.procedures {
+            procedures.context = Some(Arc::clone(context));
+        }
+    }
+
+    pub(crate) fn begin_round(&mut self, round: usize, is_quiet: bool) {
+        if let Some(procedures) = &mut self.procedures {
+            procedures.begin_round(round, is_quiet);
+        }
+    }
+
+    /// Logs the rest of a call's output.
+    pub(crate) fn end_call(&mut self) {
+        self.output.end();
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.allowance.memory_bytes()
+    }
+
+    fn context(&self) -> Option<&Context> {
+        self.procedures.as_ref()?.context.as_deref()
+    }
+
+    pub(super) fn caller(&self) -> Option<&str> {
+        self.context()?.caller.as_deref()
+    }
+
+    fn log_origin(&self) -> Option<Origin> {
+        (self.procedures.as_deref()).map_or_else(|| Some(Origin::default()), Procedures::log_origin)
+    }
+
+    /// Sets the budget of the next call, and resets the captured output.
+    pub(crate) fn begin_call(&mut self, budget: Duration) {
+        self.budget = Budget::new(budget);
+        self.output.begin(1);
+    }
+
+    /// Takes the captured stderr, which usually explains a trap.
+    pub(crate) fn take_stderr(&mut self) -> Option<String> {
+        self.output.take_stderr()
+    }
+
+    pub(crate) fn into_stderr(mut self) -> Option<String> {
+        self.take_stderr()
+    }
+}
+
+impl contract::log::Host for Scratch {
+    fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
+        if let Some(origin) = self.log_origin() {
+            self.output.line(level, &message, &origin);
+        }
+        Ok(())
+    }
+}
+
+impl WasiState for Scratch {
+    fn print(&mut self, stream: Stream, text: &[u8]) {
+        self.output.print(stream, text, self.log_origin());
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.context().map_or(0, |context| context.now_ms)
+    }
+
+    fn config(&self) -> Option<&BTreeMap<String, String>> {
+        Some(&self.procedures.as_ref()?.config)
+    }
+
+    fn hash_map_seed(&mut self) -> (u64, u64) {
+        match &self.procedures {
+            Some(procedures) => random::hash_map_seed(procedures.hash_seed),
+            None => (self.random(), self.random()),
+        }
+    }
+
+    fn random(&mut self) -> u64 {
+        if let Some(random) = self.procedures.as_mut().and_then(|one| one.random()) {
+            return random;
+        }
+        // Returns a counter instead of random numbers: `describe`, `merge` and `migrate` must be
+        // deterministic, but successive values must still differ.
+        self.drawn = self.drawn.wrapping_add(1);
+        self.drawn
+    }
+}

@@ -1,0 +1,231 @@
+//! Converts between HTTP and what a guest takes and gives.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use vnode_protocol::app::Manifest;
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_runtime::router::once::Token;
+use vnode_runtime::router::procedure::{HttpResponse, Outcome};
+
+use crate::clients::Ticket;
+use crate::refusal::{Refusal, json_response};
+use crate::{Response, Settings};
+
+/// The headers that frame a message or manage its connection, which only the host may set.
+const HOST_HEADERS: [&str; 8] = [
+    "connection",
+    "content-length",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const HEADERS_MAX: usize = 100;
+const HEADERS_BYTES_MAX: usize = 64 << 10;
+
+/// Reads a body. Memory is taken only for bytes that have arrived.
+pub(crate) async fn read_body(
+    mut body: Incoming,
+    settings: &Settings,
+    ticket: &mut Ticket,
+) -> Result<Vec<u8>, Refusal> {
+    let (max, mut bytes) = (settings.body_bytes_max, Vec::new());
+    let too_large = || {
+        let message = format!("the body is longer than {max} bytes");
+        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "TOOBIG", message)
+    };
+    if body.is_end_stream() {
+        return Ok(bytes);
+    }
+    if body.size_hint().lower() > max as u64 {
+        return Err(too_large());
+    }
+    let read = async {
+        while let Some(frame) = body.frame().await {
+            let frame =
+                frame.map_err(|_| Refusal::invalid("the body is incomplete or malformed"))?;
+            let data = frame.into_data().unwrap_or_default();
+            if bytes.len() + data.len() > max {
+                return Err(too_large());
+            }
+            if !ticket.hold(data.len()) {
+                return Err(Refusal::too_many());
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok(bytes)
+    };
+    let too_slow = |_| {
+        Refusal::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "TIMEOUT",
+            "the body came too slowly",
+        )
+    };
+    (tokio::time::timeout(settings.read_timeout, read).await).map_err(too_slow)?
+}
+
+/// Decodes `{"args": […]}`. A string is passed as its text, `{"base64": …}` as its bytes, and any
+/// other value as JSON.
+pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Call<'a> {
+        #[serde(borrow, default)]
+        args: Vec<&'a RawValue>,
+    }
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Binary {
+        base64: String,
+    }
+    let invalid = || Refusal::invalid(r#"the body must be JSON like {"args": ["text", 1]}"#);
+    let call: Call<'_> = match body.trim_ascii() {
+        [] => return Ok(Vec::new()),
+        json @ [b'{', ..] => serde_json::from_slice(json).map_err(|_| invalid())?,
+        _ => return Err(invalid()),
+    };
+    let decode = |arg: &RawValue| match arg.get() {
+        text if text.starts_with('"') => serde_json::from_str(text).ok().map(String::into_bytes),
+        text => match text.starts_with('{').then(|| serde_json::from_str(text)) {
+            Some(Ok(Binary { base64 })) => BASE64_STANDARD.decode(base64).ok(),
+            _ => Some(text.into()),
+        },
+    };
+    call.args
+        .into_iter()
+        .map(|arg| decode(arg).ok_or_else(invalid))
+        .collect()
+}
+
+/// The request's `Idempotency-Key`. A request that only reads needs none.
+pub(crate) fn idempotency_token(request: &Parts) -> Result<Option<Token>, Refusal> {
+    let key = request
+        .headers
+        .get("idempotency-key")
+        .filter(|_| !request.method.is_safe());
+    let token = key.map(|key| match key.as_bytes() {
+        [b'"', text @ .., b'"'] | text => Token::new(text),
+    });
+    token
+        .transpose()
+        .map_err(|failure| Refusal::invalid(failure.to_string()))
+}
+
+/// The headers of a request, as text.
+pub(crate) fn headers_of(request: &Parts) -> Vec<(String, String)> {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let pairs = request
+        .headers
+        .iter()
+        .map(|(name, value)| (name.as_str().to_owned(), text(value)));
+    // HTTP/2 carries the host in the request's target.
+    let host = request
+        .uri
+        .authority()
+        .filter(|_| !request.headers.contains_key(header::HOST));
+    pairs
+        .chain(host.map(|host| ("host".to_owned(), host.to_string())))
+        .collect()
+}
+
+/// The response for what a procedure or a command has returned.
+pub(crate) fn respond(outcome: Outcome, manifest: &Manifest) -> Result<Response, Refusal> {
+    match outcome {
+        Outcome::Response(response) => checked(response).map_err(Refusal::internal),
+        Outcome::Reply(error) if error.starts_with(b"-") => {
+            Err(Refusal::of_reply(&error, manifest))
+        }
+        Outcome::Reply(reply) => {
+            let value = Value::parse(&reply, &ReplyLimits::default());
+            let value = value.map_err(|error| Refusal::internal(error.to_string()))?;
+            Ok(json_response(
+                StatusCode::OK,
+                &json!({"value": value.to_json()}),
+            ))
+        }
+    }
+}
+
+/// Validates a guest's response, whose headers may contain a client's text.
+fn checked(answer: HttpResponse) -> Result<Response, String> {
+    let status = StatusCode::from_u16(answer.status)
+        .ok()
+        .filter(|_| (200..600).contains(&answer.status));
+    let status =
+        status.ok_or_else(|| format!("the route answered with status {}", answer.status))?;
+    let bytes: usize = answer
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if answer.headers.len() > HEADERS_MAX || bytes > HEADERS_BYTES_MAX {
+        return Err(format!(
+            "the route's headers exceed {HEADERS_MAX} lines or {HEADERS_BYTES_MAX} bytes"
+        ));
+    }
+    let has_body = !matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
+    let mut response = Response::new(if has_body { answer.body } else { Vec::new() }.into());
+    *response.status_mut() = status;
+    for (name, value) in answer.headers {
+        let parsed = HeaderName::try_from(&name)
+            .ok()
+            .zip(HeaderValue::try_from(value).ok());
+        let (name, value) =
+            parsed.ok_or_else(|| format!("the route's header {name:.40?} is invalid"))?;
+        if !HOST_HEADERS.contains(&name.as_str()) && !name.as_str().starts_with("access-control-") {
+            response.headers_mut().append(name, value);
+        }
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_keep_their_exact_text() {
+        let body = br#"{"args": ["a\n", 1.10, {"base64": "/w=="}, {"a": [null]}]}"#;
+        let expected: [&[u8]; 4] = [b"a\n", b"1.10", b"\xff", br#"{"a": [null]}"#];
+        assert_eq!(arguments(body).unwrap(), expected);
+        for body in [
+            "[[]]",
+            r#"{"arg": []}"#,
+            r#"{"args": 1}"#,
+            r#"{"args": [{"base64": "!"}]}"#,
+        ] {
+            assert!(arguments(body.as_bytes()).is_err(), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_guest_cannot_split_or_reframe_a_response() {
+        let with = |name: &str, value: &str| {
+            checked(HttpResponse {
+                status: 200,
+                headers: vec![(name.into(), value.into())],
+                body: Vec::new(),
+            })
+        };
+        assert!(with("location", "/a\r\nset-cookie: a=b").is_err());
+        assert!(with("a: b\r\nc", "d").is_err());
+        assert!(with("Content-Length", "9").unwrap().headers().is_empty());
+        assert!(
+            with("Access-Control-Allow-Origin", "*")
+                .unwrap()
+                .headers()
+                .is_empty()
+        );
+    }
+}

@@ -1,0 +1,142 @@
+//! The web listener, which is safe to face the internet: it has no admin route, no metrics and no
+//! command that a guest has not published.
+//!
+//! `listener` accepts a connection and serves it on an executor. For each request, `handler`
+//!
+//! 1. counts it against the limits of its client (`clients`),
+//! 2. decodes its `path`, and finds what serves it (`sites`),
+//! 3. checks its origin (`cors`) and its token (`identity`, `issuers`),
+//! 4. answers with a static file (`files`), or reads the body and runs a procedure or a command
+//!    (`exchange`).
+//!
+//! `refusal` turns every failure into a response that reveals no internals.
+
+mod clients;
+mod cors;
+mod exchange;
+mod files;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
+mod handler;
+mod identity;
+mod issuers;
+mod listener;
+mod mount;
+mod path;
+mod refusal;
+mod sites;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ipnet::IpNet;
+use parking_lot::RwLock;
+use tokio::runtime::Handle;
+use vnode_cluster::tls::ClientTls;
+use vnode_runtime::Runtime;
+
+use self::clients::Clients;
+pub use self::cors::parse_origin;
+use self::issuers::Issuers;
+pub use self::issuers::check_issuer;
+pub use self::listener::serve;
+pub use self::mount::Mount;
+pub use self::sites::{Site, Sites};
+
+type Response = http::Response<Bytes>;
+
+/// The settings of the listener.
+pub struct Settings {
+    /// The certificate. With one, the listener accepts only TLS.
+    pub tls: Option<Arc<ClientTls>>,
+    /// The proxies whose `X-Forwarded-For` header is believed.
+    pub proxies: Vec<IpNet>,
+    /// The maximum size of a request's body.
+    pub body_bytes_max: usize,
+    /// The time in which a client must finish its handshake, a request's headers, or its body.
+    pub read_timeout: Duration,
+    /// The maximum number of connections.
+    pub connections_max: usize,
+    /// The maximum number of connections of one address, and of its requests in progress.
+    pub client_connections_max: usize,
+    /// The requests per second of one address or one user.
+    pub client_rate_max: usize,
+    /// Whether the limits of one client also apply to loopback addresses.
+    pub limits_loopback: bool,
+}
+
+/// The state of one node's web listener.
+pub struct Web {
+    runtime: Arc<Runtime>,
+    /// The control runtime, whose blocking threads compress files and fetch keys.
+    control: Handle,
+    settings: Settings,
+    sites: RwLock<Arc<Sites>>,
+    clients: Arc<Clients>,
+    issuers: Issuers,
+    /// The number of responses by the first digit of their status, from 2 to 5.
+    responses: [AtomicU64; 4],
+}
+
+impl Web {
+    /// Creates the state. `control` is the node's control runtime.
+    pub fn new(runtime: Arc<Runtime>, control: Handle, settings: Settings) -> Web {
+        Web {
+            sites: RwLock::new(Arc::new(Sites::of(&runtime))),
+            clients: Arc::new(Clients::new(&settings)),
+            issuers: Issuers::default(),
+            responses: Default::default(),
+            runtime,
+            control,
+            settings,
+        }
+    }
+
+    /// What the listener serves now.
+    pub fn sites(&self) -> Arc<Sites> {
+        let sites = Arc::clone(&self.sites.read());
+        if sites.is_current(&self.runtime) {
+            return sites;
+        }
+        let sites = Arc::new(Sites::of(&self.runtime));
+        *self.sites.write() = Arc::clone(&sites);
+        sites
+    }
+
+    /// Whether the listener uses TLS.
+    pub fn has_tls(&self) -> bool {
+        self.settings.tls.is_some()
+    }
+
+    /// The number of open connections.
+    pub fn connections(&self) -> usize {
+        self.clients.connections()
+    }
+
+    /// The number of responses in each class of statuses.
+    pub fn responses(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.responses.iter().map(|count| count.load(Relaxed));
+        ["2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts)
+    }
+
+    /// The trusted issuers whose keys could not be fetched last time, with the reasons.
+    pub fn failing_issuers(&self) -> Vec<(String, String)> {
+        let (sites, mut failures) = (self.sites(), self.issuers.failures());
+        failures.retain(|(url, _)| {
+            sites
+                .iter()
+                .any(|site| site.settings.issuers.contains_key(url))
+        });
+        failures
+    }
+
+    /// Runs work that may block on the control runtime's threads.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        self.control.spawn_blocking(work).await.ok()
+    }
+}

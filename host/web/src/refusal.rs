@@ -1,0 +1,181 @@
+//! Error responses. A stranger sees the guest's own errors, but of any other only its kind and the
+//! request's id.
+
+use std::borrow::Cow;
+
+use http::StatusCode;
+use http::header::{self, HeaderName, HeaderValue};
+use serde_json::json;
+use vnode_protocol::app::Manifest;
+
+use crate::Response;
+
+/// How the host's own errors appear: their codes, status and message.
+#[rustfmt::skip]
+const HOST_ERRORS: [(&[&str], StatusCode, &str); 5] = [
+    (&["BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE"],
+        StatusCode::SERVICE_UNAVAILABLE, "the service is not available now; retry with backoff"),
+    (&["TIMEOUT"], StatusCode::GATEWAY_TIMEOUT, "the request timed out, and may have taken effect"),
+    (&["TOOBIG"], StatusCode::PAYLOAD_TOO_LARGE, "the request or its result is too large"),
+    (&["OOM"], StatusCode::INSUFFICIENT_STORAGE, "the service has run out of storage"),
+    (&["IDREUSED"], StatusCode::UNPROCESSABLE_ENTITY,
+        "this Idempotency-Key was used for another request, or its first attempt made other changes"),
+];
+/// The errors that mean a fault in the guest or the host, unless the guest gives them a status.
+const INTERNAL_ERRORS: [&str; 5] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT", "INDEXING"];
+
+/// Why a request is not served.
+#[derive(Debug)]
+pub(crate) struct Refusal(Box<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    status: StatusCode,
+    code: Cow<'static, str>,
+    message: Cow<'static, str>,
+    header: Option<(HeaderName, HeaderValue)>,
+    /// The cause, for the log only.
+    detail: Option<String>,
+}
+
+impl Refusal {
+    pub(crate) fn new(
+        status: StatusCode,
+        code: impl Into<Cow<'static, str>>,
+        message: impl Into<Cow<'static, str>>,
+    ) -> Refusal {
+        Refusal(Box::new(Inner {
+            status,
+            code: code.into(),
+            message: message.into(),
+            header: None,
+            detail: None,
+        }))
+    }
+
+    pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal::new(StatusCode::BAD_REQUEST, "INVALID", message)
+    }
+
+    pub(crate) fn not_found() -> Refusal {
+        Refusal::new(StatusCode::NOT_FOUND, "NOTFOUND", "not found")
+    }
+
+    pub(crate) fn too_many() -> Refusal {
+        Refusal::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "BUSY",
+            "too many requests; slow down",
+        )
+    }
+
+    pub(crate) fn response_dropped() -> Refusal {
+        let message = "the request has run, but too many unread responses are ahead of this one";
+        Refusal::new(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", message)
+    }
+
+    pub(crate) fn unauthorized(message: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", message)
+    }
+
+    pub(crate) fn internal(detail: String) -> Refusal {
+        Refusal::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "INTERNAL",
+            "internal error",
+        )
+        .because(detail)
+    }
+
+    /// Converts an error reply of a service with this manifest.
+    pub(crate) fn of_reply(error: &[u8], manifest: &Manifest) -> Refusal {
+        let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
+        let text = text.trim_end();
+        let (code, message) = text.split_once(' ').unwrap_or((text, ""));
+        if let Some((_, status, shown)) = HOST_ERRORS.iter().find(|one| one.0.contains(&code)) {
+            return Refusal::new(*status, code.to_owned(), *shown).because(text.to_owned());
+        }
+        let declared = manifest.statuses.get(code).filter(|_| code != "GUESTTRAP");
+        let status = match declared.and_then(|status| StatusCode::from_u16(*status).ok()) {
+            None if INTERNAL_ERRORS.contains(&code) => return Refusal::internal(text.to_owned()),
+            declared => declared.unwrap_or(StatusCode::BAD_REQUEST),
+        };
+        Refusal::new(status, code.to_owned(), message.to_owned())
+    }
+
+    pub(crate) fn because(mut self, detail: String) -> Refusal {
+        self.0.detail = Some(detail);
+        self
+    }
+
+    pub(crate) fn with(mut self, name: HeaderName, value: HeaderValue) -> Refusal {
+        self.0.header = Some((name, value));
+        self
+    }
+
+    /// The cause, if the client is not told, and whether it is a fault rather than an overload.
+    pub(crate) fn hidden_cause(&self) -> Option<(&str, bool)> {
+        let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR;
+        Some((self.0.detail.as_deref()?, is_fault))
+    }
+
+    pub(crate) fn into_response(self, request_id: &str) -> Response {
+        let Inner {
+            status,
+            code,
+            message,
+            header,
+            ..
+        } = *self.0;
+        let error = json!({"error": {"code": code, "message": message, "request_id": request_id}});
+        let mut response = json_response(status, &error);
+        let advice = match status {
+            StatusCode::UNAUTHORIZED => Some((header::WWW_AUTHENTICATE, "Bearer")),
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                Some((header::RETRY_AFTER, "1"))
+            }
+            _ => None,
+        };
+        let advice = advice.map(|(name, value)| (name, HeaderValue::from_static(value)));
+        response
+            .headers_mut()
+            .extend(header.into_iter().chain(advice));
+        response
+    }
+}
+
+pub(crate) fn json_response(status: StatusCode, body: &serde_json::Value) -> Response {
+    let mut response = Response::new(serde_json::to_vec(body).unwrap_or_default().into());
+    *response.status_mut() = status;
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_guests_own_errors_show_their_message() {
+        let manifest = Manifest {
+            statuses: [("GONE".into(), 410), ("GUESTTRAP".into(), 400)].into(),
+            ..Manifest::default()
+        };
+        let seen = |code: &str| {
+            let refusal = Refusal::of_reply(format!("-{code} detail\r\n").as_bytes(), &manifest);
+            (refusal.0.status.as_u16(), refusal.0.message == "detail")
+        };
+        let expected = [
+            (410, true),
+            (400, true),
+            (500, false),
+            (500, false),
+            (503, false),
+        ];
+        assert_eq!(
+            ["GONE", "OTHER", "ERR", "GUESTTRAP", "NOREPLICAS"].map(seen),
+            expected
+        );
+    }
+}

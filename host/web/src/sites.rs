@@ -1,0 +1,243 @@
+//! A snapshot of what the listener serves, and the choice of what answers a request.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use vnode::service::Service;
+use vnode_protocol::app::files::File;
+use vnode_protocol::app::{Manifest, Route};
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_ring::map::web::WebSettings;
+use vnode_ring::{ClusterMap, Release, Versions};
+use vnode_runtime::Runtime;
+use vnode_runtime::registry::command_table::CommandTable;
+use vnode_wasm::Guest;
+
+use crate::Mount;
+
+const INDEX: &str = "index.html";
+
+/// The services that have something for the web listener.
+pub struct Sites {
+    pub(crate) table: Arc<CommandTable>,
+    epoch: u64,
+    /// The more specific mounts come first, and within a mount the older services.
+    sites: Vec<Site>,
+}
+
+/// One service on the web listener.
+pub struct Site {
+    /// The service.
+    pub service: Arc<Service>,
+    /// Its web settings.
+    pub settings: WebSettings,
+    /// Where it appears.
+    pub mount: Mount,
+    guest: Arc<Guest>,
+    /// The other version of a rollout in progress.
+    rolling: Option<Arc<Guest>>,
+    /// The last version that was replaced. Its pages may still be open, and load their files.
+    previous: Option<Arc<Guest>>,
+}
+
+/// What answers a request.
+pub(crate) enum Found<'a> {
+    Route(&'a Route, Vec<(String, String)>),
+    /// A file and its path.
+    File(&'a Arc<File>, String),
+    /// The path is a directory with an index page, but lacks its closing slash.
+    Directory,
+    /// The path exists, but only with these methods.
+    OtherMethods(Vec<&'a str>),
+}
+
+/// The parts of a request that select what answers it.
+pub(crate) struct Lookup<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) host: &'a str,
+    pub(crate) path: &'a [Cow<'a, str>],
+    pub(crate) ends_with_slash: bool,
+    /// Whether a browser is asking for a page.
+    pub(crate) wants_page: bool,
+}
+
+impl Sites {
+    pub(crate) fn of(runtime: &Runtime) -> Sites {
+        let (table, view) = (runtime.registry.command_table(), runtime.view());
+        let served = runtime
+            .served(&view)
+            .into_iter()
+            .filter(|one| !one.is_staged());
+        let mut sites = Vec::from_iter(served.filter_map(|one| Site::of(one, &table, view.map())));
+        sites.sort_by_key(|site| {
+            let entry = view.map().services().get(site.service.name());
+            (
+                Reverse(site.mount.specificity()),
+                entry.map_or(u64::MAX, |entry| entry.id),
+            )
+        });
+        let epoch = view.map().epoch();
+        Sites {
+            table,
+            epoch,
+            sites,
+        }
+    }
+
+    pub(crate) fn is_current(&self, runtime: &Runtime) -> bool {
+        Arc::ptr_eq(&self.table, &runtime.registry.command_table())
+            && self.epoch == runtime.view().map().epoch()
+    }
+
+    /// All sites.
+    pub fn iter(&self) -> impl Iterator<Item = &Site> {
+        self.sites.iter()
+    }
+
+    /// The site of a service.
+    pub fn named(&self, service: &str) -> Option<&Site> {
+        self.iter()
+            .find(|site| site.service.name().eq_ignore_ascii_case(service))
+    }
+
+    /// Describes a clash that `service` would have with another service, if it had this mount and
+    /// manifest.
+    pub fn clash(&self, service: &str, mount: &Mount, manifest: &Manifest) -> Option<String> {
+        let is_other = |site: &&Site| !site.service.name().eq_ignore_ascii_case(service);
+        let mut neighbours = self
+            .iter()
+            .filter(is_other)
+            .filter(|site| site.mount == *mount);
+        neighbours.find_map(|site| {
+            let guests = std::iter::once(&site.guest).chain(&site.rolling);
+            let shared = guests
+                .map(|guest| guest.manifest())
+                .find_map(|other| overlap(manifest, other).or_else(|| overlap(other, manifest)))?;
+            Some(format!(
+                "{service} and {} both serve {shared} at {mount}",
+                site.service.name()
+            ))
+        })
+    }
+
+    /// Finds what answers a request. Only the services of the most specific mount are asked.
+    pub(crate) fn find<'a>(&'a self, request: &Lookup<'_>) -> Option<(&'a Site, Found<'a>)> {
+        let strip =
+            |site: &'a Site| Some((&site.mount, site.mount.strip(request.host, request.path)?));
+        let (mount, path) = self.iter().find_map(strip)?;
+        let sites = || self.iter().filter(|site| site.mount == *mount);
+        let first = |find: &dyn Fn(&'a Site) -> Option<Found<'a>>| {
+            sites().find_map(|site| Some((site, find(site)?)))
+        };
+        let reads = request.method == "GET";
+        first(&|site| site.route(request.method, path))
+            .or_else(|| first(&|site| site.file(path, request.ends_with_slash).filter(|_| reads)))
+            .or_else(|| first(&|site| site.other_methods(path)))
+            .or_else(|| first(&|site| site.fallback().filter(|_| reads && request.wants_page)))
+    }
+}
+
+/// A request that `one` and `other` would both answer. Files of `other` are not compared with
+/// routes of `one`.
+fn overlap(one: &Manifest, other: &Manifest) -> Option<String> {
+    let routes = one.routes.iter().find(|route| {
+        (other.routes.iter())
+            .any(|other| other.method == route.method && other.path.overlaps(&route.path))
+    });
+    let is_taken = |path: &&str| {
+        let segments = Vec::from_iter(path.split('/').skip(1));
+        let matches =
+            |route: &Route| route.method == "GET" && route.path.matches(&segments).is_some();
+        other.files.get(path).is_some() || other.routes.iter().any(matches)
+    };
+    let route = routes.map(|route| format!("{} {}", route.method, route.path));
+    route.or_else(|| Some(format!("GET {}", one.files.paths().find(is_taken)?)))
+}
+
+impl Site {
+    fn of(service: &Arc<Service>, table: &CommandTable, map: &ClusterMap) -> Option<Site> {
+        let guest = Arc::clone(&table.guest_version(service.index.into())?.guest);
+        let versions = map.versions().get(service.name());
+        let loaded =
+            |release: &Release| Some(Arc::clone(&service.guest_version(&release.digest)?.guest));
+        let mut at_hand = versions.into_iter().flat_map(Versions::at_hand);
+        let rolling = at_hand
+            .find(|one| one.digest != guest.digest())
+            .and_then(loaded);
+        let previous = versions.and_then(|all| all.past().first()).and_then(loaded);
+        let mut guests = std::iter::once(&guest).chain(&rolling);
+        if !guests.any(|guest| guest.manifest().faces_web()) {
+            return None;
+        }
+        let settings = map
+            .web_settings(service.name())
+            .cloned()
+            .unwrap_or_default();
+        Some(Site {
+            service: Arc::clone(service),
+            mount: Mount::parse(&settings.mount).ok()?,
+            settings,
+            guest,
+            rolling,
+            previous,
+        })
+    }
+
+    /// The declarations of the version that clients get.
+    pub fn manifest(&self) -> &Manifest {
+        self.guest.manifest()
+    }
+
+    /// The command or procedure of this name, whatever its visibility.
+    pub(crate) fn command(&self, table: &CommandTable, name: &str) -> Option<GuestCommand> {
+        table.find(self.service.index.into(), name)
+    }
+
+    fn route(&self, method: &str, path: &[Cow<'_, str>]) -> Option<Found<'_>> {
+        let mut routes = self
+            .manifest()
+            .routes
+            .iter()
+            .filter(|route| route.method == method);
+        routes.find_map(|route| Some(Found::Route(route, route.path.matches(path)?)))
+    }
+
+    fn other_methods(&self, path: &[Cow<'_, str>]) -> Option<Found<'_>> {
+        let routes = self.manifest().routes.iter();
+        let routes = routes.filter(|route| route.path.matches(path).is_some());
+        let mut methods = Vec::from_iter(routes.map(|route| route.method.as_str()));
+        methods.extend(self.file(path, true).map(|_| "GET"));
+        methods.sort_unstable();
+        methods.dedup();
+        (!methods.is_empty()).then_some(Found::OtherMethods(methods))
+    }
+
+    fn file(&self, path: &[Cow<'_, str>], ends_with_slash: bool) -> Option<Found<'_>> {
+        if path.iter().any(|segment| segment.contains('/')) {
+            return None;
+        }
+        let name: String = path.iter().flat_map(|segment| ["/", segment]).collect();
+        let mut guests = std::iter::once(&self.guest)
+            .chain(&self.rolling)
+            .chain(&self.previous);
+        if let Some(file) = guests.find_map(|guest| guest.manifest().files.get(&name)) {
+            return Some(Found::File(file, name));
+        }
+        let index = format!("{name}/{INDEX}");
+        let page = self.manifest().files.get(&index)?;
+        // Without the slash, the page's relative links would miss their directory.
+        Some(
+            match ends_with_slash || path.is_empty() && !self.mount.has_prefix() {
+                true => Found::File(page, index),
+                false => Found::Directory,
+            },
+        )
+    }
+
+    /// The page of a single-page application, which answers every unknown path.
+    fn fallback(&self) -> Option<Found<'_>> {
+        let index = format!("/{INDEX}");
+        Some(Found::File(self.manifest().files.get(&index)?, index))
+    }
+}
