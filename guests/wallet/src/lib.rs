@@ -2,9 +2,10 @@
 //!
 //! Each update is a read-modify-write. A wallet's rows hold its balance, its savings, its statement
 //! entries and the entry count. These rows all use the wallet's name as their `{tag}`, so a command
-//! updates them atomically. A transfer sends a message to the other wallet, and a strong service
-//! applies each message exactly once.
+//! updates them atomically, and one that returns an error changes none. A transfer sends a message
+//! to the other wallet, and a strong service applies each message exactly once.
 
+use guest_sdk::args::{Arg, Args};
 use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
 
@@ -17,64 +18,96 @@ guest_sdk::export!(Wallet);
 impl Vnode for Wallet {
     const NAME: &'static str = "wallet";
     const CONSISTENCY: Consistency = Consistency::Strong;
-    const COMMANDS: &'static [CommandSpec] = &[
-        write("DEPOSIT").arity(3).key(1).syntax("wallet amount").summary("Add to the balance"),
-        write("WITHDRAW").arity(3).key(1).syntax("wallet amount").summary("Pay out, if covered"),
-        write("SAVE").arity(3).key(1).syntax("wallet amount").summary("Move to the savings"),
-        write("TRANSFER").arity(4).key(1).syntax("wallet amount to").summary("Pay another wallet"),
-        read("BALANCE").arity(2).key(1).syntax("wallet").summary("Balance and savings"),
-        read("STATEMENT").arity(2).key(1).syntax("wallet").summary("The last ten entries"),
-    ];
+    const COMMANDS: &'static [CommandSpec] = Self::SPECS;
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {
-        let rows = Rows::of(command.text(1)?)?;
-        match command.name() {
-            "BALANCE" => {
-                let pockets = [rows.get("balance")?, rows.get("savings")?];
-                return Ok(Reply::array(pockets.map(Reply::int)));
-            }
-            "STATEMENT" => return rows.statement(),
-            _ => {}
-        }
-
-        let amount = command.int(2)?;
-        if amount <= 0 {
-            return Err(Error::err("the amount must be positive"));
-        }
-        // If the command returns an error, all its writes are discarded.
-        let balance = match command.name() {
-            "DEPOSIT" => rows.add("balance", amount)?,
-            "WITHDRAW" => rows.add("balance", -amount)?,
-            "SAVE" => rows.add("savings", amount).and_then(|_| rows.add("balance", -amount))?,
-            "TRANSFER" => {
-                let Rows(to) = Rows::of(command.text(3)?)?;
-                effects::send(Call::new("DEPOSIT").arg(to).arg(amount.to_string()))?;
-                rows.add("balance", -amount)?
-            }
-            _ => return command.unknown(),
-        };
-        let entry = rows.add("entries", 1)?;
-        store::put(
-            rows.key(&entry.to_string()),
-            format!("{entry} {} {amount}", command.name()),
-        )?;
-        Ok(Reply::int(balance))
+        self.dispatch(command)
     }
 }
 
-/// The rows of one wallet.
-struct Rows<'a>(&'a str);
+guest_sdk::commands! {
+    impl Wallet {
+        /// Add to the balance
+        #[write]
+        fn deposit(&mut self, wallet: Account, amount: Amount) -> Result<i64> {
+            wallet.book("DEPOSIT", amount, amount.0)
+        }
 
-impl Rows<'_> {
-    fn of(wallet: &str) -> Result<Rows<'_>> {
-        match wallet.is_empty() || wallet.contains(['{', '}']) {
-            true => Err(Error::err(
-                "a wallet's name must not be empty or contain braces",
-            )),
-            false => Ok(Rows(wallet)),
+        /// Pay out, if covered
+        #[write]
+        fn withdraw(&mut self, wallet: Account, amount: Amount) -> Result<i64> {
+            wallet.book("WITHDRAW", amount, -amount.0)
+        }
+
+        /// Move to the savings
+        #[write]
+        fn save(&mut self, wallet: Account, amount: Amount) -> Result<i64> {
+            wallet.add("savings", amount.0)?;
+            wallet.book("SAVE", amount, -amount.0)
+        }
+
+        /// Pay another wallet
+        #[write]
+        fn transfer(&mut self, wallet: Account, amount: Amount, to: Payee) -> Result<i64> {
+            effects::send(Call::new("DEPOSIT").arg(to.0).arg(amount.0.to_string()))?;
+            wallet.book("TRANSFER", amount, -amount.0)
+        }
+
+        /// Balance and savings
+        #[read]
+        fn balance(&mut self, wallet: Account) -> Result<Reply> {
+            Ok(Reply::array([wallet.get("balance")?, wallet.get("savings")?]))
+        }
+
+        /// The last ten entries
+        #[read]
+        fn statement(&mut self, wallet: Account) -> Result<Reply> {
+            let last = wallet.get("entries")?;
+            let entry = |nth: i64| store::get(wallet.key(&nth.to_string()));
+            let entries: Result<Vec<_>> = ((last - 9).max(1)..=last).map(entry).collect();
+            Ok(Reply::array(entries?))
         }
     }
+}
 
+/// The wallet that a command is routed to, by its name.
+struct Account<'a>(&'a str);
+
+/// The name of another wallet.
+struct Payee<'a>(&'a str);
+
+/// A positive amount.
+#[derive(Clone, Copy)]
+struct Amount(i64);
+
+impl<'a> Arg<'a> for Account<'a> {
+    const IS_KEY: bool = true;
+
+    fn take(args: &mut Args<'a>) -> Result<Self> {
+        Payee::take(args).map(|Payee(name)| Account(name))
+    }
+}
+
+impl<'a> Arg<'a> for Payee<'a> {
+    fn take(args: &mut Args<'a>) -> Result<Self> {
+        let name = <&str>::take(args)?;
+        match name.is_empty() || name.contains(['{', '}']) {
+            true => Err("a wallet's name must not be empty or contain braces".into()),
+            false => Ok(Payee(name)),
+        }
+    }
+}
+
+impl Arg<'_> for Amount {
+    fn take(args: &mut Args<'_>) -> Result<Self> {
+        match i64::take(args)? {
+            amount @ 1.. => Ok(Amount(amount)),
+            _ => Err("the amount must be positive".into()),
+        }
+    }
+}
+
+impl Account<'_> {
     fn key(&self, row: &str) -> String {
         format!("{{{}}}{row}", self.0)
     }
@@ -83,10 +116,10 @@ impl Rows<'_> {
         store::get_int(self.key(row))
     }
 
-    /// Adds `amount` to the number in `row`. Fails if the result would be negative.
-    fn add(&self, row: &str, amount: i64) -> Result<i64> {
+    /// Adds `change` to the number in `row`. Fails if the result would be negative.
+    fn add(&self, row: &str, change: i64) -> Result<i64> {
         let before = self.get(row)?;
-        let after = before.checked_add(amount).ok_or_else(Error::overflow)?;
+        let after = before.checked_add(change).ok_or_else(Error::overflow)?;
         if after < 0 {
             return Err(Error::new(
                 "INSUFFICIENT",
@@ -97,10 +130,14 @@ impl Rows<'_> {
         Ok(after)
     }
 
-    fn statement(&self) -> Result<Reply> {
-        let last = self.get("entries")?;
-        let entry = |nth: i64| Ok(Reply::from(store::get(self.key(&nth.to_string()))?));
-        let entries: Result<Vec<_>> = ((last - 9).max(1)..=last).map(entry).collect();
-        Ok(Reply::array(entries?))
+    /// Changes the balance, which it returns, and adds an entry to the statement.
+    fn book(&self, what: &str, Amount(amount): Amount, change: i64) -> Result<i64> {
+        let balance = self.add("balance", change)?;
+        let entry = self.add("entries", 1)?;
+        store::put(
+            self.key(&entry.to_string()),
+            format!("{entry} {what} {amount}"),
+        )?;
+        Ok(balance)
     }
 }
