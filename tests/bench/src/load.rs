@@ -30,7 +30,8 @@ static LETTERS: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// A request template and the servers to send it to.
 pub(crate) struct Target {
     protocol: Protocol,
-    template: String,
+    /// A request's key number selects its template.
+    templates: Vec<String>,
     /// Each server with the key numbers to send to it. An empty list stands for all keys.
     servers: Vec<(SocketAddr, Vec<u64>)>,
     login: Option<&'static str>,
@@ -40,9 +41,14 @@ impl Target {
     /// Creates a load target that sends requests built from `template` to `server`.
     /// [`Protocol::encode`] describes the template's syntax.
     pub(crate) fn new(protocol: Protocol, server: SocketAddr, template: &str) -> Target {
+        Target::any_of(protocol, server, vec![template.into()])
+    }
+
+    /// Like [`Target::new`], with one template for each key number.
+    pub(crate) fn any_of(protocol: Protocol, server: SocketAddr, templates: Vec<String>) -> Target {
         Target {
             protocol,
-            template: template.into(),
+            templates,
             servers: vec![(server, Vec::new())],
             login: None,
         }
@@ -129,9 +135,10 @@ impl Load {
             }
         };
         LazyLock::force(&LETTERS);
+        let encode = |template: &String| target.protocol.encode(template, self.value_bytes);
         Session {
             connections: (0..self.connections).map(connect).collect(),
-            request: target.protocol.encode(&target.template, self.value_bytes),
+            requests: target.templates.iter().map(encode).collect(),
             load: self,
             target,
             poll,
@@ -163,7 +170,7 @@ fn open(address: SocketAddr, target: &Target) -> TcpStream {
 pub(crate) struct Session {
     load: Load,
     target: Target,
-    request: Request,
+    requests: Vec<Request>,
     poll: Poll,
     connections: Vec<Connection>,
     /// The next key to use when keys are sent in order; `None` while keys are chosen at random.
@@ -197,7 +204,11 @@ impl Session {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 outcome => outcome.expect("sockets are polled"),
             }
-            assert!(!events.is_empty(), "no reply to {}", self.target.template);
+            assert!(
+                !events.is_empty(),
+                "no reply to {}",
+                self.target.templates[0]
+            );
             for event in &events {
                 let connection = &mut self.connections[event.token().0];
                 connection.flush();
@@ -238,15 +249,17 @@ impl Session {
                 None if own_keys.is_empty() => below(self.load.keys),
                 None => own_keys[below(own_keys.len() as u64) as usize],
             };
-            self.request
-                .append(&mut connection.output, |slot, place| match slot {
+            self.requests[key as usize % self.requests.len()].append(
+                &mut connection.output,
+                |slot, place| match slot {
                     Slot::Key => write_digits(place, key),
                     Slot::Any => write_digits(place, below(1 << 30)),
                     Slot::Value => {
                         let start = below((LETTERS.len() - place.len()) as u64) as usize;
                         place.copy_from_slice(&LETTERS[start..start + place.len()]);
                     }
-                });
+                },
+            );
         }
         connection.sent_at = Instant::now();
         connection.flush();
@@ -286,7 +299,7 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
                 outcome => panic!(
                     "the connection closed during {}: {outcome:?}",
-                    target.template
+                    target.templates[0]
                 ),
             };
             self.input.extend_from_slice(&buffer[..read]);
@@ -297,7 +310,7 @@ impl Connection {
             assert!(
                 ok && self.awaited > 0,
                 "{} failed: {reply}",
-                target.template
+                target.templates[0]
             );
             self.awaited -= 1;
             at += length;

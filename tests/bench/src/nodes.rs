@@ -30,6 +30,11 @@ impl<'a> Build<'a> {
         }
     }
 
+    /// 0 for `--host`, and 1 for `--against`.
+    pub(crate) fn index(self) -> usize {
+        self.index
+    }
+
     pub(crate) fn name(self) -> &'static str {
         ["host", "other"][self.index]
     }

@@ -1,4 +1,4 @@
-//! Starts the systems that the host is compared with. Their code is in `host/benches/wallet`.
+//! Starts the systems that the host is compared with. Their code is in `host/benches`.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -53,9 +53,9 @@ fn post(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
         .ok()
 }
 
-/// Installs the npm packages in `folder` if they have changed, and returns one of their binaries.
-fn npm_binary(folder: &Path, name: &str) -> Command {
-    let wanted = std::fs::read(source("package.json")).expect("a manifest");
+/// Installs the npm packages of `manifest` in `folder`, if they have changed.
+fn npm_install(manifest: &Path, folder: &Path) {
+    let wanted = std::fs::read(manifest).expect("a manifest");
     if std::fs::read(folder.join("installed.json")).ok().as_ref() != Some(&wanted) {
         std::fs::create_dir_all(folder).expect("a folder");
         std::fs::write(folder.join("package.json"), &wanted).expect("a manifest");
@@ -67,13 +67,39 @@ fn npm_binary(folder: &Path, name: &str) -> Command {
         );
         std::fs::write(folder.join("installed.json"), wanted).expect("a manifest");
     }
+}
+
+/// Installs the wallet's npm packages in `folder`, and returns one of their binaries.
+fn npm_binary(folder: &Path, name: &str) -> Command {
+    npm_install(&source("package.json"), folder);
     // Run the binary from the platform-specific npm package directly, bypassing the launcher
     // script.
     let pattern = format!("*-linux-*/bin/{name}");
     Command::new(output(Command::new("find").arg(folder).args(["-path", &pattern])).trim())
 }
 
+/// Starts PostgreSQL on a new database. Its defaults sync every commit.
+fn postgres(port: &str) -> Process {
+    let flags =
+        "-c unix_socket_directories= -c dynamic_shared_memory_type=mmap -c shared_buffers=1GB";
+    let script = format!("initdb -U postgres -D data && exec postgres -D data -p {port} {flags}");
+    drop(program("initdb", "conda-forge's postgresql"));
+    // PostgreSQL refuses to run as root, which no process is in a new user namespace.
+    let mut command = Command::new("env");
+    if output(Command::new("id").arg("-u")).trim() == "0" {
+        command.args(["unshare", "--user"]);
+    }
+    start(
+        command.args(["sh", "-c", &script]),
+        "ready to accept connections",
+    )
+}
+
 impl Peer {
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub(crate) fn target(&self, template: &str) -> Target {
         Target::new(self.protocol, self.address, template)
     }
@@ -167,6 +193,28 @@ impl Peer {
             address,
             processes,
         }
+    }
+
+    /// Starts Conduit in Node.js and PostgreSQL, installed in `folder`, with the data of the sizes
+    /// that `server.js` takes. Also returns the reader's token.
+    pub(crate) fn conduit(folder: &Path, sizes: [u64; 3]) -> (Peer, String) {
+        let sources = tests::root().join("host/benches/conduit");
+        npm_install(&sources.join("package.json"), folder);
+        tests::copy(&sources, folder);
+        let (address, database_port) = (address(), address().port().to_string());
+        let database = postgres(&database_port);
+        let mut node = program("node", "conda-forge's nodejs");
+        node.arg(folder.join("server.js"))
+            .args([address.port().to_string(), database_port]);
+        let server = start(node.args(sizes.map(|size| size.to_string())), "\nready");
+        let log = server.read("log");
+        let token = log.lines().find_map(|line| line.strip_prefix("token "));
+        let peer = Peer {
+            protocol: Protocol::Http,
+            address,
+            processes: vec![server, database],
+        };
+        (peer, token.expect("a token").into())
     }
 
     /// Starts workerd, which is installed in `packages`.

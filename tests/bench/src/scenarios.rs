@@ -6,6 +6,7 @@ mod operations;
 mod overload;
 mod platforms;
 mod throughput;
+mod web;
 
 use clap::ValueEnum;
 
@@ -34,6 +35,8 @@ pub(crate) enum Scenario {
     Defaults,
     /// Performance of deposit commands, compared with workerd, Restate, Valkey and etcd
     Platforms,
+    /// Conduit compared with Node.js and PostgreSQL, and procedures compared with commands
+    Web,
     /// Two benchmarks of the redis guest: writes compared with Valkey, and large collections
     Redis,
     /// Performance of the same counter guest in Rust, Python and TypeScript
@@ -67,6 +70,7 @@ impl Scenario {
             Scenario::Durable => throughput::durable(bench),
             Scenario::Defaults => throughput::defaults(bench),
             Scenario::Platforms => platforms::run(bench),
+            Scenario::Web => web::run(bench),
             Scenario::Redis => throughput::redis(bench),
             Scenario::Languages => throughput::languages(bench),
             Scenario::Start => data::start(bench),

@@ -34,7 +34,8 @@ impl Protocol {
     }
 
     /// Encodes a template, and locates its placeholders. A template is a command's words for RESP,
-    /// a function and its arguments for iproto, and the path and JSON body of a POST for HTTP.
+    /// a function and its arguments for iproto, and the path and JSON body of a POST for HTTP,
+    /// or else a whole HTTP request.
     pub(crate) fn encode(self, template: &str, value_bytes: usize) -> Request {
         let marks = |slot: Slot, width| char::from(slot as u8).to_string().repeat(width);
         let text = template
@@ -43,7 +44,8 @@ impl Protocol {
             .replace("{value}", &marks(Slot::Value, value_bytes));
         let bytes = match self {
             Protocol::Resp => resp::line(&text),
-            Protocol::Http => http_post(&text),
+            Protocol::Http if text.starts_with('/') => http_post(&text),
+            Protocol::Http => text.into(),
             Protocol::Iproto => iproto_call(&text),
         };
         let (mut slots, mut at) = (Vec::new(), 0);
