@@ -2,7 +2,7 @@
 # Builds the guests that only tests use, and the examples in Python and TypeScript:
 # build-guests.sh [rust|python|javascript|typescript]...   (default: all)
 #
-# They go to target/guests/{badge,clerk,clerk-*,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*,queue,chat}.wasm. A guest is built again only when its sources, the contract
+# They go to target/guests/{badge,clerk,clerk-*,desk,desk-other,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*,queue,chat}.wasm. A guest is built again only when its sources, the contract
 # or the version of its compiler change. What a language needs is installed under target/. Exit code 75: a registry
 # cannot be reached.
 set -euo pipefail
@@ -52,7 +52,7 @@ rust() {
   echo "== guests in Rust that only tests use"
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml
-  for name in badge clerk courier dice hostile liar shelf traveller vault; do
+  for name in badge clerk courier desk dice hostile liar shelf traveller vault; do
     made "$name" "$name"
   done
   made polyglot polyglot-rust
@@ -67,9 +67,11 @@ rust() {
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml -p vault --features stray
   made vault vault-stray
-  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-    --manifest-path tests/guests/Cargo.toml -p courier --features other
-  made courier courier-other
+  for name in courier desk; do
+    CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
+      --manifest-path tests/guests/Cargo.toml -p "$name" --features other
+    made "$name" "$name-other"
+  done
   echo "$sum" >"$out/.$last.sum"
 }
 

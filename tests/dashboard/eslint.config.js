@@ -16,9 +16,9 @@ export default [
     },
   },
   // tsc knows the browser's globals.
-  { files: ['host/server/ui/*.js'], rules: { 'no-undef': 'off' } },
+  { files: ['host/server/ui/*.js', '**/static/*.js'], rules: { 'no-undef': 'off' } },
   {
-    files: ['tests/dashboard/*.js'],
+    files: ['tests/dashboard/*.js', 'host/benches/conduit/*.js'],
     languageOptions: {
       globals: { console: false, document: false, fetch: false, URL: false },
     },

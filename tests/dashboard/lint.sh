@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Checks the dashboard's format, types and lints, and that the vendored uPlot is the published one.
+# Checks the web pages' format, types and lints, and that the vendored uPlot is the published one.
 # `lint.sh --write` formats the files.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 ui=host/server/ui tests=tests/dashboard
+others=({guests/conduit,host/templates/web}/static/*.js host/benches/conduit/*.js)
 PATH=$PWD/$tests/node_modules/.bin:$PATH
 
 if ! command -v npm >/dev/null && [ "${CI:-}" != true ]; then
@@ -18,6 +19,6 @@ cmp "$uplot/dist/uPlot.min.css" "$ui/vendor/uPlot.min.css"
 cmp "$uplot/LICENSE" "$ui/vendor/uPlot.LICENSE"
 
 prettier "${1:---check}" --log-level warn --config "$tests/package.json" \
-  "$ui"/*.{css,html,js,ts} "$tests"/*.js
+  "$ui"/*.{css,html,js,ts} "$tests"/*.js "${others[@]}"
 tsc --project "$tests"
-eslint --config "$tests/eslint.config.js" "$ui"/*.js "$tests"/*.js
+eslint --config "$tests/eslint.config.js" "$ui"/*.js "$tests"/*.js "${others[@]}"

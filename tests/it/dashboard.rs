@@ -11,17 +11,22 @@ const SMALL: &[&str] = &["--storage", "memory", "--ring-size", "16"];
 /// Builds the command that runs a scenario against a node. Returns `None` if a required tool is
 /// missing.
 fn scenario(name: &str, node: &Node) -> Option<Command> {
+    scenario_at(name, &format!("http://{}", node.http))
+}
+
+/// Like [`scenario`], for the page at `url`.
+pub(crate) fn scenario_at(name: &str, url: &str) -> Option<Command> {
     tool("chromium")?;
     tool("npm")?;
     let scripts = root().join("tests/dashboard");
     succeeds(&mut Command::new(scripts.join("install.sh")));
     let mut command = tool("node")?;
     command.arg(scripts.join(name).with_extension("js"));
-    command.arg(format!("http://{}", node.http));
+    command.arg(url);
     Some(command)
 }
 
-fn succeeds(command: &mut Command) {
+pub(crate) fn succeeds(command: &mut Command) {
     let output = finish(command);
     assert!(output.status.success(), "{}", text(&output));
 }

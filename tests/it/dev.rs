@@ -2,6 +2,7 @@
 //! files behind when it exits.
 
 mod languages;
+mod web;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -128,13 +129,18 @@ fn target() -> PathBuf {
     root().join("target/test-guests")
 }
 
-/// Creates a counter guest project. It uses the repository's lock file, whose dependencies are
-/// already compiled.
+/// Creates a counter guest project.
 fn project(folder: &Path, name: &str) -> PathBuf {
+    project_from("counter", folder, name)
+}
+
+/// Creates a guest project. It uses the repository's lock file, whose dependencies are already
+/// compiled.
+fn project_from(template: &str, folder: &Path, name: &str) -> PathBuf {
     let made = finish(
         command()
             .current_dir(folder)
-            .args(["new", name, "--template", "counter"]),
+            .args(["new", name, "--template", template]),
     );
     assert!(made.status.success(), "{}", text(&made));
     let project = folder.join(name);

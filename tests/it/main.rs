@@ -59,3 +59,4 @@ mod swap;
 mod tls;
 mod tools;
 mod tutorials;
+mod web;

@@ -111,6 +111,11 @@ fn the_shell_commands_in_the_strong_service_tutorial_work() {
 }
 
 #[test]
+fn commands_in_the_web_application_guide_work_when_pasted() {
+    paste(&[INSTALL], &["host/docs/guides/web-apps.md"]);
+}
+
+#[test]
 fn commands_on_the_access_control_manual_page_work_when_pasted() {
     let setup = [
         INSTALL,

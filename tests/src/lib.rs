@@ -27,6 +27,7 @@ mod network;
 mod node;
 mod redis_server;
 pub mod resp;
+pub mod site;
 mod web;
 pub mod workload;
 

@@ -17,14 +17,14 @@ use crate::resp::{Client, Protocol};
 use crate::web::{self, Answer, Events, Pending};
 use crate::{PATIENCE, clean, compiled, eventually, faulty_host, host, run, signal, text};
 
-/// Finds three consecutive free ports and returns the first. They are below the ephemeral range, so
+/// Finds four consecutive free ports and returns the first. They are below the ephemeral range, so
 /// the kernel does not reassign them while their node is down.
 fn free_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
-        let port = 20_000 + TAKEN.fetch_add(3, Ordering::Relaxed) % 12_000;
-        if (port..port + 3).all(free) {
+        let port = 20_000 + TAKEN.fetch_add(4, Ordering::Relaxed) % 12_000;
+        if (port..port + 4).all(free) {
             return port;
         }
     }
@@ -133,7 +133,7 @@ impl Starter {
         self
     }
 
-    /// Picks three consecutive free ports and returns the first. Use it when a node's addresses
+    /// Picks four consecutive free ports and returns the first. Use it when a node's addresses
     /// must be known before the node starts.
     pub fn reserve_ports() -> u16 {
         free_port()

@@ -30,7 +30,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
             "admin"
         }
         (_, "services", "quota") => "admin",
-        ("GET", "services", "dead-letters") => "deploy",
+        ("GET", "services", "dead-letters" | "secrets") => "deploy",
         ("GET", ..) => "read",
         ("POST", "services", "{command}") => "write",
         (_, "services", _) => "deploy",

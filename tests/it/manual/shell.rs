@@ -14,7 +14,7 @@ use tests::{PATIENCE, Starter, arg};
 
 use super::transcript::{self, Step};
 
-/// The ports that the manual uses. Each node has three consecutive ports, and each node's first
+/// The ports that the manual uses. Each node has four consecutive ports, and each node's first
 /// port is ten above the previous node's.
 const DOCUMENTED_PORTS: RangeInclusive<u16> = 7379..=7499;
 
@@ -118,7 +118,7 @@ impl Shell {
 
     fn real_port(&mut self, documented: u16) -> u16 {
         let offset = (documented - DOCUMENTED_PORTS.start()) % 10;
-        assert!(offset < 3, "{documented} is not a port of a node");
+        assert!(offset < 4, "{documented} is not a port of a node");
         let first = self.ports.entry(documented - offset);
         *first.or_insert_with(Starter::reserve_ports) + offset
     }

@@ -1,0 +1,37 @@
+//! `host new --template web` under `host dev`.
+
+use std::fs;
+
+use tests::site::Site;
+use tests::{arg, eventually};
+
+use super::{Dev, project_from};
+use crate::dashboard::{scenario_at, succeeds};
+
+#[test]
+fn the_web_template_has_a_page_with_sign_in_that_reloads_when_it_is_saved() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = project_from("web", folder.path(), "notes");
+    let dev = Dev::start(&[arg(&project), "--port", "0"]);
+    dev.nodes();
+    let said = dev.said();
+    let url = said.lines().find_map(|line| line.strip_prefix("web "));
+    let site = Site::at(url.expect("the URL is printed").trim());
+    if let Some(mut command) = scenario_at("notes", &site.url) {
+        succeeds(&mut command);
+    }
+
+    let credentials = r#"{"name": "grace", "password": "secret"}"#;
+    let token = site.send("POST /api/sign-up", credentials).json();
+    let grace = site.signed_in(token.as_str().unwrap());
+    assert_eq!(grace.send("POST /api/notes", r#""tea""#).status, 200);
+
+    let page = project.join("static/index.html");
+    let edited = fs::read_to_string(&page)
+        .unwrap()
+        .replace("<h1>", "<h1>My ");
+    fs::write(page, edited).unwrap();
+    let is_reloaded = || site.get("/").text.contains("<h1>My notes");
+    eventually("the edited page", || is_reloaded().then_some(()));
+    assert_eq!(grace.get("/api/notes").json()[0]["text"], "tea");
+}

@@ -1,0 +1,189 @@
+//! The conduit example on a cluster, and its page in Chromium. Its own tests cover each route.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use serde_json::{Value, json};
+use tests::site::{Response, Site};
+use tests::{Cluster, Starter, arg, eventually, guest};
+
+use super::host;
+use crate::dashboard::{scenario_at, succeeds};
+use crate::strong::{await_in_sync, in_memory};
+
+fn register(site: &Site, username: &str, email: &str) -> Response {
+    let user = json!({"user": {"username": username, "email": email, "password": "a password"}});
+    site.send("POST /api/users", &user.to_string())
+}
+
+fn token_of(response: &Response) -> String {
+    assert_eq!(response.status, 201, "{response:?}");
+    response.json()["user"]["token"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+fn three_nodes() -> Cluster {
+    let cluster = Cluster::of(3, &["--vnode", arg(&guest("conduit")), "--ring-size", "16"]);
+    cluster.seated();
+    await_in_sync(&cluster);
+    cluster
+}
+
+#[test]
+fn concurrent_sign_ups_on_all_nodes_get_a_name_or_an_email_once() {
+    let cluster = three_nodes();
+    let sites = Vec::from_iter(cluster.nodes().map(Site::of));
+    let attempt = |nth: usize| match nth % 2 {
+        0 => register(
+            &sites[nth % 3],
+            ["ada", "ADA"][nth / 2 % 2],
+            &format!("{nth}@example.com"),
+        ),
+        _ => register(&sites[nth % 3], &format!("user{nth}"), "Bob@example.com"),
+    };
+    let responses = std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..24).map(|nth| scope.spawn(move || attempt(nth))));
+        Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap()))
+    });
+    let (created, refused): (Vec<_>, Vec<_>) = responses.iter().partition(|one| one.status == 201);
+    assert!(
+        created.len() == 2 && refused.iter().all(|one| one.status == 422),
+        "{responses:?}"
+    );
+    for site in &sites {
+        assert_eq!(
+            site.signed_in(&token_of(created[0]))
+                .get("/api/user")
+                .status,
+            200
+        );
+    }
+}
+
+/// Sends a request until it succeeds, moving on to the next node after each failure.
+fn persist(sites: &[Site], key: &str, request: &str, body: &Value) -> Value {
+    let mut sites = sites.iter().cycle();
+    eventually(request, || {
+        let response = sites
+            .next()?
+            .with("idempotency-key", key)
+            .try_send(request, &body.to_string())?;
+        assert!(
+            response.status < 300 || response.status > 502,
+            "{request}: {response:?}"
+        );
+        (response.status < 300).then(|| response.json())
+    })
+}
+
+#[test]
+fn a_repeated_sign_up_with_an_idempotency_key_gets_its_first_answer() {
+    let node =
+        Starter::new(&[&["--vnode", arg(&guest("conduit"))], &in_memory()[..]].concat()).start();
+    let site = Site::of(&node).with("idempotency-key", "k");
+    let [first, second] = [(); 2].map(|()| register(&site, "ada", "ada@example.com"));
+    assert_eq!((first.status, &first.text), (201, &second.text));
+}
+
+#[test]
+fn no_article_or_comment_is_lost_or_doubled_through_a_kill_and_a_rollout() {
+    let mut cluster = three_nodes();
+    let sites = Vec::from_iter(cluster.nodes().map(Site::of));
+    let (is_over, written) = (AtomicBool::new(false), [(); 3].map(|()| AtomicU64::new(0)));
+    let write = |nth: usize| {
+        let token = token_of(&register(
+            &sites[0],
+            &format!("user{nth}"),
+            &format!("{nth}@example.com"),
+        ));
+        let mut sites = Vec::from_iter(sites.iter().map(|site| site.signed_in(&token)));
+        sites.rotate_left(nth);
+        let mut slugs = Vec::new();
+        while !is_over.load(Relaxed) {
+            let key = slugs.len();
+            let draft = json!({"article": {"title": "A", "description": "B", "body": "C", "tagList": ["all"]}});
+            let article = persist(
+                &sites,
+                &format!("article {key}"),
+                "POST /api/articles",
+                &draft,
+            );
+            let slug = article["article"]["slug"].as_str().unwrap().to_owned();
+            let (comment, body) = (
+                format!("POST /api/articles/{slug}/comments"),
+                json!({"comment": {"body": "D"}}),
+            );
+            persist(&sites, &format!("comment {key}"), &comment, &body);
+            slugs.push(slug);
+            written[nth].fetch_add(1, Relaxed);
+        }
+        slugs
+    };
+    let slugs = std::thread::scope(|scope| {
+        let writers = Vec::from_iter((0..3).map(|nth| scope.spawn(move || write(nth))));
+        let progress = || {
+            for (count, writer) in written.iter().zip(&writers) {
+                let before = count.load(Relaxed);
+                eventually("more articles", || {
+                    (count.load(Relaxed) > before + 3 || writer.is_finished()).then_some(())
+                });
+            }
+        };
+        progress();
+        cluster.kill(2);
+        progress();
+        cluster.restart(2);
+        await_in_sync(&cluster);
+        let page = cluster.folder().join("page");
+        std::fs::create_dir(&page)
+            .and_then(|()| std::fs::write(page.join("new.txt"), "new"))
+            .unwrap();
+        let (file, page) = (guest("conduit"), arg(&page));
+        host(
+            cluster.node(1),
+            &format!(
+                "guest upgrade {} --static {page} --service conduit --soak 200ms --wait",
+                arg(&file)
+            ),
+        );
+        progress();
+        is_over.store(true, Relaxed);
+        Vec::from_iter(
+            writers
+                .into_iter()
+                .flat_map(|writer| writer.join().unwrap()),
+        )
+    });
+
+    let site = Site::of(cluster.node(2));
+    assert_eq!(
+        cluster
+            .node(1)
+            .json("/v1/services/conduit/rollouts/current")["state"],
+        "done"
+    );
+    assert_eq!(site.get("/new.txt").text, "new");
+    for list in ["/api/articles", "/api/articles?tag=all"] {
+        eventually(list, || {
+            (site.get(list).json()["articlesCount"] == slugs.len()).then_some(())
+        });
+    }
+    for slug in &slugs {
+        let comments = site.get(&format!("/api/articles/{slug}/comments")).json();
+        assert_eq!(
+            comments["comments"].as_array().map(Vec::len),
+            Some(1),
+            "{slug}"
+        );
+    }
+}
+
+#[test]
+fn the_page_signs_up_publishes_and_shows_markup_as_text() {
+    let node =
+        Starter::new(&[&["--vnode", arg(&guest("conduit"))], &in_memory()[..]].concat()).start();
+    if let Some(mut command) = scenario_at("conduit", &Site::of(&node).url) {
+        succeeds(&mut command);
+    }
+}
