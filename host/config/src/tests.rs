@@ -115,7 +115,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
         ("name", _) => ["a", "node1@127.0.0.1", "node@[::1]:7381"],
         ("advertise", _) => ["a.example:1", "[::1]:2", "10.0.0.1:3"],
         ("limits.key_bytes_max", _) => ["1B", "1KiB", "5KiB"],
-        ("limits.value_bytes_max", _) => ["8KiB", "1MiB", "2MiB"],
+        ("limits.value_bytes_max" | "web_body_bytes_max", _) => ["8KiB", "1MiB", "2MiB"],
         ("limits.reply_bytes_max" | "cache_bytes" | "memory_max" | "memory_per_vnode", _) => {
             ["3MiB", "4MiB", "1GiB"]
         }

@@ -346,10 +346,8 @@ mod tests {
                 if file.path == "Cargo.toml" {
                     let manifest: toml::Table = text.parse().unwrap();
                     assert_eq!(manifest["package"]["name"].as_str(), Some("my-guest"));
-                    assert_eq!(
-                        manifest["dependencies"]["guest-sdk"].as_str(),
-                        Some("0.1.0")
-                    );
+                    let sdk = &manifest["dependencies"]["guest-sdk"];
+                    assert_eq!(sdk.get("version").unwrap_or(sdk).as_str(), Some("0.1.0"));
                 }
             }
         }

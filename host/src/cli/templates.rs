@@ -143,7 +143,7 @@ mod tests {
             for rest in file.text.split("{{").skip(1) {
                 let word = rest.split("}}").next().unwrap();
                 assert!(
-                    ["name", "crate", "sdk"].contains(&word),
+                    ["name", "crate", "sdk", "sdk-app"].contains(&word),
                     "{}: {word}",
                     file.path
                 );
