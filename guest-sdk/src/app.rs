@@ -53,7 +53,7 @@ use crate::{Error, Reply, Result};
 pub mod prelude {
     pub use super::{App, Entity};
     pub use crate::procedure::{Pending, join, join_all};
-    pub use crate::table::{AnyIndex, Index, Record, Table};
+    pub use crate::table::{AnyIndex, Index, Page, Record, Table};
     pub use crate::web::{Request, Response};
     pub use crate::{Error, Result, config, context, effects, identity, log, store};
     pub use crate::{app, entity, procedures, record, routes};

@@ -35,6 +35,11 @@ impl Mount {
                  without a scheme or a port"
             ));
         }
+        if !text.is_empty() && !text.contains(['.', '/']) {
+            return Err(format!(
+                "write /{text} for a path prefix, or {text}/ for a host name"
+            ));
+        }
         let host = (!host.is_empty()).then(|| host.to_ascii_lowercase());
         Ok(Mount { host, prefix })
     }
@@ -79,7 +84,15 @@ mod tests {
         assert_eq!(mount.strip("shop.example", &["v10"]), None);
         assert_eq!(mount.strip("other", &["v1"]), None);
         assert_eq!(Mount::parse("/"), Mount::parse(""));
-        for text in ["https://a/b", "a:80", "/a//b", "/..", "/_vnode", "/{a}"] {
+        for text in [
+            "https://a/b",
+            "a:80",
+            "/a//b",
+            "/..",
+            "/_vnode",
+            "/{a}",
+            "shop",
+        ] {
             assert!(Mount::parse(text).is_err(), "{text}");
         }
     }

@@ -147,7 +147,7 @@ impl Refusal {
 pub(crate) fn json_response(status: StatusCode, body: &serde_json::Value) -> Response {
     let mut response = Response::new(serde_json::to_vec(body).unwrap_or_default().into());
     *response.status_mut() = status;
-    let json = HeaderValue::from_static("application/json");
+    let json = HeaderValue::from_static("application/json; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
 }

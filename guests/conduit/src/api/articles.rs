@@ -18,7 +18,7 @@ pub(crate) async fn list(request: Request) -> Result<Response> {
     let Filters { tag, author, favorited } = request.query()?;
     let (author, favorited) = join(id_of(author), id_of(favorited)).await?;
     let lists = [
-        tag.as_deref().map(List::of_tag),
+        tag.as_deref().filter(|tag| !tag.is_empty()).map(List::of_tag),
         author.map(List::of_author),
         favorited.map(List::favorites_of),
     ];

@@ -55,6 +55,8 @@ pub(crate) async fn update(request: Request) -> Result<Response> {
         change: Change,
     }
     let Update { password, change } = unwrap(&request, "user")?;
+    // A settings form sends a blank password to keep the old one.
+    let password = password.filter(|password| !password.is_empty());
     let hash = join_all(password.map(identity::hash_password)).await?.pop();
     let account = Accounts.change_account(change, hash).await?;
     account.await_profile().await?;

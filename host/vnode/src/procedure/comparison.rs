@@ -182,10 +182,13 @@ fn distance(one: &Step, other: &Step) -> Distance {
 fn describe(step: &Step, other: &Step) -> String {
     let text = match step {
         Step::Waiting(calls) => {
-            format!(
-                "by calling {}",
-                Vec::from_iter(calls.iter().map(name_of)).join(", ")
-            )
+            let names = |calls: &[Call]| Vec::from_iter(calls.iter().map(name_of)).join(", ");
+            match other {
+                Step::Waiting(others) if names(others) == names(calls) => {
+                    format!("by calling {} with its own arguments", names(calls))
+                }
+                _ => format!("by calling {}", names(calls)),
+            }
         }
         Step::Replied(reply) if reply.starts_with(b"-") => {
             let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
@@ -224,7 +227,15 @@ fn name_of(call: &Call) -> &str {
 /// The names of the fields in a step's result, at any depth.
 fn fields_of(step: &Step) -> BTreeSet<String> {
     let json = match step {
-        Step::Waiting(_) => None,
+        Step::Waiting(calls) => {
+            let args = calls.iter().flat_map(|call| match call {
+                Call::Command(invocation) => invocation.args.as_slice(),
+                _ => &[],
+            });
+            Some(Json::Array(
+                args.flat_map(|arg| serde_json::from_slice(arg)).collect(),
+            ))
+        }
         Step::Replied(reply) => {
             (Value::parse(reply, &ReplyLimits::default()).ok()).map(|one| one.to_json())
         }
