@@ -163,6 +163,19 @@ fn lists_and_feeds_are_filtered_paged_and_newest_first() {
 }
 
 #[test]
+fn a_feed_is_complete_when_one_author_fills_its_page() {
+    let (mut site, tokens) = Site::new();
+    for (name, token) in ["ada", "bob", "eve"].iter().zip(&tokens) {
+        site.ok(&tokens[2], &format!("POST /profiles/{name}/follow"));
+        site.publish(token, "0", &[]);
+    }
+    for title in ["1", "2", "3", "4", "5", "6", "7"] {
+        site.publish(&tokens[0], title, &[]);
+    }
+    assert_eq!(site.titles(&tokens[2], "/articles/feed?limit=6"), ("765432".into(), 10));
+}
+
+#[test]
 fn a_deleted_article_leaves_nothing_behind() {
     let (mut site, [ada, bob, _]) = Site::new();
     site.publish(&ada, "Stays", &[]);

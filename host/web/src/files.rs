@@ -64,7 +64,7 @@ pub(crate) async fn respond(
     if compressed.is_some() {
         set(header::CONTENT_ENCODING, "gzip");
     }
-    *response.body_mut() = compressed.unwrap_or_else(|| file.content.clone()).into();
+    *response.body_mut() = compressed.unwrap_or_else(|| file.content.clone());
     response
 }
 

@@ -34,8 +34,9 @@ const WINDOW_BYTES: u32 = 256 << 10;
 const IDLE_FOR: Duration = Duration::from_secs(60);
 /// The rate at which a client must read a long response, in bytes per second.
 const READ_RATE_MIN: u64 = 16 << 10;
-/// The number of consecutive connections that go to one executor, where they share its passes.
-const GROUP_SIZE: usize = 64;
+/// The number of consecutive connections that go to one executor, where they share its passes. It
+/// is small because a route's own work usually outweighs what sharing saves.
+const GROUP_SIZE: usize = 4;
 
 /// Serves connections until `stop` completes, and then waits for their requests in progress.
 pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Output = ()>) {

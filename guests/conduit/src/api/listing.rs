@@ -1,7 +1,7 @@
 //! Pages of articles. A page costs the same however many articles there are: the lists give its
 //! entries, and then each author gives its articles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use guest_sdk::app::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -65,10 +65,20 @@ pub(super) async fn in_all(lists: Vec<List>, paging: Paging) -> Result<Listing> 
 
 /// A page of the articles that are in one of several lists, which have none in common.
 pub(super) async fn in_any(lists: Vec<List>, paging: Paging) -> Result<Listing> {
+    // Most lists add little to the page, so first ask each for twice its share.
     let depth = paging.offset + paging.limit;
-    let listings = join_all(lists.iter().map(|list| list.entries(0, depth))).await?;
-    let count = listings.iter().map(|listing| listing.count).sum();
-    Ok(paging.apply(listings.into_iter().flat_map(|listing| listing.entries).collect(), count))
+    let share = (2 * depth).div_ceil(lists.len().max(1) as u32).min(depth);
+    let heads = join_all(lists.iter().map(|list| list.entries(0, share))).await?;
+    let count = heads.iter().map(|head| head.count).sum();
+    let mut entries = BTreeSet::from_iter(heads.iter().flat_map(|head| &head.entries).copied());
+    let oldest = entries.iter().rev().nth(depth.saturating_sub(1) as usize).copied();
+    let has_more = |head: &Listing| {
+        share < depth && head.count > share.into() && head.entries.last().copied() > oldest
+    };
+    let longer = lists.iter().zip(&heads).filter(|(_, head)| has_more(head));
+    let longer = join_all(longer.map(|(list, _)| list.entries(0, depth))).await?;
+    entries.extend(longer.into_iter().flat_map(|listing| listing.entries));
+    Ok(paging.apply(entries.into_iter().collect(), count))
 }
 
 /// Fetches the articles of a page, with one call for each author.

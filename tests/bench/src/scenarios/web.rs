@@ -82,7 +82,7 @@ fn conduit(bench: &Bench, authors: u64, each: u64) {
         };
         (peer, blog)
     });
-    let load = bench.load(1, authors * each);
+    let load = bench.load(1, authors * each).connections(128);
     for (name, line, body) in REQUESTS {
         bench
             .row(&format!("{name}, {} articles", load.keys), |build| {
