@@ -148,10 +148,13 @@ impl Nodes {
         let is_new = |file: std::fs::DirEntry| !self.cache.join(file.file_name()).exists();
         if self.len() == 1 && cache.read_dir().expect("a cache").flatten().any(is_new) {
             // Stop the node before copying its cache, because a running node may still write to it.
-            // The restart also keeps the compiler's memory out of the node's measured memory.
+            // Then start over, so that neither the compiler's memory nor a store that was reopened
+            // makes this run differ from later ones.
             self.stop("TERM");
             tests::copy(&cache, &self.cache);
-            self.nodes.push(self.launch(0, &[]));
+            std::fs::remove_dir_all(self.data(0)).expect("the data is removed");
+            drop(std::fs::remove_file(self.data(0).with_extension("member")));
+            self.add(commit.is_some());
         }
     }
 
