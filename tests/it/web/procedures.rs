@@ -198,9 +198,9 @@ fn every_call_applies_once_through_a_failover() {
     std::thread::scope(|scope| {
         let clients = Vec::from_iter((0..12).map(|name| scope.spawn(move || count_up(name))));
         let progress = |cluster: &Cluster| {
-            for name in 0..12 {
+            for (name, client) in clients.iter().enumerate() {
                 let count = || retry(cluster.node(1), &format!("desk.COUNT c{name}")).int();
-                let (before, has_failed) = (count(), || clients[name].is_finished());
+                let (before, has_failed) = (count(), || client.is_finished());
                 eventually("progress", || {
                     (count() > before + 8 || has_failed()).then_some(())
                 });

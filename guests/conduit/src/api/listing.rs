@@ -67,7 +67,7 @@ pub(super) async fn in_all(lists: Vec<List>, paging: Paging) -> Result<Listing> 
 pub(super) async fn in_any(lists: Vec<List>, paging: Paging) -> Result<Listing> {
     // Most lists add little to the page, so first ask each for twice its share.
     let depth = paging.offset + paging.limit;
-    let share = (2 * depth).div_ceil(lists.len().max(1) as u32).min(depth);
+    let share = (2 * depth).div_ceil(lists.len().max(1).try_into().unwrap_or(u32::MAX)).min(depth);
     let heads = join_all(lists.iter().map(|list| list.entries(0, share))).await?;
     let count = heads.iter().map(|head| head.count).sum();
     let mut entries = BTreeSet::from_iter(heads.iter().flat_map(|head| &head.entries).copied());
