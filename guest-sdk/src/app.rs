@@ -141,8 +141,8 @@ impl App {
         App { files, ..self }
     }
 
-    /// The HTTP statuses of further error codes, such as `("SOLDOUT", 410)`. A code without one gets
-    /// 400, except that `ERR` counts as an internal error.
+    /// The HTTP statuses of further error codes, such as `("SOLDOUT", 410)`. A code without one
+    /// gets 400, except that `ERR` counts as an internal error.
     pub const fn statuses(self, statuses: &'static [(&'static str, u16)]) -> App {
         App { statuses, ..self }
     }

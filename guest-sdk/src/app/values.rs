@@ -1,7 +1,8 @@
 //! How typed values travel as the arguments and replies of commands.
 //!
-//! An argument is JSON, except that a string is its bare text. A reply that a client may see is made
-//! of RESP values. One that stays inside the service is JSON in a verbatim string, which is faster.
+//! An argument is JSON, except that a string is its bare text. A reply that a client may see is
+//! made of RESP values. One that stays inside the service is JSON in a verbatim string, which is
+//! faster.
 
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserializer, Serialize};

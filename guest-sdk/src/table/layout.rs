@@ -1,5 +1,5 @@
-//! The rows of a table. All are private rows, whose keys start with the entity's key and the table's
-//! name. tests/tables.txt pins the bytes.
+//! The rows of a table. All are private rows, whose keys start with the entity's key and the
+//! table's name. tests/tables.txt pins the bytes.
 //!
 //! | Rest of the key | Value |
 //! |---|---|

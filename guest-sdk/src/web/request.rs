@@ -49,7 +49,8 @@ impl Request {
         super::header(&self.0.headers, name)
     }
 
-    /// The value of a cookie, as [`Response::with_cookie`](super::Response::with_cookie) has set it.
+    /// The value of a cookie, as [`Response::with_cookie`](super::Response::with_cookie) has set
+    /// it.
     pub fn cookie(&self, name: &str) -> Option<String> {
         let lines = self
             .0

@@ -1,5 +1,5 @@
-//! The controls that an operator has over a running service: pausing its effects, its quota, its web
-//! settings and its secrets.
+//! The controls that an operator has over a running service: pausing its effects, its quota, its
+//! web settings and its secrets.
 
 use vnode_cluster::features::FeatureLevel;
 use vnode_ring::map::extension::Extension;

@@ -314,7 +314,8 @@ pub(super) async fn control_rollout(
             .rollouts()
             .acknowledge_rollback(service.name(), id)
             .await;
-        // While older members keep the acknowledgement from being stored, keys can still be restored.
+        // While older members keep the acknowledgement from being stored, keys can still be
+        // restored.
         acknowledged.or_else(|error| {
             if restore {
                 Ok(())
