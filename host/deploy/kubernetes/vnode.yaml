@@ -23,6 +23,7 @@ spec:
   ports:
     - {name: resp, port: 7379, targetPort: resp}
     - {name: http, port: 7380, targetPort: http}
+    - {name: web, port: 7382, targetPort: web}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -89,6 +90,7 @@ spec:
             - {name: resp, containerPort: 7379}
             - {name: http, containerPort: 7380}
             - {name: peer, containerPort: 7381}
+            - {name: web, containerPort: 7382}
           # The node keeps serving until the Service has stopped sending it clients.
           lifecycle:
             preStop:
