@@ -21,14 +21,16 @@ impl<R: Record> Table<R> {
     /// `CONFLICT` if the index is unique and two records have the same value.
     pub fn fill_indexes(&self) -> Result<bool> {
         let mut header = self.layout.read_header()?;
-        if let Some(name) = self.maintain(&mut header)? {
+        let blocked = self.maintain(&mut header)?;
+        // The header must match the entries even if the command ignores the error.
+        self.layout.write_header(&header)?;
+        if let Some(name) = blocked {
             let why = format!(
                 "two records of {} have the same {name}; delete one",
                 R::TABLE
             );
             return Err(Error::conflict(why));
         }
-        self.layout.write_header(&header)?;
         Ok(header.dropped.is_empty() && header.indexes.iter().all(|one| one.lacks_from.is_none()))
     }
 
