@@ -27,7 +27,7 @@ async function act(action) {
   try {
     await action();
     const notes = isSignedIn() ? await api('GET', 'notes') : [];
-    /** @param {{text: string}} note */
+    /** @param {Record<string, string>} note */
     const item = ({ text }) => Object.assign(document.createElement('li'), { textContent: text });
     byId('notes').replaceChildren(...notes.map(item));
     byId('error').textContent = '';
