@@ -24,7 +24,7 @@ fn the_web_template_has_a_page_with_sign_in_that_reloads_when_it_is_saved() {
     let credentials = r#"{"name": "grace", "password": "secret"}"#;
     let token = site.send("POST /api/sign-up", credentials).json();
     let grace = site.signed_in(token.as_str().unwrap());
-    assert_eq!(grace.send("POST /api/notes", r#""tea""#).status, 200);
+    assert_eq!(grace.send("POST /api/notes", r#""tea""#).status, 201);
 
     let page = project.join("static/index.html");
     let edited = fs::read_to_string(&page)
