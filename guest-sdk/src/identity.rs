@@ -101,7 +101,7 @@ pub fn hmac(secret: &str, message: impl AsRef<[u8]>) -> Pending<Vec<u8>> {
     )
 }
 
-/// Whether `mac` is the [`hmac`] of a message. The comparison takes constant time.
+/// Whether `mac` is the [`hmac()`] of a message. The comparison takes constant time.
 pub fn verify_hmac(
     secret: &str,
     message: impl AsRef<[u8]>,

@@ -1,4 +1,4 @@
-//! The macros that declare an application; [`crate::app`] has an example of them together.
+//! The macros that declare an application; [`mod@crate::app`] has an example of them all.
 
 /// Defines and exports a strong service that consists of an [`App`](crate::app::App).
 ///
