@@ -16,8 +16,7 @@ VOLUME /data
 ENV VNODE_DATA=/data/node \
     VNODE_RESP=0.0.0.0:7379 \
     VNODE_HTTP=0.0.0.0:7380 \
-    VNODE_PEER=127.0.0.1:7381 \
-    VNODE_WEB=0.0.0.0:7382
+    VNODE_PEER=127.0.0.1:7381
 EXPOSE 7379 7380 7381 7382
 # This asks /readyz, which needs neither TLS nor credentials.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s \

@@ -76,6 +76,7 @@ spec:
             - --vnode=kv
             - --name=$(POD_NAME)
             - --peer=0.0.0.0:7381
+            - --web=0.0.0.0:7382
             - --advertise=$(POD_IP):7381
             - --join=vnode-0.vnode:7381,vnode-1.vnode:7381,vnode-2.vnode:7381
             - --auto-commit
