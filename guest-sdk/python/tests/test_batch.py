@@ -10,6 +10,7 @@ import pytest
 
 from vnode import OK, Error, Key, Reply, _ambient, _batch, effects, store
 from vnode._command import Command, Kind
+from vnode._resp import resp
 
 NOW = 5000
 ABSENT, UNSENT, DEFERRED = b"\0", b"\2", b"\2"
@@ -108,9 +109,7 @@ def test_an_exception_becomes_an_error_with_its_source_location() -> None:
 
 def test_replies_are_resp3() -> None:
     reply: Reply = {"é": (1.5, -3, 2**63, [])}
-    assert (
-        _batch.resp(reply) == b"%%1\r\n$2\r\n\xc3\xa9\r\n*4\r\n,1.5\r\n:-3\r\n(%d\r\n*0\r\n" % 2**63
-    )
+    assert resp(reply) == b"%%1\r\n$2\r\n\xc3\xa9\r\n*4\r\n,1.5\r\n:-3\r\n(%d\r\n*0\r\n" % 2**63
     assert b"a command cannot return set" in run(lambda key: {1})  # type: ignore[arg-type,return-value]
 
 

@@ -9,20 +9,37 @@
         return count
 
 Keep state in the store. One interpreter serves many vnodes, and may restart between two commands.
+`vnode.app` adds entities, procedures, routes and workflows.
 """
 
 from . import config, effects, log, store
 from ._runtime import caller, now_ms
 from ._service import Service
-from ._values import OK, Error, Key, Reply, Status
+from ._values import (
+    OK,
+    Conflict,
+    Error,
+    Forbidden,
+    Invalid,
+    Key,
+    NotFound,
+    Reply,
+    Status,
+    Unauthorized,
+)
 
 __all__ = [
     "OK",
+    "Conflict",
     "Error",
+    "Forbidden",
+    "Invalid",
     "Key",
+    "NotFound",
     "Reply",
     "Service",
     "Status",
+    "Unauthorized",
     "caller",
     "config",
     "effects",

@@ -4,8 +4,11 @@ A guarded rollout runs each command twice and compares the results, so they must
 what the interpreter ran before, nor on which commands share a batch.
 """
 
+import os
 import random
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from . import _runtime
@@ -51,8 +54,21 @@ def _time() -> float:
 
 def _sleep(seconds: Any, /) -> None:
     if _runtime.transaction is not IDLE:
-        raise RuntimeError("a command cannot sleep; use effects.set_timer or effects.wait")
+        raise RuntimeError(
+            "a guest cannot sleep; use effects.set_timer, effects.wait or a workflow"
+        )
     _real_sleep(seconds)
+
+
+@contextmanager
+def entropy(source: Callable[[int], bytes]) -> Iterator[None]:
+    """Makes `os.urandom`, and with it `secrets` and `uuid`, draw from `source`."""
+    before = os.urandom
+    vars(os)["urandom"] = vars(random)["_urandom"] = source
+    try:
+        yield
+    finally:
+        vars(os)["urandom"] = vars(random)["_urandom"] = before
 
 
 def install() -> None:

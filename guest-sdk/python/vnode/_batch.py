@@ -7,8 +7,8 @@ from typing import NoReturn
 from . import _runtime
 from ._command import Command
 from ._failure import as_error
+from ._resp import resp
 from ._runtime import IDLE, Lifetime
-from ._values import INT_MAX, INT_MIN, Reply, Status, not_a_reply
 
 # Time, seed, command and number of arguments. Request id, partition and replica are skipped.
 _HEAD = Struct("<QQ11xHH")
@@ -65,6 +65,8 @@ class _Frame:
         # The flag outlasts a bare `except:` in the command.
         self.deferred = True
         raise _Deferred
+
+    context = extended
 
     def effects(self) -> bytes:
         out = _OK.pack(len(self.writes))
@@ -127,24 +129,3 @@ def _failed(exception: BaseException) -> bytes:
     error = as_error(exception)
     parts = (str(text).encode(errors="replace") for text in (error.code, error.message))
     return _ERROR + b"".join(_U32.pack(len(part)) + part for part in parts)
-
-
-def resp(value: Reply) -> bytes:
-    """Encodes a reply as RESP3."""
-    if isinstance(value, bytes):
-        return b"$%d\r\n%b\r\n" % (len(value), value)
-    if isinstance(value, str):
-        return b"+%b\r\n" % value.encode() if isinstance(value, Status) else resp(value.encode())
-    if value is None:
-        return b"_\r\n"
-    if isinstance(value, bool):
-        return b"#t\r\n" if value else b"#f\r\n"
-    if isinstance(value, int):
-        return (b":%d\r\n" if INT_MIN <= value <= INT_MAX else b"(%d\r\n") % value
-    if isinstance(value, float):
-        return b",%a\r\n" % value
-    if isinstance(value, list | tuple):
-        return b"*%d\r\n%b" % (len(value), b"".join(map(resp, value)))
-    if isinstance(value, dict):
-        return b"%%%d\r\n%b" % (len(value), b"".join(resp(k) + resp(v) for k, v in value.items()))
-    raise not_a_reply(value)

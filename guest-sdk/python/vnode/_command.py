@@ -24,6 +24,10 @@ class Keys(NamedTuple):
     step: int
 
 
+def summary_of(function: Callable[..., object]) -> str:
+    return (inspect.getdoc(function) or "").partition("\n")[0]
+
+
 def _parse_text(word: bytes) -> str:
     try:
         return word.decode()
@@ -61,7 +65,7 @@ class Command:
     ) -> None:
         self.function = function
         self.name = command_name(function)
-        self.summary = (inspect.getdoc(function) or "").partition("\n")[0]
+        self.summary = summary_of(function)
         self.kind = kind
         self.writes = kind == "write"
         self.blind = blind
@@ -69,11 +73,13 @@ class Command:
         self.aggregate = aggregate
         if inspect.iscoroutinefunction(function):
             raise self._invalid("it cannot be async; use effects to do something later")
+        self._read_signature()
 
+    def _read_signature(self) -> None:
         self._parsers: list[Parser] = []
         self._rest: Parser | None = None
         self._required = 0
-        parameters = inspect.signature(function).parameters.values()
+        parameters = inspect.signature(self.function).parameters.values()
         self.syntax = " ".join(map(self._add, parameters))
         self._most = sys.maxsize if self._rest else len(self._parsers)
         self.arity = (self._required + 1) * (1 if self._required == self._most else -1)

@@ -6,14 +6,14 @@ from . import log
 from ._values import Error
 
 # componentize-py mounts each directory of the Python path under its number.
-_SOURCES, _SDK = "/0/", "/1/"
+SOURCES, _SDK = "/0/", "/1/"
 
 
 def as_error(exception: BaseException) -> Error:
     if isinstance(exception, Error):
         return exception
     frames = [(frame.f_code, line) for frame, line in walk_tb(exception.__traceback__)]
-    own = [frame for frame in frames if frame[0].co_filename.startswith(_SOURCES)]
+    own = [frame for frame in frames if frame[0].co_filename.startswith(SOURCES)]
     places = [
         f"{_project_path(code.co_filename)}:{line} in {code.co_name}"
         for code, line in reversed(own or frames)
@@ -27,7 +27,7 @@ def as_error(exception: BaseException) -> Error:
 
 
 def _project_path(mounted: str) -> str:
-    for mount, folder in ((_SOURCES, "src/"), (_SDK, "sdk/")):
+    for mount, folder in ((SOURCES, "src/"), (_SDK, "sdk/")):
         if mounted.startswith(mount):
             return folder + mounted.removeprefix(mount)
     return mounted

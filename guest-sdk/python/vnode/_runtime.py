@@ -1,6 +1,6 @@
 """The SDK's backend interface, implemented for the host's two interfaces and the test kit."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias
 
@@ -20,9 +20,26 @@ class Row(NamedTuple):
 class Call:
     """A command to run later, given as its function or its name, with its arguments."""
 
+    service: str | None = None
+    """The command's service; None for the caller's own."""
+
     def __init__(self, command: Callable[..., object] | str, *args: Data) -> None:
         self.name = command.upper() if isinstance(command, str) else command_name(command)
         self.args = [encode(arg) for arg in args]
+
+
+@dataclass(frozen=True)
+class Secret:
+    """The value of an HTTP header: `prefix`, and the secret that `host secret set` has stored.
+
+    The host fills it in, so the guest never holds it.
+    """
+
+    name: str
+    prefix: str = ""
+
+
+Headers: TypeAlias = Mapping[str, str | Secret]
 
 
 @dataclass(frozen=True)
@@ -35,6 +52,17 @@ class HttpRequest:
     body: bytes
 
 
+def http_request(method: str, url: str, headers: Headers | None, body: Data) -> HttpRequest:
+    """Converts the parts of a request. The bindings would trap on a wrong type."""
+    texts = {}
+    for name, value in (headers or {}).items():
+        if isinstance(value, Secret):
+            texts[f"vnode-secret-{name}"] = f"{value.name} {value.prefix}"
+        else:
+            texts[str(name)] = str(value)
+    return HttpRequest(str(method), str(url), texts, encode(body))
+
+
 @dataclass(frozen=True)
 class Bounds:
     prefix: bytes
@@ -44,12 +72,32 @@ class Bounds:
     limit: int
 
 
+class SignedIn(Protocol):
+    """A user whose token the host has verified."""
+
+    subject: str
+    issuer: str
+    is_own: bool
+    claims: str
+
+
+class Context(Protocol):
+    """The host's interface `request`."""
+
+    def signed_in_user(self) -> SignedIn | None: ...
+    def now_ms(self) -> int: ...
+    def random(self) -> int: ...
+
+
 class Transaction(Protocol):
-    """The host operations available to the running command."""
+    """The host operations available to the running command, procedure or workflow."""
 
-    now_ms: int
-    seed: int
+    @property
+    def now_ms(self) -> int: ...
+    @property
+    def seed(self) -> int: ...
 
+    def context(self) -> Context: ...
     def get(self, key: bytes) -> bytes | None: ...
     def put(self, key: bytes, value: bytes, lifetime: Lifetime) -> None: ...
     def delete(self, key: bytes) -> bool: ...
@@ -66,6 +114,9 @@ class Extended(Protocol):
     def cancel_timer(self, name: bytes) -> None: ...
     def send(self, service: str | None, run: Call) -> None: ...
     def call_http(self, request: HttpRequest, on_response: Call | None) -> None: ...
+    def start_http(self, name: bytes, request: HttpRequest, on_end: Call) -> None: ...
+    def cancel_http(self, name: bytes) -> None: ...
+    def private_prefix(self, key: bytes) -> bytes: ...
     def publish(self, channel: bytes, message: bytes) -> None: ...
     def wait(self, timeout_ms: int) -> None: ...
     def caller(self) -> str | None: ...
@@ -77,7 +128,7 @@ def _outside(*_: object) -> NoReturn:
 
 class _Idle:
     now_ms = seed = 0
-    get = put = delete = extended = _outside
+    get = put = delete = extended = context = _outside
 
 
 IDLE: Transaction = _Idle()
@@ -89,7 +140,10 @@ write_log: Callable[[Level, str], None] = print
 
 
 def now_ms() -> int:
-    """The time of the running command, in milliseconds since 1970."""
+    """When the command or procedure began, in milliseconds since 1970.
+
+    In a workflow, it is the time at which its last step finished.
+    """
     if transaction is IDLE:
         _outside()
     return transaction.now_ms
@@ -98,6 +152,12 @@ def now_ms() -> int:
 def caller() -> str | None:
     """The user who sent the running command. None without users, and for timers and messages."""
     return transaction.extended().caller()
+
+
+def checked_call(run: Call) -> Call:
+    if not isinstance(run, Call):
+        raise TypeError(f"expected Call(command, *args), not {type(run).__name__}")
+    return run
 
 
 def command_name(function: Callable[..., object]) -> str:

@@ -4,6 +4,7 @@ This imports the bindings that componentize-py generates, so it loads only in a 
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
 from componentize_py_types import Err
@@ -12,8 +13,14 @@ from wit_world.imports import caller, config, effects, expiry, log, ranges, stor
 from . import _runtime
 from ._command import Command
 from ._failure import as_error
-from ._runtime import IDLE, Bounds, Call, HttpRequest, Level, Lifetime, Row
-from ._values import INT_MAX, INT_MIN, Error, Reply, Status, not_a_reply
+from ._runtime import IDLE, Bounds, Call, Context, HttpRequest, Level, Lifetime, Row
+from ._values import INT_MAX, INT_MIN, Error, Reply, Status, Verbatim, not_a_reply
+
+# A component has these only if its guest imports the SDK's modules that call them.
+with suppress(ImportError):
+    from wit_world.imports import outbound
+with suppress(ImportError):
+    from wit_world.imports import request as request_context
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -68,6 +75,12 @@ class _Transaction:
     def extended(self) -> "_Transaction":
         return self
 
+    def context(self) -> Context:
+        return request_context
+
+    def private_prefix(self, key: bytes) -> bytes:
+        return _host(ranges.private_prefix, key)
+
     def deadline(self, key: bytes) -> int | None:
         return _host(expiry.deadline, key)
 
@@ -99,12 +112,14 @@ class _Transaction:
         _host(effects.send, service, _invocation(run))
 
     def call_http(self, request: HttpRequest, on_response: Call | None) -> None:
-        headers = list(request.headers.items())
-        _host(
-            effects.call_http,
-            effects.HttpRequest(request.method, request.url, headers, request.body),
-            _invocation(on_response) if on_response else None,
-        )
+        then = None if on_response is None else _invocation(on_response)
+        _host(effects.call_http, _http(request), then)
+
+    def start_http(self, name: bytes, request: HttpRequest, on_end: Call) -> None:
+        _host(outbound.start, name, _http(request), _invocation(on_end))
+
+    def cancel_http(self, name: bytes) -> None:
+        _host(outbound.cancel, name)
 
     def publish(self, channel: bytes, message: bytes) -> None:
         _host(effects.publish, channel, message)
@@ -123,6 +138,11 @@ def _range(bounds: Bounds) -> ranges.Range:
 
 def _invocation(call: Call) -> effects.Invocation:
     return effects.Invocation(call.name, call.args)
+
+
+def _http(request: HttpRequest) -> effects.HttpRequest:
+    headers = list(request.headers.items())
+    return effects.HttpRequest(request.method, request.url, headers, request.body)
 
 
 def _nodes(value: Reply) -> Iterator[types.Node]:
@@ -151,5 +171,7 @@ def _nodes(value: Reply) -> Iterator[types.Node]:
         for key, item in value.items():
             yield from _nodes(key)
             yield from _nodes(item)
+    elif isinstance(value, Verbatim):
+        yield types.Node_Verbatim(("txt", value.text))
     else:
         raise not_a_reply(value)

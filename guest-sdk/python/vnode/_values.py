@@ -1,6 +1,8 @@
 """Keys, replies and errors, and how Python values become bytes."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, TypeAlias
 
 INT_MIN, INT_MAX = -(2**63), 2**63 - 1
@@ -8,7 +10,15 @@ INT_MIN, INT_MAX = -(2**63), 2**63 - 1
 Data: TypeAlias = bytes | str | int | float
 """The types that can be stored or sent. Text is encoded as UTF-8, and numbers in decimal."""
 
-Reply: TypeAlias = Data | Sequence["Reply"] | Mapping[Any, "Reply"] | None
+
+@dataclass(frozen=True, slots=True)
+class Verbatim:
+    """A RESP3 verbatim string, which carries the JSON of an internal command's reply."""
+
+    text: str
+
+
+Reply: TypeAlias = Data | Verbatim | Sequence["Reply"] | Mapping[Any, "Reply"] | None
 """The types that a command may return. Sequences must be lists or tuples, and mappings dicts."""
 
 
@@ -19,6 +29,45 @@ class Error(Exception):
         super().__init__(f"{code} {message}")
         self.message = message
         self.code = code
+
+
+_BY_CODE: dict[str, type["FixedError"]] = {}
+
+
+class FixedError(Error):
+    """The base of errors whose class determines their code."""
+
+    def __init_subclass__(cls, code: str) -> None:
+        cls.code = code
+        _BY_CODE[code] = cls
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, self.code)
+
+
+class Unauthorized(FixedError, code="UNAUTHORIZED"):
+    """The caller must sign in. Its HTTP status is 401."""
+
+
+class Forbidden(FixedError, code="FORBIDDEN"):
+    """The caller may not do this. Its HTTP status is 403."""
+
+
+class NotFound(FixedError, code="NOTFOUND"):
+    """There is no such thing. Its HTTP status is 404."""
+
+
+class Conflict(FixedError, code="CONFLICT"):
+    """The change contradicts what is stored. Its HTTP status is 409."""
+
+
+class Invalid(FixedError, code="INVALID"):
+    """The input is not acceptable. Its HTTP status is 422."""
+
+
+def error_of(code: str, message: str) -> Error:
+    """An error that was received, as an instance of the class of its code."""
+    return _BY_CODE[code](message) if code in _BY_CODE else Error(message, code)
 
 
 class Status(str):
@@ -73,6 +122,13 @@ def unsigned(name: str, number: int) -> int:
     if not isinstance(number, int) or not 0 <= number < 2**64:
         raise ValueError(f"{name} must be an int from 0 to 2**64 - 1, not {number!r}")
     return number
+
+
+def milliseconds(name: str, time: timedelta) -> int:
+    """Converts a duration for the host, rounding up."""
+    if not isinstance(time, timedelta) or time < timedelta(0):
+        raise ValueError(f"{name} must be a timedelta that is not negative, not {time!r}")
+    return -(-time // timedelta(milliseconds=1))
 
 
 def not_a_reply(value: object) -> TypeError:

@@ -4,13 +4,11 @@ Each function but `wait` takes effect only if the command commits, and needs a `
 `{tag}` of the command's first key owns its timers and is the sender of its messages.
 """
 
-from collections.abc import Mapping
-
 from . import _runtime
-from ._runtime import Call, HttpRequest
+from ._runtime import Call, Headers, Secret, checked_call, http_request
 from ._values import Data, encode, unsigned
 
-__all__ = ["Call", "call_http", "cancel_timer", "publish", "send", "set_timer", "wait"]
+__all__ = ["Call", "Secret", "call_http", "cancel_timer", "publish", "send", "set_timer", "wait"]
 
 
 def set_timer(name: Data, run: Call, *, due_ms: int, every_ms: int | None = None) -> None:
@@ -20,7 +18,7 @@ def set_timer(name: Data, run: Call, *, due_ms: int, every_ms: int | None = None
     """
     every_ms = None if every_ms is None else unsigned("every_ms", every_ms)
     _runtime.transaction.extended().set_timer(
-        encode(name), unsigned("due_ms", due_ms), every_ms, _checked(run)
+        encode(name), unsigned("due_ms", due_ms), every_ms, checked_call(run)
     )
 
 
@@ -35,14 +33,15 @@ def send(run: Call, *, service: str | None = None) -> None:
     Its first argument must be its key. Messages from one tag to another run in order, and exactly
     once if both services are strong.
     """
-    _runtime.transaction.extended().send(service, _checked(run))
+    run = checked_call(run)
+    _runtime.transaction.extended().send(service or run.service, run)
 
 
 def call_http(
     method: str,
     url: str,
     *,
-    headers: Mapping[str, str] | None = None,
+    headers: Headers | None = None,
     body: Data = b"",
     on_response: Call | None = None,
 ) -> None:
@@ -50,9 +49,8 @@ def call_http(
 
     `on_response` is a write command of this tag. It gets the status and body as two more arguments.
     """
-    texts = {str(name): str(value) for name, value in (headers or {}).items()}
-    request = HttpRequest(str(method), str(url), texts, encode(body))
-    _runtime.transaction.extended().call_http(request, on_response and _checked(on_response))
+    then = None if on_response is None else checked_call(on_response)
+    _runtime.transaction.extended().call_http(http_request(method, url, headers, body), then)
 
 
 def publish(channel: Data, message: Data) -> None:
@@ -68,9 +66,3 @@ def wait(timeout_ms: int) -> None:
     nothing. So follow it with the reply for a timeout.
     """
     _runtime.transaction.extended().wait(unsigned("timeout_ms", timeout_ms))
-
-
-def _checked(run: Call) -> Call:
-    if not isinstance(run, Call):
-        raise TypeError(f"expected Call(command, *args), not {type(run).__name__}")
-    return run

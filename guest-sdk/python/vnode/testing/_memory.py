@@ -2,18 +2,25 @@
 
 import re
 from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import islice
+from random import Random
+from typing import NamedTuple
 
-from ._command import Command
-from ._runtime import Bounds, Call, HttpRequest, Lifetime, Row
-from ._service import Service
-from ._values import Error
+from .._command import Command
+from .._runtime import Bounds, Call, HttpRequest, Lifetime, Row
+from .._service import Service
+from .._values import Error
 
 _KEY_BYTES_MAX, _VALUE_BYTES_MAX = 4096, 1 << 20
 _PERIOD_MS_MIN = 10
+_PRIVATE = b"\xffprivate"
 
 
 def tag_of(key: bytes) -> bytes:
     """The part of a key that decides where it is stored."""
+    if key.startswith(_PRIVATE):
+        return key[len(_PRIVATE) + 2 :][: int.from_bytes(key[len(_PRIVATE) :][:2])]
     found = re.search(rb"\{([^}]*)\}", key)
     return (found and found[1]) or key
 
@@ -22,6 +29,44 @@ def find_command(service: Service, name: str) -> Command:
     if name not in service.commands:
         raise Error(f"unknown command '{name}'")
     return service.commands[name]
+
+
+@dataclass
+class User:
+    subject: str
+    issuer: str
+    is_own: bool
+    claims: str
+
+
+@dataclass
+class MemoryContext:
+    """The user, time and random numbers of one run. The same seed gives the same numbers."""
+
+    user: User | None
+    time_ms: int
+    seed: int | str
+
+    @cached_property
+    def generator(self) -> Random:
+        return Random(self.seed)
+
+    def signed_in_user(self) -> User | None:
+        return self.user
+
+    def now_ms(self) -> int:
+        return self.time_ms
+
+    def random(self) -> int:
+        return self.generator.getrandbits(64)
+
+
+class Outgoing(NamedTuple):
+    """An HTTP request to send, or with a name and no request, one to cancel."""
+
+    name: bytes | None
+    request: HttpRequest | None
+    then: Call | None
 
 
 @dataclass(frozen=True)
@@ -45,9 +90,14 @@ class MemoryTransaction:
     """Works on a copy of the state, which the kit keeps if the command commits."""
 
     def __init__(
-        self, service: Service, command: Command, args: list[bytes], state: State, now_ms: int
+        self,
+        service: Service,
+        command: Command,
+        args: list[bytes],
+        state: State,
+        context: MemoryContext,
     ) -> None:
-        self.now_ms = now_ms
+        self.now_ms = context.time_ms
         self.seed = 0
         self.user: str | None = None
         self.state = replace(state, rows=dict(state.rows), timers=dict(state.timers))
@@ -55,10 +105,25 @@ class MemoryTransaction:
         self.changed = False
         self.wait_ms: int | None = None
         self.messages: list[tuple[str, Call]] = []
-        self.requests: list[tuple[HttpRequest, Call | None]] = []
+        self.requests: list[Outgoing] = []
         self.published: list[tuple[bytes, bytes]] = []
+        self._timers_before = state.timers
+        self._context = context
         self._service = service
         self._command = command
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether the command has written or has any effect."""
+        sent = self.messages or self.requests or self.published
+        return bool(self.changed or sent or self.state.timers != self._timers_before)
+
+    def context(self) -> MemoryContext:
+        return self._context
+
+    def private_prefix(self, key: bytes) -> bytes:
+        self._check_tag(key)
+        return _PRIVATE + len(tag_of(key)).to_bytes(2) + tag_of(key)
 
     def get(self, key: bytes) -> bytes | None:
         return self._row(key)[0]
@@ -88,15 +153,19 @@ class MemoryTransaction:
         if tag_of(bounds.prefix) == bounds.prefix:
             raise Error(f"the prefix {bounds.prefix!r} of a range must contain a whole {{tag}}")
         self._check_tag(bounds.prefix)
-        rows = [
-            Row(key, value if with_values else b"")
-            for key in sorted(self.state.rows, reverse=bounds.reverse)
+        keys = [
+            key
+            for key in self.state.rows
             if key.startswith(bounds.prefix)
             and (bounds.start is None or key >= bounds.start)
             and (bounds.end is None or key < bounds.end)
-            and (value := self.get(key)) is not None
         ]
-        return rows[: bounds.limit]
+        rows = (
+            Row(key, value if with_values else b"")
+            for key in sorted(keys, reverse=bounds.reverse)
+            if (value := self.get(key)) is not None
+        )
+        return list(islice(rows, bounds.limit))
 
     def delete_range(self, bounds: Bounds) -> int:
         self._check_writes()
@@ -116,10 +185,13 @@ class MemoryTransaction:
         self.messages.append((service or self._service.name, run))
 
     def call_http(self, request: HttpRequest, on_response: Call | None) -> None:
-        self._check_writes()
-        if on_response:
-            self._check_own(Call(on_response.name, *on_response.args, 200, b""))
-        self.requests.append((request, on_response))
+        self._request(Outgoing(None, request, on_response))
+
+    def start_http(self, name: bytes, request: HttpRequest, on_end: Call) -> None:
+        self._request(Outgoing(name, request, on_end))
+
+    def cancel_http(self, name: bytes) -> None:
+        self._request(Outgoing(name, None, None))
 
     def publish(self, channel: bytes, message: bytes) -> None:
         self._check_writes()
@@ -132,6 +204,12 @@ class MemoryTransaction:
 
     def caller(self) -> str | None:
         return self.user
+
+    def _request(self, outgoing: Outgoing) -> None:
+        self._check_writes()
+        if outgoing.then is not None:
+            self._check_own(Call(outgoing.then.name, *outgoing.then.args, 200, b""))
+        self.requests.append(outgoing)
 
     def _row(self, key: bytes) -> tuple[bytes | None, int | None]:
         self._check_tag(key)

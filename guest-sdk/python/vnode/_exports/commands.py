@@ -1,0 +1,81 @@
+"""The interfaces that every guest exports."""
+
+from functools import cache
+
+from componentize_py_types import Err
+from wit_world import exports
+from wit_world.exports import service as wit_service
+from wit_world.exports import vnode as wit
+from wit_world.imports import types
+
+from .. import _batch, _typed
+from .._command import Command
+from .program import service
+
+
+@cache
+def _commands() -> list[Command]:
+    return list(service().commands.values())
+
+
+def _spec(command: Command) -> wit.CommandSpec:
+    return wit.CommandSpec(
+        name=command.name,
+        summary=command.summary,
+        syntax=command.syntax,
+        arity=command.arity,
+        kind=wit.CommandKind[command.kind.upper()],
+        keys=wit.KeyRange(*command.keys, prefix="") if command.keys else None,
+        blind=command.blind,
+        aggregate=wit.Aggregate[(command.aggregate or "single").upper().replace("-", "_")],
+        n=None,
+        r=None,
+        w=None,
+    )
+
+
+class Vnode(exports.Vnode):
+    def describe(self) -> wit.Descriptor:
+        return wit.Descriptor(
+            name=service().name,
+            version=service().version,
+            schema_reads_from=service().oldest_schema,
+            schema_writes=service().schema,
+            merge=wit.MergePolicy.LAST_WRITE,
+            commands=[_spec(command) for command in _commands()],
+            n=None,
+            r=None,
+            w=None,
+        )
+
+    def init(self, identity: wit.Identity) -> None:
+        # Load now, so that it does not count against the first command's time.
+        _commands()
+
+    def handle(self, command: types.Command) -> list[types.Node]:
+        return _typed.handle(service().commands[command.name], command)
+
+    def handle_coverage(self, command: types.Command, cursor: bytes | None) -> wit.CoveragePage:
+        raise Err(types.Error("ERR", "this guest has no coverage commands"))
+
+    def merge(self, key: bytes, values: list[bytes]) -> bytes:
+        return values[0]
+
+
+class Batch(exports.Batch):
+    def serves_any(self) -> bool:
+        return True
+
+    def handle_batch(self, frames: bytes) -> bytes:
+        return _batch.handle(_commands(), frames)
+
+
+class Service(exports.Service):
+    def default_consistency(self) -> wit_service.Consistency:
+        return wit_service.Consistency[service().consistency.upper()]
+
+    def yielding_commands(self) -> list[str]:
+        return []
+
+    def waiting_commands(self) -> list[str]:
+        return [command.name for command in _commands() if command.waits]

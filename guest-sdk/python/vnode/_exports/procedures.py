@@ -1,0 +1,109 @@
+"""The interfaces `app` and `signatures`."""
+
+from collections.abc import Sequence
+from functools import cache
+from typing import Any
+
+from wit_world import exports
+from wit_world.exports import app as wit
+from wit_world.exports import signatures as wit_signatures
+from wit_world.imports import request
+
+from .. import _json, app
+from .._calls import CommandCall, HostCall, ProcedureRun
+from .._describe import describe
+from .._failure import as_error
+from .._resp import resp, resp_error
+from ..web import Request, Response
+from .program import service
+
+_waiting: dict[int, ProcedureRun[Any]] = {}
+
+
+@cache
+def application() -> app.App:
+    """The service, or an empty application if the guest only uses something of `vnode.app`."""
+    found = service()
+    return found if isinstance(found, app.App) else app.App(found.name, version=found.version)
+
+
+class App(exports.App):
+    def describe_app(self) -> wit.Manifest:
+        guest = application()
+        named = [one.signature for one in guest.procedures.values()]
+        handlers = [
+            wit.Procedure(name, f"Handle {route.method} {route.path}", "", 1)
+            for name, route in guest.handlers.items()
+        ]
+        return wit.Manifest(
+            [wit.Procedure(one.name, one.summary, one.syntax, one.arity) for one in named]
+            + handlers,
+            [
+                wit.Policy(name, wit.Visibility[policy.visibility.upper()], policy.sensitive)
+                for name, policy in guest.policies.items()
+            ],
+            [wit.Route(one.method, one.path, one.procedure, one.anonymous) for one in guest.routes],
+            [wit.File(path, content) for path, content in guest.files.items()],
+            list(guest.statuses.items()),
+        )
+
+    def start(self, id: int, name: str, input: wit.Input) -> wit.Step:
+        if isinstance(input, wit.Input_Args):
+            return _advance(id, ProcedureRun(application().procedures[name].run(input.value)))
+        return _advance(id, ProcedureRun(application()._respond(name, _request(input.value))))
+
+    def resume(self, id: int, results: list[bytes]) -> wit.Step:
+        return _advance(id, _waiting.pop(id), results)
+
+    def cancel(self, id: int) -> None:
+        if run := _waiting.pop(id, None):
+            run.task.drop()
+
+
+def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes] = ()) -> wit.Step:
+    try:
+        if calls := run.advance(request, results):
+            _waiting[id] = run
+            return wit.Step_Waiting([_call(call) for call in calls])
+        value = run.task.result()
+        if isinstance(value, Response):
+            return wit.Step_Responded(wit.HttpResponse(value.status, value.headers, value.body))
+        return wit.Step_Replied(resp(value))
+    except BaseException as exception:
+        return wit.Step_Replied(resp_error(as_error(exception)))
+
+
+def _request(sent: wit.HttpRequest) -> Request:
+    params = dict(sent.params)
+    return Request(sent.method, sent.path, params, sent.query, sent.headers, sent.body, sent.client)
+
+
+def _call(call: HostCall) -> wit.Call:
+    if isinstance(call, CommandCall):
+        return wit.Call_Command(wit.Invocation(call.service, call.command, call.args))
+    match call.name:
+        case "hash_password":
+            return wit.Call_HashPassword(*call.args)
+        case "verify_password":
+            return wit.Call_VerifyPassword(call.args)
+        case "sign_token":
+            return wit.Call_SignToken(wit.Token(*call.args))
+        case "hmac":
+            return wit.Call_Hmac(call.args)
+        case "verify_hmac":
+            return wit.Call_VerifyHmac(call.args)
+
+
+class Signatures(exports.Signatures):
+    def describe_types(self) -> wit_signatures.Description:
+        calls, definitions = describe(application())
+        signatures = [
+            wit_signatures.Signature(
+                name,
+                [(parameter, _json.dumps(schema)) for parameter, schema in types.parameters],
+                _json.dumps(types.reply),
+            )
+            for name, types in calls.items()
+        ]
+        named = [(name, _json.dumps(schema)) for name, schema in definitions.items()]
+        return wit_signatures.Description(signatures, named)

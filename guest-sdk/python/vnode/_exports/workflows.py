@@ -1,0 +1,68 @@
+"""The interface `workflows`."""
+
+from wit_world import exports
+from wit_world.exports import workflows as wit
+from wit_world.imports import request
+
+from .._calls import CommandCall
+from .._failure import as_error
+from .._resp import resp, resp_error
+from .._runtime import HttpRequest
+from .._steps import Action, Begun, Event, Patch, Replay, Sleep
+from .._values import Error
+from .procedures import application
+
+
+class Workflows(exports.Workflows):
+    _replay: Replay | None = None
+
+    def describe_workflows(self) -> list[wit.Declaration]:
+        declared = [(one.signature, one.retention_ms) for one in application().workflows.values()]
+        return [wit.Declaration(s.name, s.summary, s.syntax, s.arity, ms) for s, ms in declared]
+
+    def start(self, name: str, args: list[bytes]) -> wit.Progress:
+        if self._replay:
+            self._replay.task.drop()
+        self._replay = Replay(application().workflows[name].run(args))
+        return _advance(self._replay)
+
+    def resume(self, step: int, outcome: bytes) -> wit.Progress:
+        if not self._replay:
+            return wit.Progress([], [], wit.State_Crashed("no workflow has started"))
+        self._replay.slots[step].fill(outcome)
+        return _advance(self._replay)
+
+
+def _advance(replay: Replay) -> wit.Progress:
+    progress = replay.advance(request)
+    return wit.Progress([_step(one) for one in progress.begun], progress.abandoned, _state(replay))
+
+
+def _state(replay: Replay) -> wit.State:
+    if not replay.task.done:
+        return wit.State_Waiting()
+    try:
+        return wit.State_Finished(resp(replay.task.result()))
+    except Error as error:
+        return wit.State_Finished(resp_error(error))
+    except BaseException as exception:
+        return wit.State_Crashed(as_error(exception).message)
+
+
+def _step(step: Begun) -> wit.Step:
+    retry = wit.Retry(step.retry.attempts, *step.retry.delays_ms()) if step.retry else None
+    return wit.Step(step.name, _action(step.action), retry, step.timeout_ms, step.shielded)
+
+
+def _action(action: Action) -> wit.Action:
+    match action:
+        case CommandCall(service, command, args):
+            return wit.Action_Call(wit.Invocation(service, command, args))
+        case HttpRequest(method, url, headers, body):
+            return wit.Action_Http(wit.HttpRequest(method, url, list(headers.items()), body))
+        case Sleep(ms):
+            return wit.Action_Sleep(ms)
+        case Event(name):
+            return wit.Action_Event(name)
+        case Patch():
+            return wit.Action_Patch()

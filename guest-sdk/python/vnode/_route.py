@@ -1,0 +1,103 @@
+"""A route: passes the parts of a request to the parameters of its handler."""
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from . import _json
+from ._codecs import Codec, Mismatch
+from ._procedure import require_async
+from ._runtime import command_name
+from ._signature import hinted_codec, hints_of
+from ._values import Invalid, NotFound
+from .web import Request, Response
+
+_NAME_MAX = 32
+
+
+class Route:
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        function: Callable[..., Awaitable[Any]],
+        *,
+        anonymous: bool = False,
+        status: int | None = None,
+    ) -> None:
+        require_async(function)
+        self.method, self.path, self.anonymous = method.upper(), path, anonymous
+        self.function = function
+        self.procedure = _procedure_name(function)
+        if not path.startswith("/"):
+            raise ValueError(f"{function.__qualname__}: the path {path!r} must start with /")
+        self._params = set(re.findall(r"\{\*?([^}]*)\}", path))
+        hints = hints_of(function)
+        self.body: Codec | None = None
+        self.result = (
+            None if hints["return"] is Response else hinted_codec(function, hints, "return")
+        )
+        self._is_empty = hints["return"] is type(None)
+        self._status = status or (204 if self._is_empty else 200)
+        parameters = inspect.signature(function).parameters.values()
+        self._readers = {one.name: self._reader(one, hints) for one in parameters}
+
+    def reads_like(self, other: "Route") -> bool:
+        """Whether `run` can also serve the requests of another route of the same handler."""
+        names = {name.removesuffix("_") for name in self._readers}
+        return self._status == other._status and not names & (self._params ^ other._params)
+
+    def _reader(self, one: inspect.Parameter, hints: dict[str, Any]) -> Callable[[Request], Any]:
+        """The function that takes a parameter's value from a request."""
+        if hints.get(one.name) is Request:
+            return lambda request: request
+        codec, name = hinted_codec(self.function, hints, one.name), one.name.removesuffix("_")
+        if name in self._params:
+            return partial(_from_path, name, codec)
+        if name == "body":
+            self.body = codec
+            return lambda request: request.decode(hints[one.name])
+        return partial(_from_query, name, codec, one.default)
+
+    async def run(self, request: Request) -> Response:
+        value = await self.function(**{name: read(request) for name, read in self._readers.items()})
+        if isinstance(value, Response):
+            return value
+        try:
+            if self.result is None:
+                raise Mismatch("expected Response")
+            plain = self.result.dump(value)
+        except Mismatch as why:
+            name = self.function.__qualname__
+            raise TypeError(f"the result of {name} does not have its type: {why}") from None
+        if self._is_empty:
+            return Response(status=self._status)
+        return Response._of_type("application/json", _json.dumps(plain), self._status)
+
+
+def _procedure_name(function: Callable[..., object]) -> str:
+    """`login` is `WEB.LOGIN` in app.py, and `WEB.USERS.LOGIN` in users.py."""
+    module = function.__module__.rpartition(".")[2].upper()
+    name = f"WEB.{'' if module == 'APP' else module + '.'}{command_name(function)}"
+    if len(name) > _NAME_MAX:
+        raise TypeError(f"{name} has over {_NAME_MAX} characters; shorten the handler's name")
+    return name
+
+
+def _from_path(name: str, codec: Codec, request: Request) -> Any:
+    try:
+        return codec.parse(request.params[name])
+    except Mismatch:
+        raise NotFound(f"no such {name}") from None
+
+
+def _from_query(name: str, codec: Codec, default: object, request: Request) -> Any:
+    text = request.query.get(name)
+    if text is None and default is inspect.Parameter.empty:
+        raise Invalid(f"the query is invalid: missing field `{name}`")
+    try:
+        return default if text is None else codec.parse(text)
+    except Mismatch as why:
+        raise Invalid(f"the query is invalid: {why.inside(name)}") from None

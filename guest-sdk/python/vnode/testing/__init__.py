@@ -1,0 +1,20 @@
+"""Runs services natively, with rows in memory and a clock that the test advances.
+
+    node = TestNode(service)
+    node.call("PUSH jobs mail 1000")
+    node.advance(1000)
+    assert node.call("POP jobs") == [1, b"mail", 1]
+
+Replies are what a client gets: text is bytes, and a tuple is a list. An error reply raises `Error`.
+Any other exception reaches the test with its traceback, and so does the failure of a timer or
+message. Procedures and workflows are replayed as in a host, and fail the test if they differ.
+"""
+
+from .. import _ambient
+from ._commands import DroppedWriteWarning, HttpCall, Pending
+from ._log import Diverged
+from ._node import TestNode
+
+__all__ = ["Diverged", "DroppedWriteWarning", "HttpCall", "Pending", "TestNode"]
+
+_ambient.install()

@@ -1,0 +1,175 @@
+"""What a test does with a node: calls, requests and upgrades."""
+
+import shlex
+from collections.abc import Awaitable, Mapping
+from dataclasses import replace
+from typing import Any, TypeVar
+
+from .. import _json, migration
+from .._resp import read, resp
+from .._runtime import Call
+from .._service import Service
+from .._signature import to_json
+from .._values import Data, Error, NotFound, Unauthorized, encode
+from ..app import App
+from ..web import Request, Response
+from . import _routing
+from ._commands import Pending
+from ._functions import own_user
+from ._memory import User
+from ._procedures import ProcedureNode
+
+T = TypeVar("T")
+
+
+class TestNode(ProcedureNode):
+    """A node with these services. `SERVICE.COMMAND` addresses any but the first."""
+
+    __test__ = False
+
+    def __init__(
+        self,
+        service: Service,
+        *others: Service,
+        config: Mapping[str, str] | None = None,
+        secrets: Mapping[str, Data] | None = None,
+    ) -> None:
+        super().__init__([service, *others], config or {}, secrets or {})
+        self._user: User | None = None
+
+    def call(self, line: str, *args: Data) -> Any:
+        """Runs a command or a procedure and the messages that follow, and returns its reply.
+
+        `line` is split like a shell's, and `args` are appended as they are.
+        """
+        return self.start(line, *args).result()
+
+    def start(self, line: str, *args: Data) -> Pending:
+        """Like `call`, for a command that may wait."""
+        name, *words = shlex.split(line)
+        service, dot, rest = name.partition(".")
+        if not dot or service.upper() == "WORKFLOW":
+            service, rest = self._first, name
+        else:
+            service = self._service(service.lower()).name
+        return self._call_as_client(service, Call(rest, *words, *args), self._user)
+
+    def run(self, awaitable: Awaitable[T]) -> T:
+        """Awaits something as a procedure of the first service does: `run(Item("tea").adjust(1))`.
+
+        Unlike `call`, it reaches internal commands and returns a typed value.
+        """
+        return self._run_procedure(self._first, self._user, lambda: awaitable, replayed_as=None)
+
+    def sign_in(self, subject: str | None, claims: Mapping[str, Any] | None = None) -> None:
+        """Makes this user of the service's own tokens, or nobody, send all further calls."""
+        self._user = None if subject is None else own_user(self._first, subject, claims or {})
+
+    def request(
+        self,
+        method: str,
+        target: str,
+        *,
+        headers: Mapping[str, str] | None = None,
+        body: Data = b"",
+        json: object = None,
+        token: str | None = None,
+    ) -> Response:
+        """Sends a request to the first service's routes, files or public calls.
+
+        Its user is that of its token, or else the one of `sign_in`. Unlike a host, the kit shows
+        the message of an internal error.
+        """
+        app = self._service(self._first)
+        if not isinstance(app, App):
+            raise TypeError(f"{app.name} is not an App, so it serves no requests")
+        path, _, query = target.partition("?")
+        request = Request(method.upper(), path, query_string=query, body=encode(body))
+        request.headers = [(name.lower(), value) for name, value in (headers or {}).items()]
+        if json is not None:
+            request.headers.append(("content-type", "application/json"))
+            request.body = Response.json(json).body
+        if token is not None:
+            request.headers.append(("authorization", f"Bearer {token}"))
+        try:
+            return self._answer(app, request, self._user_of(request))
+        except Error as error:
+            return _routing.error_response(app, error)
+
+    def upgrade(self, service: Service) -> None:
+        """Replaces the service of this name, as a rollout does.
+
+        It migrates the rows, and continues the workflows. It fails and changes nothing if a
+        downgrade does not restore a row, or a workflow's log does not match the new code.
+        """
+        old, state = self._service(service.name), self._states[service.name]
+        rows = self.rows(service.name)
+        values = migration.convert(service, old.schema, service.schema, rows.items())
+        if all((at + 1, at) in service.converters for at in range(old.schema, service.schema)):
+            converted = zip(rows, values, strict=True)
+            restored = migration.convert(service, service.schema, old.schema, converted)
+            for (key, value), back in zip(rows.items(), restored, strict=True):
+                if back != value:
+                    raise AssertionError(f"the downgrade does not restore the value of {key!r}")
+        self._check_replays(service.name, service.workflows if isinstance(service, App) else {})
+        state.rows = {k: (v, state.rows[k][1]) for k, v in zip(rows, values, strict=True)}
+        self._services[service.name] = service
+        self._retry_stuck(service.name)
+        self.advance(0)
+
+    def _call_as_client(self, service: str, call: Call, user: User | None) -> Pending:
+        app = self._service(service)
+        if not isinstance(app, App):
+            return self._submit(service, call, user)
+        if call.name in app.policies and app.policies[call.name].visibility == "internal":
+            raise Error(f"unknown command '{call.name}'; it is internal, so use TestNode.run")
+        if call.name not in app.procedures:
+            return self._submit(service, call, user)
+
+        def reply() -> Any:
+            run = app.procedures[call.name].run
+            value = self._run_procedure(
+                service, user, lambda: run(call.args), replayed_as=call.name
+            )
+            return read(resp(value))
+
+        self._settle(pending := Pending(service, call, self.now_ms), reply)
+        return pending
+
+    def _user_of(self, request: Request) -> User | None:
+        token = (request.header("authorization") or "").partition(" ")[2]
+        return self._tokens.verify(token, self.now_ms) if token.count(".") == 2 else self._user
+
+    def _answer(self, app: App, request: Request, user: User | None) -> Response:
+        name = request.path.removeprefix(f"/_vnode/call/{app.name}/")
+        if name != request.path:
+            return self._call_public(app, name.upper(), request, user)
+        found = _routing.find_route(app, request)
+        if found is None:
+            return _routing.file_response(app, request)
+        route, params = found
+        _require_user(user, route.anonymous)
+        response = self._run_procedure(
+            app.name,
+            user,
+            lambda: app._respond(route.procedure, replace(request, params=params)),
+            replayed_as=route.procedure,
+        )
+        for header, value in response.headers:
+            if "\r" in value or "\n" in value:
+                raise Error(f"the route's header {header} is invalid")
+        return response
+
+    def _call_public(self, app: App, name: str, request: Request, user: User | None) -> Response:
+        if name not in app.policies or not app.policies[name].is_public:
+            raise NotFound("not found")
+        _require_user(user, app.policies[name].visibility == "anonymous")
+        args = request.decode(dict[str, list[Any]]).get("args", []) if request.body else []
+        words = [arg if isinstance(arg, str) else _json.dumps(arg) for arg in args]
+        reply = self._call_as_client(app.name, Call(name, *words), user).result()
+        return Response._of_type("application/json", _json.dumps({"value": to_json(reply)}), 200)
+
+
+def _require_user(user: User | None, is_optional: bool) -> None:
+    if user is None and not is_optional:
+        raise Unauthorized("sign in first")

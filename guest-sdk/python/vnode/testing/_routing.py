@@ -1,0 +1,54 @@
+"""Finds the route or the file of a request, and the response to an error, as the host does."""
+
+import mimetypes
+from urllib.parse import unquote
+
+from .._route import Route
+from .._values import Error, NotFound
+from ..app import App
+from ..web import Request, Response
+
+_HOST_STATUSES = {"ERR": 500, "INDEXING": 500, "TOOBIG": 413, "BUSY": 503}
+
+
+def find_route(app: App, request: Request) -> tuple[Route, dict[str, str]] | None:
+    """The route of a request, with the values of its parameters."""
+    path = [unquote(segment) for segment in _segments(request.path)]
+    for route in sorted(app.routes, key=_precedence):
+        if route.method == request.method and (params := _match(route, path)) is not None:
+            return route, params
+    return None
+
+
+def file_response(app: App, request: Request) -> Response:
+    path = request.path + "index.html" * request.path.endswith("/")
+    if request.method != "GET" or path not in app.files:
+        raise NotFound("not found")
+    media_type = mimetypes.guess_type(path)[0] or "application/octet-stream"
+    return Response(app.files[path], headers={"content-type": media_type})
+
+
+def error_response(app: App, error: Error) -> Response:
+    status = app.statuses.get(error.code) or _HOST_STATUSES.get(error.code, 400)
+    return Response.json({"error": {"code": error.code, "message": error.message}}, status)
+
+
+def _segments(path: str) -> list[str]:
+    return path.removesuffix("/").split("/")[1:]
+
+
+def _precedence(route: Route) -> list[tuple[bool, bool]]:
+    """Sorts a literal before a parameter, and that before the rest of a path."""
+    return [(one.startswith("{"), one.startswith("{*")) for one in _segments(route.path)]
+
+
+def _match(route: Route, path: list[str]) -> dict[str, str] | None:
+    params = {}
+    for segment in _segments(route.path):
+        count = len(path) if segment.startswith("{*") else 1
+        taken, path = path[:count], path[count:]
+        if taken and segment.startswith("{"):
+            params[segment.strip("{*}")] = "/".join(taken)
+        elif taken != [segment]:
+            return None
+    return None if path else params

@@ -1,0 +1,75 @@
+"""The development build: a cached interpreter, followed by the sources as in wit/source.wit."""
+
+import hashlib
+import json
+import shutil
+from collections.abc import Mapping, Set
+from pathlib import Path
+
+from . import compiler
+from .project import SDK, Project, files_in
+
+_CACHE = Path("target/interpreter")
+_SECTION = b"vnode-source"
+# An interpreter also has these modules, so that the first import of one does not rebuild it.
+_COMMON = """
+    __future__ base64 bisect collections collections.abc contextlib copy csv dataclasses datetime
+    decimal enum fractions functools hashlib heapq hmac html itertools json math operator os pathlib
+    random re secrets statistics string struct sys textwrap time typing unicodedata urllib
+    urllib.parse uuid vnode vnode.config vnode.effects vnode.log vnode.store vnode.table vnode.web
+    vnode.workflow
+"""
+
+
+def build(project: Project, output: Path) -> None:
+    unfinished = output.with_name(f".{output.name}.tmp")
+    shutil.copyfile(_interpreter(project), unfinished)
+    with unfinished.open("ab") as file:
+        file.write(custom_section(pack(project.sources)))
+    unfinished.replace(output)
+
+
+def pack(sources: Mapping[str, bytes]) -> bytes:
+    """The content of the section, as vnode/_sources.py reads it."""
+    sizes = json.dumps({path: len(data) for path, data in sources.items()})
+    return b"".join([sizes.encode(), b"\n", *sources.values()])
+
+
+def custom_section(content: bytes) -> bytes:
+    payload = _leb128(len(_SECTION)) + _SECTION + content
+    return b"\0" + _leb128(len(payload)) + payload
+
+
+def _leb128(number: int) -> bytes:
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _leb128(number >> 7)
+
+
+def _interpreter(project: Project) -> Path:
+    """The cached interpreter, which is built again if it lacks a module or its inputs differ."""
+    modules = project.imports()
+    features = compiler.features_of(modules)
+    component = _CACHE / f"{_fingerprint(project, features)}.wasm"
+    listing = component.with_suffix(".txt")
+    if component.exists() and listing.exists() and modules <= {*listing.read_text().split()}:
+        return component
+    modules |= {*_COMMON.split(), *(f"vnode.{feature}" for feature in features)}
+    _CACHE.mkdir(parents=True, exist_ok=True)
+    # Keep the old interpreter until the new one is built: the new import may be a typing error.
+    unfinished = _CACHE / "unfinished"
+    compiler.componentize(project, features | {"source"}, modules, unfinished)
+    for old in {*_CACHE.iterdir()} - {unfinished}:
+        old.unlink()
+    unfinished.replace(component)
+    listing.write_text("\n".join(sorted(modules)))
+    return component
+
+
+def _fingerprint(project: Project, features: Set[str]) -> str:
+    """A hash of the features, the SDK and the installed packages, which include the compiler."""
+    inputs: list[object] = [sorted(features)]
+    inputs += [files_in(SDK / folder) for folder in ("vnode", "vnode_build", "wit")]
+    inputs += [(SDK / name).read_bytes() for name in ("component.py", "world.wit")]
+    for folder in project.site_packages():
+        # An installer lists the hash of each file of a package there.
+        inputs += [record.read_bytes() for record in sorted(folder.glob("*.dist-info/RECORD"))]
+    return hashlib.sha256(repr(inputs).encode()).hexdigest()[:32]
