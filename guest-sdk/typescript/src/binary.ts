@@ -53,6 +53,31 @@ export function toText(binary: Binary): string | undefined {
   }
 }
 
+/** A multi-byte character, the longest valid start of one, or a stray byte. */
+const SEQUENCE = new RegExp(
+  [
+    '[\\xc2-\\xdf][\\x80-\\xbf]',
+    '(?:\\xe0[\\xa0-\\xbf]|\\xed[\\x80-\\x9f]|[\\xe1-\\xec\\xee\\xef][\\x80-\\xbf])[\\x80-\\xbf]?',
+    '(?:\\xf0[\\x90-\\xbf]|\\xf4[\\x80-\\x8f]|[\\xf1-\\xf3][\\x80-\\xbf])[\\x80-\\xbf]{0,2}',
+    '[\\x80-\\xff]',
+  ].join('|'),
+  'g',
+);
+
+/** Replaces each sequence that is not UTF-8 by U+FFFD. */
+export function toTextLossy(binary: Binary): string {
+  return toText(binary) ?? binary.replace(SEQUENCE, (sequence) => toText(sequence) ?? '\ufffd');
+}
+
+export function toHex(binary: Binary): string {
+  return binary.replace(/./gs, (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0'));
+}
+
+/** Returns undefined unless the text is pairs of hexadecimal digits. */
+export function fromHex(hex: string): Binary | undefined {
+  return hex.length % 2 || /[^\da-f]/i.test(hex) ? undefined : unescape(hex.replace(/../g, '%$&'));
+}
+
 export function fromData(data: Data): Binary {
   return typeof data === 'string' ? fromText(data) : fromBytes(data);
 }

@@ -1,5 +1,5 @@
-// Makes `Date` and `Math.random` depend on the running command alone. A guarded rollout compares
-// two runs of a command, and one call of the batch interface runs many commands.
+// Makes `Date`, `Math.random` and `crypto` depend on the running command alone. A guarded rollout
+// compares two runs of a command, and one call of the batch interface runs many commands.
 
 import { NO_TRANSACTION, running } from './host.ts';
 
@@ -31,6 +31,21 @@ const CommandDate = new Proxy(SystemDate, {
   construct: (target, args, subclass) =>
     Reflect.construct(target, args.length > 0 ? args : [now()], subclass) as Date,
 });
+
+export function getRandomValues<T extends ArrayBufferView>(array: T): T {
+  // In a batch, wasi:random would depend on the other commands of the call, so this defers.
+  const bytes = running.transaction.host().randomBytes(array.byteLength);
+  new Uint8Array(array.buffer, array.byteOffset, array.byteLength).set(bytes);
+  return array;
+}
+
+export function randomUUID(): string {
+  const bytes = getRandomValues(new Uint8Array(16));
+  bytes[6] = (bytes[6]! & 0x0f) | 0x40; // version 4
+  bytes[8] = (bytes[8]! & 0x3f) | 0x80; // variant 1
+  const hex = Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
+  return hex.replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+}
 
 /** Outside a command, the replacements behave like the originals. */
 export function replaceClockAndRandom(): void {

@@ -3,26 +3,13 @@
 
 import { fromData, fromText, type Data } from './binary.ts';
 import { wholeNumber } from './check.ts';
-import { running, type Invocation } from './host.ts';
+import { running } from './host.ts';
+import { httpRequest, invocation, type Call, type HttpRequest } from './invocation.ts';
 
-/** A command's name and its arguments, such as `['EXPIRE', key, 10]`. */
-export type Call = readonly [command: string, ...args: (Data | number)[]];
+export type { Call, HttpRequest };
 
 /** When a timer first fires, and how often it repeats. Times are in milliseconds since 1970. */
 export type Schedule = ({ at: number } | { inMs: number }) & { everyMs?: number };
-
-export interface HttpRequest {
-  /** Must be an endpoint that the operator has allowed for the service. */
-  url: string;
-  /** POST if there is a body, and GET otherwise. */
-  method?: string;
-  headers?: Record<string, string>;
-  body?: Data;
-}
-
-function invocation([command, ...args]: Call): Invocation {
-  return { command, args: args.map((arg) => fromData(typeof arg === 'number' ? `${arg}` : arg)) };
-}
 
 /** Runs a write command of this service and tag later. Replaces the tag's timer of this name. */
 export function setTimer(name: string, schedule: Schedule, call: Call): void {
@@ -42,7 +29,8 @@ export function cancelTimer(name: string): void {
 
 /** Runs a write command on any key after the commit, in this service unless one is named. */
 export function send(call: Call, service?: string): void {
-  running.transaction.host().send(service, invocation(call));
+  const target = service ?? ('service' in call ? call.service : undefined);
+  running.transaction.host().send(target, invocation(call));
 }
 
 /**
@@ -50,13 +38,7 @@ export function send(call: Call, service?: string): void {
  * and tag, which gets the status and the body as two more arguments.
  */
 export function callHttp(request: HttpRequest, onResponse?: Call): void {
-  const { url, body, method = body === undefined ? 'GET' : 'POST', headers = {} } = request;
-  running.transaction
-    .host()
-    .callHttp(
-      { method, url, headers: Object.entries(headers), body: fromData(body ?? '') },
-      onResponse && invocation(onResponse),
-    );
+  running.transaction.host().callHttp(httpRequest(request), onResponse && invocation(onResponse));
 }
 
 /** Sends a message to the channel's subscribers on all nodes after the commit, at most once. */

@@ -29,6 +29,15 @@ export interface HttpRequest {
   body: Binary;
 }
 
+/** An end user whose token the host has verified. */
+export interface VerifiedUser {
+  subject: string;
+  issuer: string;
+  isOwn: boolean;
+  /** A JSON object. */
+  claims: string;
+}
+
 /** The operations that every command can use, even in the batch interface. */
 export interface Transaction {
   now(): number;
@@ -55,6 +64,11 @@ export interface Host extends Transaction {
   publish(channel: Binary, message: Binary): void;
   wait(timeout: number): void;
   caller(): string | undefined;
+  privatePrefix(key: Binary): Binary;
+  randomBytes(length: number): Uint8Array;
+  startHttp(name: Binary, request: HttpRequest, onEnd: Invocation): void;
+  cancelHttp(name: Binary): void;
+  user(): VerifiedUser | undefined;
 }
 
 /** The placeholder transaction while no command is running. */

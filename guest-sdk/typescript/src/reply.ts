@@ -13,6 +13,16 @@ export class Status {
 
 export const OK = new Status('OK');
 
+/** A verbatim string in the format `txt`. */
+export class Verbatim {
+  constructor(readonly text: string) {}
+}
+
+/** A map whose fields keep their order, even if their names are numbers. */
+export class Fields {
+  constructor(readonly pairs: [string, Reply][]) {}
+}
+
 /** Strings and bytes become bulk strings, objects maps, and null and undefined nil. */
 export type Reply =
   | null
@@ -23,6 +33,8 @@ export type Reply =
   | string
   | Uint8Array
   | Status
+  | Verbatim
+  | Fields
   | readonly Reply[]
   | { readonly [field: string]: Reply };
 
@@ -33,6 +45,7 @@ export type Node =
   | { tag: 'integer'; val: bigint }
   | { tag: 'double' | 'array' | 'map'; val: number }
   | { tag: 'simple' | 'big-number'; val: string }
+  | { tag: 'verbatim'; val: [format: string, text: string] }
   | { tag: 'bulk'; val: Uint8Array };
 
 /** Flattens a reply in pre-order. */
@@ -56,6 +69,8 @@ export function toNodes(reply: Reply, nodes: Node[] = []): Node[] {
   } else if (Array.isArray(reply)) {
     nodes.push({ tag: 'array', val: reply.length });
     for (const item of reply as Reply[]) toNodes(item, nodes);
+  } else if (reply instanceof Verbatim) {
+    nodes.push({ tag: 'verbatim', val: ['txt', reply.text] });
   } else {
     const fields = fieldsOf(reply);
     nodes.push({ tag: 'map', val: fields.length });
@@ -66,6 +81,7 @@ export function toNodes(reply: Reply, nodes: Node[] = []): Node[] {
 
 /** Refuses a Promise, Map, Date and the like, which would silently become an empty map. */
 export function fieldsOf(reply: object): [string, Reply][] {
+  if (reply instanceof Fields) return reply.pairs;
   const type = Object.prototype.toString.call(reply).slice('[object '.length, -1);
   if (type === 'Object') return Object.entries(reply as Record<string, Reply>);
   const advice = type === 'Promise' ? 'a handler cannot be async' : 'use a plain object or array';

@@ -1,6 +1,8 @@
 // Declares a service.
 
+import type { Application } from './app/application.ts';
 import type { Command } from './command.ts';
+import type { Migration } from './migration.ts';
 import { specOf, type Spec } from './spec.ts';
 
 export interface Declaration {
@@ -11,19 +13,23 @@ export interface Declaration {
   init?: () => void;
   /** By name, in upper case. */
   commands: Record<string, Command>;
+  /** Converts the values that other versions have stored. */
+  migration?: Migration;
 }
 
-export interface Service extends Required<Omit<Declaration, 'commands'>> {
+export interface Service extends Required<Omit<Declaration, 'commands' | 'migration'>> {
   specs: readonly Spec[];
+  migration?: Migration;
+  app?: Application;
 }
 
 /** Checks a declaration. The result is the default export of a guest's `src/index.ts`. */
 export function service(declaration: Declaration): Service {
-  const { name, consistency = 'strong', init = () => {}, commands } = declaration;
+  const { name, consistency = 'strong', init = () => {}, commands, migration } = declaration;
   if (!/^[a-z][\w-]{0,31}$/i.test(name)) {
     const rule = 'a name has 1 to 32 letters, digits, "-" and "_", and starts with a letter';
     throw new Error(`service "${name}": ${rule}`);
   }
   const specs = Object.entries(commands).map(([name, command]) => specOf(name, command));
-  return { name, consistency, init, specs };
+  return { name, consistency, init, specs, migration };
 }

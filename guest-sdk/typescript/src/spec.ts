@@ -30,7 +30,7 @@ export interface Spec {
 export function specOf(name: string, command: Command): Spec {
   const { summary, params, aggregate, blind = false, waits = false } = command;
   const keys = keyRange(params);
-  const flaw = flawOf(name, command, keys);
+  const flaw = flawOfName(name) ?? flawOf(command, keys);
   if (flaw) throw new Error(`command ${name}: ${flaw}`);
 
   const all = Object.values(params);
@@ -94,12 +94,14 @@ function keyRange(params: Params): KeyRange | undefined {
   return { first, last: repeats ? -1 : positions.at(-1)!, step: second ? second - first : 1 };
 }
 
-function flawOf(name: string, command: Command, keys: KeyRange | undefined): string | undefined {
-  const params = Object.values(command.params);
-  if (!/^[A-Z][A-Z0-9._-]{0,31}$/.test(name)) {
-    return 'a name has 1 to 32 of A-Z, 0-9, ".", "-" and "_", and starts with a letter';
-  }
+export function flawOfName(name: string): string | undefined {
   if (name === 'POST') return 'the Redis port takes this word for HTTP; choose another name';
+  if (/^[A-Z][A-Z0-9._-]{0,31}$/.test(name)) return undefined;
+  return 'a name has 1 to 32 of A-Z, 0-9, ".", "-" and "_", and starts with a letter';
+}
+
+function flawOf(command: Command, keys: KeyRange | undefined): string | undefined {
+  const params = Object.values(command.params);
   if (!/^(one )*((optional )*|many )$/.test(params.map(({ count }) => `${count} `).join(''))) {
     return 'put the required parameters first, then either optional ones or one repeated one';
   }

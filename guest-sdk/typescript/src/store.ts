@@ -1,10 +1,13 @@
 // The rows of the service. A command sees its own writes, which are dropped if it throws.
 
-import { fromData, fromText, toBytes, toInteger, toJson, toText } from './binary.ts';
+import { fromData, fromText, toBytes, toInteger, toText } from './binary.ts';
 import type { Binary, Data } from './binary.ts';
 import { wholeNumber } from './check.ts';
 import { CommandError } from './error.ts';
 import { running, type Lifetime, type Range as HostRange } from './host.ts';
+import { parseJson, rowOf, wrongType, type Row } from './row.ts';
+
+export type { Row };
 
 /** When a value expires: at a time, after a duration, or with the value that it replaces. */
 export type Expiry = { expiresAt: number } | { expiresInMs: number } | 'keep';
@@ -21,29 +24,12 @@ export interface Range {
   limit?: number;
 }
 
-/** One row of a range. */
-export interface Row {
-  key: string;
-  text(): string;
-  bytes(): Uint8Array;
-  json<T>(): T;
-}
-
 /** The key `{tag}suffix`, which is stored together with the key `tag`. */
 export function rowKey(tag: string, suffix: string): string {
   if (tag === '' || tag.includes('{') || tag.includes('}')) {
     throw new CommandError('the key must not be empty or contain braces');
   }
   return `{${tag}}${suffix}`;
-}
-
-function wrongType(key: string, expected: string): never {
-  throw new CommandError(`the value of '${key}' is not ${expected}`, 'WRONGTYPE');
-}
-
-function parseJson<T>(key: string, value: Binary): T {
-  const json = toJson(value);
-  return json === undefined ? wrongType(key, 'JSON') : (json as T);
 }
 
 export function get(key: string): string | undefined {
@@ -98,15 +84,7 @@ export function expiresAt(key: string): number | undefined {
 
 export function range(range: Range): Row[] {
   const entries = running.transaction.host().readRange(bounds(range), limit(range), 'rows');
-  return entries.map(([binary, value]) => {
-    const key = keyText(binary);
-    return {
-      key,
-      text: () => toText(value) ?? wrongType(key, 'UTF-8 text'),
-      bytes: () => toBytes(value),
-      json: <T>() => parseJson<T>(key, value),
-    };
-  });
+  return entries.map(([key, value]) => rowOf(keyText(key), value));
 }
 
 export function keys(range: Range): string[] {

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { arg, caller, CommandError, effects, OK, read, service, store, write } from '../src/index.ts';
+import { arg, caller, CommandError, effects, OK, outbound, read } from '../src/index.ts';
+import { service, store, write } from '../src/index.ts';
 import { sandbox } from './sandbox.ts';
 
 const notes = (key: string) => store.getJson<string[]>(key) ?? [];
@@ -88,6 +89,15 @@ test('an HTTP call is recorded, and its response runs a command', () => {
   assert.deepEqual(host.call('NOTES', 'k'), ['got 201 made at 0']);
 });
 
+test('a named request reports its last failure, unless it is replaced or cancelled', () => {
+  const { host, run } = start();
+  const fetch = (name: string) => outbound.start(name, { url: 'http://a/' }, ['NOTE', 'k', name]);
+  run(() => ['replaced', 'replaced', 'cancelled'].forEach(fetch));
+  run(() => outbound.cancel('cancelled'));
+  host.httpCalls.forEach((call, i) => call.respond(0, `reason ${i}`));
+  assert.deepEqual(host.call('NOTES', 'k'), ['replaced 0 reason 1 at 0']);
+});
+
 test('effects need a write command that commits', () => {
   const { host, run, look } = start();
   const refused = () => {
@@ -113,6 +123,7 @@ test('one write serves one of two waiting commands, and the other times out', ()
   assert.deepEqual([first.reply(), second.done], ['job at 60', false]);
   host.advance(1);
   assert.equal(second.reply(), null);
+  assert.match(host.warnings.join(), /^TAKE has writes or effects that `effects.wait` drops[^,]*$/);
 });
 
 test('only a command that declares it may wait', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { toResp } from '../src/component/resp.ts';
+import { toResp } from '../src/resp.ts';
 import * as text from '../src/component/text.ts';
 import { OK, Status, toNodes, type Reply } from '../src/reply.ts';
 

@@ -5,10 +5,12 @@ import { spawnSync } from 'node:child_process';
 import { readdir, rm } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
+import { parseArgs } from 'node:util';
 
 import * as esbuild from 'esbuild';
 
 import { build } from './build.js';
+import { WITHOUT_ASYNC } from './bundle.js';
 
 /** Runs Node, and exits if it fails. */
 function node(...args) {
@@ -25,6 +27,10 @@ function checkTypes() {
   node(program('typescript', 'bin/tsc'));
 }
 
+/** Packages in CommonJS load Node's modules with it. */
+const DEFINE_REQUIRE =
+  'var require = process.getBuiltinModule("module").createRequire(import.meta.url);';
+
 /** Node 20 cannot run TypeScript, so the tests are bundled first. */
 async function test() {
   const outdir = 'target/tests';
@@ -36,12 +42,14 @@ async function test() {
     bundle: true,
     format: 'esm',
     platform: 'node',
+    supported: { ...WITHOUT_ASYNC, 'top-level-await': true },
+    banner: { js: DEFINE_REQUIRE },
     sourcemap: 'inline',
   });
   const files = await readdir(outdir, { recursive: true }).catch(() => []);
   const tests = files.filter((file) => file.endsWith('.mjs')).map((file) => join(outdir, file));
   if (tests.length === 0) throw new Error('there are no tests; add a file tests/NAME.test.ts');
-  node('--enable-source-maps', '--test', '--test-reporter=spec', ...tests);
+  node('--enable-source-maps', '--test', '--test-reporter=spec', '--test-timeout=600000', ...tests);
 }
 
 function lint() {
@@ -52,11 +60,12 @@ function lint() {
 const commands = { build, lint, test };
 const name = process.argv[2];
 if (!Object.hasOwn(commands, name)) {
-  console.error('usage: vnode-sdk build | lint | test');
+  console.error('usage: vnode-sdk build [--out FILE] [--static DIR] | lint | test');
   process.exit(2);
 }
 try {
-  await commands[name]();
+  const options = name === 'build' ? { out: { type: 'string' }, static: { type: 'string' } } : {};
+  await commands[name](parseArgs({ args: process.argv.slice(3), options }).values);
 } catch (error) {
   // esbuild has already printed its errors, with their source lines.
   if (!error.errors) console.error(`error: ${error.message}`);

@@ -3,28 +3,35 @@
 import { SourceMap } from 'node:module';
 import { join, resolve } from 'node:path';
 
-/** Maps the lines and columns of `code` to `file:line`, except for the SDK's own code. */
-export function sourceLines(code, payload, sdk) {
+/** Whether a source is one of the guest's own files, and not part of the SDK or a package. */
+export function isOwnFile(file, sdk) {
+  const isForeign = /^<stdin>|^absent:|(^|\/)node_modules\//.test(file);
+  return !isForeign && !resolve(file).startsWith(join(sdk, 'src'));
+}
+
+/** Maps the lines and columns of `code`, which is called `script`, to the guest's `file:line`. */
+export function sourceLines(script, code, payload, sdk) {
   const map = new SourceMap(payload);
-  const isGuest = (file) => file !== '<stdin>' && !resolve(file).startsWith(join(sdk, 'src'));
-  const guestFiles = new Set(payload.sources.filter(isGuest));
+  const ownFiles = new Set(payload.sources.filter((file) => isOwnFile(file, sdk)));
   const table = {};
   code.split('\n').forEach((text, line) => {
+    // A line has the code of only one file.
+    if (!ownFiles.has(map.findEntry(line, text.length).originalSource)) return;
     const segments = [];
     for (let column = 0; column < text.length; column++) {
       const entry = map.findEntry(line, column);
-      if (entry.generatedLine !== line || !guestFiles.has(entry.originalSource)) continue;
+      if (entry.generatedLine !== line) continue;
       const place = `${entry.originalSource}:${entry.originalLine + 1}`;
       // Stack traces count from 1. The first segment also covers the indentation.
       if (segments.at(-1)?.[1] !== place) segments.push([segments.length && column + 1, place]);
     }
-    if (segments.length > 0) table[line + 1] = segments;
+    if (segments.length > 0) table[`${script}:${line + 1}`] = segments;
   });
   return table;
 }
 
 /** The innermost `file:line` of the guest in a stack trace, if there is one. */
 export function placeOf(stack, table) {
-  const lines = [...stack.matchAll(/:(\d+):\d+\)?$/gm)].map(([, line]) => table[line]);
+  const lines = [...stack.matchAll(/([\w.<>]+:\d+):\d+\)?$/gm)].map(([, line]) => table[line]);
   return lines.find(Boolean)?.[0][1];
 }

@@ -3,9 +3,9 @@
 
 import { fromBytes, fromText, toBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Level, type Lifetime, type Transaction } from '../host.ts';
+import { toResp } from '../resp.ts';
 import type { Spec } from '../spec.ts';
 import { failureOf, type SourceLines } from './failure.ts';
-import { toResp } from './resp.ts';
 
 // Offsets in a frame.
 const SEED = 8;

@@ -1,12 +1,12 @@
-// The exports of `world.wit` for a service.
+// The exports that every guest has.
 
 import { fromBytes } from '../binary.ts';
 import { enter } from '../host.ts';
 import { toNodes } from '../reply.ts';
-import type { Service } from '../service.ts';
 import { handleBatch } from './batch.ts';
-import { failureOf, type SourceLines } from './failure.ts';
+import { fail, failureOf } from './failure.ts';
 import { context, host } from './imports.ts';
+import type { Program } from './program.ts';
 
 interface WitCommand {
   name: string;
@@ -16,12 +16,7 @@ interface WitCommand {
 
 const DEFAULT_QUORUMS = { n: null, r: null, w: null };
 
-/** The bindings return the payload of a thrown error as the error of a `result`. */
-function fail(payload: unknown): never {
-  throw Object.assign(new Error(), { payload });
-}
-
-export function exportsOf(guest: Service, version: string, sources: SourceLines) {
+export function exportsOf({ guest, version, sources }: Program) {
   const { specs } = guest;
   const byName = new Map(specs.map((spec) => [spec.name, spec]));
 
@@ -29,8 +24,8 @@ export function exportsOf(guest: Service, version: string, sources: SourceLines)
     describe: () => ({
       name: guest.name,
       version,
-      schemaReadsFrom: 1,
-      schemaWrites: 1,
+      schemaReadsFrom: guest.migration?.readsFrom ?? 1,
+      schemaWrites: guest.migration?.schema ?? 1,
       merge: 'last-write',
       commands: specs.map((spec) => ({
         ...spec,

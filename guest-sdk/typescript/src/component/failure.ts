@@ -4,7 +4,7 @@ import { wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { running } from '../host.ts';
 
-/** For each line of the bundle, the columns at which a `file:line` of the guest starts. */
+/** For each `script:line` of the bundle, the columns at which a `file:line` of the guest starts. */
 export type SourceLines = Record<string, [column: number, place: string][]>;
 
 export interface Failure {
@@ -14,7 +14,7 @@ export interface Failure {
 
 /** The guest's frames in a stack trace, innermost first. */
 function places(stack: string, sources: SourceLines): string[] {
-  return [...stack.matchAll(/:(\d+):(\d+)\)?$/gm)].flatMap(([, line, column]) => {
+  return [...stack.matchAll(/([\w.<>]+:\d+):(\d+)\)?$/gm)].flatMap(([, line, column]) => {
     const segment = sources[line!]?.findLast(([start]) => start <= Number(column));
     return segment ? [segment[1]] : [];
   });
@@ -33,4 +33,9 @@ export function failureOf(thrown: unknown, sources: SourceLines): Failure {
   const stack = thrown instanceof Error ? places(thrown.stack ?? '', sources) : [];
   running.transaction.log('error', [`uncaught ${what}`, ...stack].join(' at '));
   return { code: 'ERR', message: stack.length > 0 ? `${what} at ${stack[0]}` : what };
+}
+
+/** The bindings return the payload of a thrown error as the error of a `result`. */
+export function fail(payload: unknown): never {
+  throw Object.assign(new Error(), { payload });
 }

@@ -1,16 +1,20 @@
-// The host of the typed interface: the component's imports.
+// The host of the typed interface: the component's imports. The build leaves out `outbound` and
+// `request` unless the guest contains the modules that call them.
 
 import caller from 'vnode:host/caller@0.1.0';
 import effects from 'vnode:host/effects@0.1.0';
 import expiry, { type Lifetime as WitLifetime } from 'vnode:host/expiry@0.1.0';
 import log from 'vnode:host/log@0.1.0';
+import outbound from 'vnode:host/outbound@0.1.0';
 import ranges, { type Range as WitRange } from 'vnode:host/ranges@0.1.0';
+import request from 'vnode:host/request@0.1.0';
 import store from 'vnode:host/store@0.1.0';
 import config from 'wasi:config/store@0.2.0-rc.1';
+import random from 'wasi:random/random@0.2.12';
 
 import { fromBytes, toBytes, wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';
-import type { Entry, Host, Invocation, Lifetime, Range } from '../host.ts';
+import type { Entry, Host, HttpRequest, Invocation, Lifetime, Range } from '../host.ts';
 
 /** The running command's part of `types.context`. */
 export const context = { nowMs: 0n, seed: 0n };
@@ -44,6 +48,10 @@ function witRange({ prefix, start, end, reverse }: Range): WitRange {
 
 function witInvocation({ command, args }: Invocation) {
   return { command, args: args.map(toBytes) };
+}
+
+function witRequest(http: HttpRequest) {
+  return { ...http, body: toBytes(http.body) };
 }
 
 export const host: Host = {
@@ -104,14 +112,22 @@ export const host: Host = {
     checked(() => effects.setTimer(toBytes(name), BigInt(due), period, witInvocation(run)));
   },
 
-  callHttp(request, onResponse) {
+  callHttp(http, onResponse) {
     const run = onResponse ? witInvocation(onResponse) : null;
-    checked(() => effects.callHttp({ ...request, body: toBytes(request.body) }, run));
+    checked(() => effects.callHttp(witRequest(http), run));
+  },
+
+  startHttp(name, http, onEnd) {
+    checked(() => outbound.start(toBytes(name), witRequest(http), witInvocation(onEnd)));
   },
 
   cancelTimer: (name) => checked(() => effects.cancelTimer(toBytes(name))),
   send: (service, run) => checked(() => effects.send(service ?? null, witInvocation(run))),
   publish: (channel, text) => checked(() => effects.publish(toBytes(channel), toBytes(text))),
   wait: (timeout) => checked(() => effects.wait(BigInt(timeout))),
+  cancelHttp: (name) => checked(() => outbound.cancel(toBytes(name))),
+  privatePrefix: (key) => fromBytes(checked(() => ranges.privatePrefix(toBytes(key)))),
+  randomBytes: (length) => random.getRandomBytes(BigInt(length)),
   caller: () => caller.name() ?? undefined,
+  user: () => request.signedInUser() ?? undefined,
 };

@@ -1,21 +1,6 @@
 // `TextEncoder` and `TextDecoder` for UTF-8, which QuickJS lacks and many libraries expect.
 
-import { fromBytes, fromText, toBytes, toText, type Binary } from '../binary.ts';
-
-/** A multi-byte character, the longest valid start of one, or a stray byte. */
-const SEQUENCE = new RegExp(
-  [
-    '[\\xc2-\\xdf][\\x80-\\xbf]',
-    '(?:\\xe0[\\xa0-\\xbf]|\\xed[\\x80-\\x9f]|[\\xe1-\\xec\\xee\\xef][\\x80-\\xbf])[\\x80-\\xbf]?',
-    '(?:\\xf0[\\x90-\\xbf]|\\xf4[\\x80-\\x8f]|[\\xf1-\\xf3][\\x80-\\xbf])[\\x80-\\xbf]{0,2}',
-    '[\\x80-\\xff]',
-  ].join('|'),
-  'g',
-);
-
-function toTextLossy(binary: Binary): string {
-  return binary.replace(SEQUENCE, (sequence) => toText(sequence) ?? '\ufffd');
-}
+import { fromBytes, fromText, toBytes, toText, toTextLossy } from '../binary.ts';
 
 export class TextEncoder {
   readonly encoding = 'utf-8';
@@ -42,7 +27,7 @@ export class TextDecoder {
         ? new Uint8Array(input.buffer, input.byteOffset, input.byteLength)
         : new Uint8Array(input),
     );
-    const text = toText(binary) ?? (this.options.fatal ? undefined : toTextLossy(binary));
+    const text = this.options.fatal ? toText(binary) : toTextLossy(binary);
     if (text === undefined) throw new TypeError('the bytes are not UTF-8');
     return this.options.ignoreBOM ? text : text.replace(/^\ufeff/, '');
   }

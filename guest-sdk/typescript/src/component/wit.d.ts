@@ -1,4 +1,4 @@
-// The imports of `world.wit`, as componentize-qjs presents them. A function that returns a `result`
+// A component's imports, as componentize-qjs presents them. A function that returns a `result`
 // throws its error.
 
 declare module 'vnode:host/store@0.1.0' {
@@ -33,16 +33,17 @@ declare module 'vnode:host/ranges@0.1.0' {
   const ranges: {
     read(range: Range, limit: number, projection: 'keys' | 'rows'): Page;
     delete(range: Range, limit: number): [number, Range | null];
+    privatePrefix(key: Uint8Array): Uint8Array;
   };
   export default ranges;
 }
 
 declare module 'vnode:host/effects@0.1.0' {
-  interface Invocation {
+  export interface Invocation {
     command: string;
     args: Uint8Array[];
   }
-  interface HttpRequest {
+  export interface HttpRequest {
     method: string;
     url: string;
     headers: [string, string][];
@@ -57,6 +58,29 @@ declare module 'vnode:host/effects@0.1.0' {
     wait(timeout: bigint): void;
   };
   export default effects;
+}
+
+declare module 'vnode:host/outbound@0.1.0' {
+  import type { HttpRequest, Invocation } from 'vnode:host/effects@0.1.0';
+  const outbound: {
+    start(name: Uint8Array, request: HttpRequest, onEnd: Invocation): void;
+    cancel(name: Uint8Array): void;
+  };
+  export default outbound;
+}
+
+declare module 'vnode:host/request@0.1.0' {
+  const request: {
+    signedInUser(): { subject: string; issuer: string; isOwn: boolean; claims: string } | null;
+    nowMs(): bigint;
+    random(): bigint;
+  };
+  export default request;
+}
+
+declare module 'vnode:host/source@0.1.0' {
+  const source: { read(): Uint8Array };
+  export default source;
 }
 
 declare module 'vnode:host/caller@0.1.0' {

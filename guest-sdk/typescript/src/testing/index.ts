@@ -1,298 +1,147 @@
-// Runs services natively, with their rows in memory and a clock that the test advances.
+// The test kit: runs a guest natively, without a host.
 
-import { fromData, toText, type Binary, type Data } from '../binary.ts';
-import { wholeNumber } from '../check.ts';
-import { replaceClockAndRandom } from '../determinism.ts';
+import type { HostCall } from '../app/procedure-run.ts';
+import type { Response } from '../app/response.ts';
+import type { Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
-import { enter, NO_TRANSACTION, type Invocation } from '../host.ts';
-import { fieldsOf, Status, type Reply } from '../reply.ts';
+import type { Entry, VerifiedUser } from '../host.ts';
+import { toWord } from '../invocation.ts';
+import type { Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
-import type { Spec } from '../spec.ts';
-import { join, route, split, tagOf } from './keys.ts';
-import { MemoryTransaction, type Effect, type Stored } from './transaction.ts';
+import { Credentials } from './credentials.ts';
+import { replaceGlobals } from './globals.ts';
+import { show } from './http.ts';
+import { plain, TestNode, type Deployed, type Pending } from './node.ts';
+import { runProcedure } from './procedures.ts';
+import type { Sender } from './transaction.ts';
+import { serve, type Backend, type RequestOptions } from './web.ts';
+
+export type { HttpCall } from './http.ts';
+export type { Pending, RequestOptions };
 
 export interface TestOptions {
   config?: Record<string, string>;
   /** The clock's start, in milliseconds since 1970. */
   now?: number;
-  /** Other services, which receive messages and answer to `service.COMMAND`. */
+  /** Other services, which receive messages and calls, and answer to `service.COMMAND`. */
   peers?: Service[];
+  /** By name, as `host secret set` stores them. */
+  secrets?: Record<string, Data>;
 }
 
-/** A command that may be waiting. */
-export interface Pending {
-  readonly done: boolean;
-  /** Throws if the command has failed or is still waiting. */
-  reply(): Reply;
-}
-
-export interface HttpCall {
-  method: string;
-  url: string;
-  headers: Record<string, string>;
-  body: string;
-  /** Runs the call's `onResponse` command, if it has one. */
-  respond: (status: number, body?: Data) => void;
-}
-
-interface Timer {
-  service: string;
-  due: number;
-  every: number | undefined;
-  run: Invocation;
-}
-
-interface Waiter {
-  service: Service;
-  tag: Binary | undefined;
-  due: number;
-  /** Whether a row of the tag has changed since the last run. */
-  woken: boolean;
-  run(): void;
-}
-
-/** Stops a test whose messages or timers cause each other without end. */
-const MOST_STEPS_AT_ONE_TIME = 100_000;
-
-export class TestHost {
-  /** The messages that committed commands have published, oldest first. */
-  readonly published: { channel: string; message: string }[] = [];
-  /** The messages that committed commands have sent, including those for unknown services. */
-  readonly sent: { service: string; words: string[] }[] = [];
-  readonly httpCalls: HttpCall[] = [];
-  /** Timers, messages and HTTP responses whose command was refused. They are not retried. */
-  readonly failures: { service: string; words: string[]; error: CommandError }[] = [];
-  /** Lines written with `log`, such as `info: text`. */
-  readonly logs: string[] = [];
-  /** The user who sends the commands of `call` and `start`. */
+export class TestHost extends TestNode {
+  /** The user of the RESP port who sends the commands of `call` and `start`. */
   caller: string | undefined;
 
-  private clock: number;
-  private seed = 0;
-  private readonly config: Record<string, string>;
-  private readonly rows: Map<Service, Map<Binary, Stored>>;
-  private readonly timers = new Map<string, Timer>();
-  private readonly outbox: { service: string; run: Invocation }[] = [];
-  private readonly waiters = new Set<Waiter>();
+  private user: VerifiedUser | undefined;
+  private procedures = 0;
+  private readonly credentials: Credentials;
 
-  constructor(
-    private readonly service: Service,
-    { config = {}, now = Date.UTC(2030, 0), peers = [] }: TestOptions = {},
-  ) {
-    replaceClockAndRandom();
-    this.clock = now;
-    this.config = config;
-    this.rows = new Map([service, ...peers].map((each) => [each, new Map<Binary, Stored>()]));
-    for (const each of this.rows.keys()) this.attempt(each, undefined, undefined, each.init);
+  constructor(service: Service, options: TestOptions = {}) {
+    const { config = {}, now = Date.UTC(2030, 0), peers = [], secrets = {} } = options;
+    replaceGlobals();
+    super([service, ...peers], config, now);
+    this.credentials = new Credentials(service.name, secrets, () => this.now);
   }
 
-  /** In milliseconds since 1970. */
-  get now(): number {
-    return this.clock;
+  /** Makes this end user send the further calls and requests, or without a subject nobody. */
+  signIn(subject?: string, claims?: Record<string, unknown>): void {
+    this.user = subject === undefined ? undefined : this.credentials.user(subject, claims);
   }
 
-  /** Runs a command, and throws what it throws. Nil is null, and a status such as OK a string. */
+  /**
+   * Runs a command or a procedure as a client does, and throws what it throws. Nil is null, and a
+   * status such as OK a string.
+   */
   call(command: string, ...args: (Data | number)[]): Reply {
     return this.start(command, ...args).reply();
   }
 
   /** Like `call`, for a command that may wait. */
   start(command: string, ...args: (Data | number)[]): Pending {
-    const [service, spec] = this.resolve(command);
-    const words = args.map((arg) => fromData(typeof arg === 'number' ? `${arg}` : arg));
-    const parts = split(spec, words).map((part) => this.request(service, spec, part));
-    this.wake();
-    return {
-      get done() {
-        return parts.every((part) => part.done);
-      },
-      reply: () => join(spec, parts.map((part) => part.reply())),
+    return this.startAs({ caller: this.caller, user: this.user }, command, args);
+  }
+
+  /**
+   * Awaits a call such as `Cart(7).add({ item })`, or runs an async function as a procedure. Unlike
+   * `call`, it reaches internal commands, and its result is typed.
+   */
+  run<T>(work: PromiseLike<T> | (() => PromiseLike<T>)): T {
+    const body = typeof work === 'function' ? work : () => work;
+    return this.runProcedure(this.main, { caller: this.caller, user: this.user }, body, false);
+  }
+
+  /** Sends a request to the web listener. `target` is a path, and may have a query string. */
+  request(method: string, target: string, options: RequestOptions = {}): Response {
+    const { name, app } = this.main.guest;
+    if (!app) throw new Error('only a service that is declared with `app` answers requests');
+    const backend: Backend = {
+      service: name,
+      app,
+      authenticate: (token) => (token === undefined ? this.user : this.credentials.verify(token)),
+      call: (user, command, args) => this.startAs({ user }, command, args).reply(),
+      run: (user, handle) => this.runProcedure(this.main, { user }, handle, true),
     };
+    return serve(backend, method, target, options);
   }
 
-  /** Delivers pending messages, and moves the clock through the timers and timeouts on the way. */
-  advance(ms = 0): void {
-    const end = this.clock + wholeNumber('ms', ms);
-    for (;;) {
-      for (let steps = 0; this.step(); steps++) {
-        if (steps > MOST_STEPS_AT_ONE_TIME) throw new Error('messages or timers form a cycle');
+  /** The names of the steps that a workflow has begun. */
+  steps(id: string): string[] {
+    return this.main.workflows.steps(id);
+  }
+
+  /**
+   * Replaces the service by another version. Migrates the rows, checks that a downgrade would
+   * restore them, and replays the unfinished workflows.
+   */
+  upgrade(next: Service): void {
+    const { main } = this;
+    const [from, to] = [main.guest.migration?.schema ?? 1, next.migration?.schema ?? 1];
+    const { migration } = to >= from ? next : main.guest;
+    const entries = [...main.rows].map(([key, { value }]): Entry => [key, value]);
+    const values = migration?.convert(from, to, entries) ?? entries.map(([, value]) => value);
+    entries.forEach(([key, before], i) => {
+      if (migration?.downgrades && migration.convert(to, from, [[key, values[i]!]])[0] !== before) {
+        throw new Error(`the migration does not restore the value of '${show(key)}'`);
       }
-      if (this.clock === end) return;
-      const pending = [...this.timers.values(), ...this.waiters];
-      this.clock = pending.reduce((next, { due }) => Math.min(next, due), end);
+    });
+    entries.forEach(([key], i) => (main.rows.get(key)!.value = values[i]!));
+    main.guest = next;
+    this.initialize(main);
+    main.workflows.replayAll();
+  }
+
+  private startAs(sender: Sender, command: string, args: (Data | number)[]): Pending {
+    const [service, name] = this.resolve(command);
+    const { app } = service.guest;
+    const words = args.map(toWord);
+    if (app?.policies.get(name)?.visibility === 'internal') {
+      throw new CommandError(`unknown command '${name}'`);
     }
-  }
-
-  /** Runs one message, timer or timeout that is due. Returns whether there was any. */
-  private step(): boolean {
-    const message = this.outbox.shift() ?? this.takeTimer();
-    if (message) {
-      this.deliver(message.service, message.run);
-      return true;
+    const procedure = app?.procedures.get(name);
+    if (!procedure) return this.execute(service, name, words, sender);
+    if (words.length !== procedure.signature.params.length) {
+      throw new CommandError(`wrong number of arguments for ${name}`);
     }
-    const waiter = [...this.waiters].find(({ due }) => due <= this.clock);
-    waiter?.run();
-    this.wake();
-    return waiter !== undefined;
+    const reply = plain(this.runProcedure(service, sender, () => procedure.handle(words), true));
+    return { done: true, reply: () => reply };
   }
 
-  private takeTimer(): Timer | undefined {
-    for (const [id, timer] of this.timers) {
-      if (timer.due > this.clock) continue;
-      if (timer.every === undefined) this.timers.delete(id);
-      else timer.due = this.clock + timer.every;
-      return timer;
-    }
-    return undefined;
-  }
-
-  private wake(): void {
-    const next = () => [...this.waiters].find(({ woken }) => woken);
-    for (let waiter = next(); waiter; waiter = next()) waiter.run();
-  }
-
-  private find(name: string): Service | undefined {
-    return [...this.rows.keys()].find((each) => each.name.toUpperCase() === name.toUpperCase());
-  }
-
-  private resolve(command: string): [Service, Spec] {
-    const [, prefix = '', rest = ''] = /^([^.]*)\.(.*)$/.exec(command) ?? [];
-    const named = this.find(prefix);
-    const [service, name] = named ? [named, rest] : [this.service, command];
-    const spec = service.specs.find((spec) => spec.name === name.toUpperCase());
-    if (!spec) throw new CommandError(`unknown command '${command}'`);
-    return [service, spec];
-  }
-
-  /** Runs a client's command now, and again whenever it is woken. */
-  private request(service: Service, spec: Spec, words: Binary[]): Pending {
-    const [tag, started, caller] = [route(spec, words), this.clock, this.caller];
-    const body = () => plain(spec.run(words));
-    const pending = {
-      done: false,
-      reply(): Reply {
-        throw new Error(`${spec.name} is waiting; use start(), then write to its tag or advance()`);
-      },
+  private runProcedure<T>(
+    service: Deployed,
+    sender: Sender,
+    body: () => PromiseLike<T>,
+    replay: boolean,
+  ): T {
+    const carryOut = (call: HostCall) => {
+      if (call.tag !== 'command') return this.credentials.answer(call);
+      const pending = this.invoke(service, call.val, sender);
+      // It may wait for a message that is on its way.
+      if (!pending.done) this.advance();
+      return pending.reply();
     };
-    const run = () => {
-      this.waiters.delete(waiter);
-      try {
-        const [reply, transaction] = this.attempt(service, spec, tag, body, caller);
-        const { timeout } = transaction;
-        const due = timeout === 0 ? Infinity : started + (timeout ?? 0);
-        if (due > this.clock) {
-          this.waiters.add(Object.assign(waiter, { due, woken: false }));
-          return;
-        }
-        this.commit(service, tag, transaction);
-        pending.reply = () => reply;
-      } catch (error) {
-        pending.reply = () => {
-          throw error;
-        };
-      }
-      pending.done = true;
-    };
-    const waiter: Waiter = { service, tag, due: Infinity, woken: false, run };
-    run();
-    return pending;
+    const { now, surroundings } = this;
+    const scope = { ...surroundings, now: () => now, user: () => sender.user, carryOut, replay };
+    return runProcedure(body, { ...scope, seed: `${this.procedures++}` });
   }
-
-  /** Runs a command that no client sent, and which therefore cannot wait. */
-  private deliver(name: string, run: Invocation): void {
-    try {
-      const [service, spec] = this.resolve(`${name}.${run.command}`);
-      if (spec.kind !== 'write') throw new CommandError(`${spec.name} is not a write command`);
-      const tag = route(spec, run.args);
-      const [, transaction] = this.attempt(service, spec, tag, () => plain(spec.run(run.args)));
-      this.commit(service, tag, transaction);
-    } catch (error) {
-      if (!(error instanceof CommandError)) throw error;
-      this.failures.push({ service: name, words: wordsOf(run), error });
-    }
-    this.wake();
-  }
-
-  private attempt<T>(
-    service: Service,
-    spec: Spec | undefined,
-    tag: Binary | undefined,
-    body: () => T,
-    caller?: string,
-  ): [T, MemoryTransaction] {
-    const { config, logs, now } = this;
-    const rows = this.rows.get(service)!;
-    const scope = { service, spec, tag, rows, now, seed: ++this.seed, config, logs, caller };
-    const transaction = new MemoryTransaction(scope);
-    enter(transaction);
-    try {
-      return [body(), transaction];
-    } finally {
-      enter(NO_TRANSACTION);
-    }
-  }
-
-  private commit(service: Service, tag: Binary | undefined, done: MemoryTransaction): void {
-    const rows = this.rows.get(service)!;
-    for (const [key, row] of done.writes) {
-      if (row) rows.set(key, row);
-      else rows.delete(key);
-      for (const waiter of this.waiters) {
-        waiter.woken ||= waiter.service === service && waiter.tag === tagOf(key);
-      }
-    }
-    for (const effect of done.effects) this.apply(service.name, tag, effect);
-  }
-
-  private apply(service: string, tag: Binary | undefined, effect: Effect): void {
-    switch (effect.type) {
-      case 'timer':
-        this.timers.set(JSON.stringify([service, tag, effect.name]), { ...effect, service });
-        break;
-      case 'cancel':
-        this.timers.delete(JSON.stringify([service, tag, effect.name]));
-        break;
-      case 'send':
-        this.sent.push({ service: effect.service, words: wordsOf(effect.run) });
-        if (this.find(effect.service)) this.outbox.push(effect);
-        break;
-      case 'publish':
-        this.published.push({ channel: show(effect.channel), message: show(effect.message) });
-        break;
-      case 'http': {
-        const { request, onResponse } = effect;
-        this.httpCalls.push({
-          ...request,
-          headers: Object.fromEntries(request.headers),
-          body: show(request.body),
-          respond: (status, body = '') => {
-            if (status === 408 || status === 429 || status >= 500) {
-              throw new Error(`the host retries status ${status} and runs no callback`);
-            }
-            if (!onResponse) return;
-            const args = [...onResponse.args, `${status}`, fromData(body)];
-            this.deliver(service, { ...onResponse, args });
-          },
-        });
-      }
-    }
-  }
-}
-
-/** Bytes that are not UTF-8 appear as one character each. */
-function show(binary: Binary): string {
-  return toText(binary) ?? binary;
-}
-
-function wordsOf({ command, args }: Invocation): string[] {
-  return [command, ...args.map(show)];
-}
-
-/** A copy of a reply in the form that a client would see. */
-function plain(reply: Reply): Reply {
-  if (reply instanceof Status) return reply.line;
-  if (reply === undefined || reply === null) return null;
-  if (typeof reply !== 'object' || reply instanceof Uint8Array) return reply;
-  if (Array.isArray(reply)) return Array.from(reply, plain);
-  return Object.fromEntries(fieldsOf(reply).map(([name, value]) => [name, plain(value)]));
 }

@@ -1,12 +1,21 @@
 // Routes a command by its keys, as the host does.
 
-import type { Binary } from '../binary.ts';
+import { fromHex, toHex, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Reply } from '../reply.ts';
 import { keyIndexes, type Spec } from '../spec.ts';
 
-/** The text between the first `{` and the next `}`, unless it is empty. */
+const PRIVATE = /^\xff\xffprivate:([\da-f]*):/;
+
+/** The start of the keys of a tag's private rows. A host has other bytes. */
+export function privatePrefix(tag: Binary): Binary {
+  return `\xff\xffprivate:${toHex(tag)}:`;
+}
+
+/** The tag of a private row, or the text between the first `{` and the next `}` if there is any. */
 export function explicitTag(key: Binary): Binary | undefined {
+  const [, hex] = PRIVATE.exec(key) ?? [];
+  if (hex !== undefined) return fromHex(hex);
   return /^[^{]*\{([^}]*)\}/.exec(key)?.[1] || undefined;
 }
 

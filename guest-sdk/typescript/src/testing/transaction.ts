@@ -1,12 +1,15 @@
 // One command's view of rows in memory. It enforces the host's rules, and buffers the command's
 // writes and effects until it commits.
 
+import { randomBytes } from 'node:crypto';
+
 import type { Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Entry, Host, HttpRequest, Invocation, Level, Lifetime, Range } from '../host.ts';
+import type { VerifiedUser } from '../host.ts';
 import type { Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
-import { explicitTag, route, tagOf } from './keys.ts';
+import { explicitTag, privatePrefix, route, tagOf } from './keys.ts';
 
 export interface Stored {
   value: Binary;
@@ -18,9 +21,17 @@ export type Effect =
   | { type: 'cancel'; name: Binary }
   | { type: 'send'; service: string; run: Invocation }
   | { type: 'http'; request: HttpRequest; onResponse: Invocation | undefined }
+  | { type: 'start-http'; name: Binary; request: HttpRequest; onEnd: Invocation }
+  | { type: 'cancel-http'; name: Binary }
   | { type: 'publish'; channel: Binary; message: Binary };
 
-export interface Scope {
+/** Who has sent a command. */
+export interface Sender {
+  caller?: string;
+  user?: VerifiedUser;
+}
+
+export interface Scope extends Sender, Pick<Host, 'config' | 'log'> {
   service: Service;
   /** Undefined in `init`. */
   spec: Spec | undefined;
@@ -28,9 +39,6 @@ export interface Scope {
   rows: Map<Binary, Stored>;
   now: number;
   seed: number;
-  config: Readonly<Record<string, string>>;
-  logs: string[];
-  caller: string | undefined;
 }
 
 export class MemoryTransaction implements Host {
@@ -45,14 +53,16 @@ export class MemoryTransaction implements Host {
   host = () => this;
   now = () => this.scope.now;
   caller = () => this.scope.caller;
+  user = () => this.scope.user;
+  randomBytes = (length: number) => randomBytes(length);
   seed = (): [number, number] => [this.scope.seed, 0];
 
   config(key: string): string | undefined {
-    return Object.hasOwn(this.scope.config, key) ? this.scope.config[key] : undefined;
+    return this.scope.config(key);
   }
 
   log(level: Level, message: string): void {
-    this.scope.logs.push(`${level}: ${message}`);
+    this.scope.log(level, message);
   }
 
   get(key: Binary): Binary | undefined {
@@ -95,6 +105,11 @@ export class MemoryTransaction implements Host {
     return this.readRange(range, limit).filter(([key]) => this.delete(key)).length;
   }
 
+  privatePrefix(key: Binary): Binary {
+    this.checkTag(key);
+    return privatePrefix(tagOf(key));
+  }
+
   setTimer(name: Binary, due: number, every: number | undefined, run: Invocation): void {
     this.checkCallback(run);
     this.add({ type: 'timer', name, due, every, run });
@@ -112,6 +127,15 @@ export class MemoryTransaction implements Host {
   callHttp(request: HttpRequest, onResponse: Invocation | undefined): void {
     if (onResponse) this.checkCallback(onResponse);
     this.add({ type: 'http', request, onResponse });
+  }
+
+  startHttp(name: Binary, request: HttpRequest, onEnd: Invocation): void {
+    this.checkCallback(onEnd);
+    this.add({ type: 'start-http', name, request, onEnd });
+  }
+
+  cancelHttp(name: Binary): void {
+    this.add({ type: 'cancel-http', name });
   }
 
   publish(channel: Binary, message: Binary): void {
@@ -156,9 +180,12 @@ export class MemoryTransaction implements Host {
   }
 
   private tagOfWrite({ command, args }: Invocation): Binary | undefined {
-    const spec = this.scope.service.specs.find((spec) => spec.name === command);
+    const { service } = this.scope;
+    const isForWorkflow = /^WORKFLOW\.(SIGNAL|CANCEL|RETRY)$/.test(command);
+    if (isForWorkflow || service.app?.workflows.has(command)) return tagOf(args[0] ?? '');
+    const spec = service.specs.find((spec) => spec.name === command);
     if (spec?.kind !== 'write') {
-      throw new CommandError(`${command} is not a write command of ${this.scope.service.name}`);
+      throw new CommandError(`${command} is not a write command of ${service.name}`);
     }
     return route(spec, args);
   }

@@ -1,7 +1,7 @@
-// A reply in RESP3, as the batch interface returns it. It must agree with `toNodes`.
+// A reply in RESP3, as the batch interface and procedures return it. It must agree with `toNodes`.
 
-import { fromBytes, fromText, type Binary } from '../binary.ts';
-import { fieldsOf, OK, Status, type Reply } from '../reply.ts';
+import { fromBytes, fromText, type Binary } from './binary.ts';
+import { fieldsOf, OK, Status, Verbatim, type Reply } from './reply.ts';
 
 const header = (length: number) => `$${length}\r\n`;
 /** Formatting a number costs more than the rest of a short reply. */
@@ -21,6 +21,7 @@ export function toResp(reply: Reply): Binary {
   if (reply instanceof Uint8Array) return bulk(fromBytes(reply));
   if (reply instanceof Status) return `+${fromText(reply.line)}\r\n`;
   if (Array.isArray(reply)) return `*${reply.length}\r\n${Array.from(reply, toResp).join('')}`;
+  if (reply instanceof Verbatim) return `=${bulk(`txt:${fromText(reply.text)}`).slice(1)}`;
   const fields = fieldsOf(reply).map(([name, value]) => toResp(name) + toResp(value));
   return `%${fields.length}\r\n${fields.join('')}`;
 }

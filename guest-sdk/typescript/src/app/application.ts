@@ -1,0 +1,104 @@
+// Declares a web application: a service with entities, procedures, workflows, routes and files.
+
+import type { Data } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import { service, type Declaration, type Service } from '../service.ts';
+import { COMMANDS, type EntityType } from './entity.ts';
+import type { Procedure } from './procedure.ts';
+import type { Response } from './response.ts';
+import type { Route } from './route.ts';
+import type { Policy } from './signature.ts';
+import { describeTypes, type Description } from './types.ts';
+import type { Workflow } from './workflow.ts';
+
+const STATUSES = { UNAUTHORIZED: 401, FORBIDDEN: 403, NOTFOUND: 404, CONFLICT: 409, INVALID: 422 };
+
+export interface AppDeclaration extends Omit<Declaration, 'commands'> {
+  entities?: EntityType[];
+  procedures?: Procedure[];
+  workflows?: Workflow[];
+  routes?: Route[];
+  /** Commands that are declared with `read` and `write`, as in `service`. */
+  commands?: Declaration['commands'];
+  /** The access rules of those commands, by name. */
+  policies?: Record<string, Policy>;
+  /** Static files, by the path at which they are served, such as `/index.html`. */
+  files?: Record<string, Data>;
+  /** The HTTP statuses of further error codes. Others get 400, except that `ERR` gets 500. */
+  statuses?: Record<string, number>;
+  /** Builds the response of a route that throws an error whose code has a status. */
+  errorPage?: (error: CommandError, status: number) => Response;
+}
+
+/** What an application has besides its commands. The keys of the maps are in upper case. */
+export interface Application {
+  procedures: Map<string, Procedure>;
+  workflows: Map<string, Workflow>;
+  routes: Map<string, Route>;
+  policies: Map<string, Required<Policy>>;
+  files: Record<string, Data>;
+  statuses: Map<string, number>;
+  /** Throws if a schema has no JSON Schema. */
+  describeTypes(): Description;
+}
+
+function byName<T extends { signature: { name: string } }>(items: T[]): Map<string, T> {
+  return new Map(items.map((item) => [item.signature.name, item]));
+}
+
+function withErrorPage(
+  route: Route,
+  statuses: Map<string, number>,
+  page: AppDeclaration['errorPage'],
+): Route {
+  if (!page) return route;
+  const recover = (error: unknown) => {
+    if (!(error instanceof CommandError && statuses.has(error.code))) throw error;
+    return page(error, statuses.get(error.code)!);
+  };
+  return { ...route, handle: (request) => route.handle(request).catch(recover) };
+}
+
+/** Checks a declaration. The result is the default export of a guest's `src/index.ts`. */
+export function app(declaration: AppDeclaration): Service {
+  const { entities = [], procedures = [], workflows = [], routes = [] } = declaration;
+  const { commands = {}, files = {}, errorPage } = declaration;
+  const base = service({ ...declaration, commands });
+  if (workflows.length > 0 && base.consistency !== 'strong') {
+    throw new Error('workflows need a strong service; remove `consistency`');
+  }
+
+  const policies: Application['policies'] = new Map();
+  const add = (name: string, { visibility = 'trusted', sensitive = false }: Policy = {}) => {
+    if (policies.has(name)) throw new Error(`${name} is declared twice; rename one of them`);
+    policies.set(name, { visibility, sensitive });
+  };
+  const typed = entities.flatMap((type) => type[COMMANDS]);
+  for (const name of Object.keys({ ...commands, ...declaration.policies })) {
+    if (!Object.hasOwn(commands, name)) throw new Error(`policies: ${name} is not in \`commands\``);
+    add(name, declaration.policies?.[name]);
+  }
+  for (const { signature } of [...typed, ...procedures, ...workflows, ...routes]) {
+    add(signature.name, signature);
+  }
+
+  const statuses = new Map(Object.entries({ ...STATUSES, ...declaration.statuses }));
+  for (const [code, status] of statuses) {
+    if (Number.isInteger(status) && status >= 400 && status <= 599) continue;
+    throw new RangeError(`the status of ${code} must be from 400 to 599, not ${status}`);
+  }
+
+  return {
+    ...base,
+    specs: [...base.specs, ...typed.map(({ spec }) => spec)],
+    app: {
+      procedures: byName(procedures),
+      workflows: byName(workflows),
+      routes: byName(routes.map((route) => withErrorPage(route, statuses, errorPage))),
+      policies,
+      files,
+      statuses,
+      describeTypes: () => describeTypes(typed, procedures, workflows, routes),
+    },
+  };
+}

@@ -1,0 +1,132 @@
+// Declares a type of entity: a group of rows that its commands change atomically.
+
+import { fromText, toText, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import type { Spec } from '../spec.ts';
+import { PendingCall } from './call.ts';
+import { commandName, decodeArgs, encodeArgs, signatureOf } from './signature.ts';
+import type { Args, CallArgs, Declared, NoParams, Params } from './signature.ts';
+import type { Result, Returned, Signature } from './signature.ts';
+import { decodeReply, encodeReply, type Returns } from './values.ts';
+
+/** The entity on which a command runs. */
+export interface Self {
+  /** Its prefix and its id, such as `cart:7`. */
+  key: string;
+  id: string;
+}
+
+export interface CommandDeclaration<P extends Params, R extends Returns> extends Declared<P, R> {
+  /** The command may call `effects.wait`. */
+  waits?: boolean;
+  run: (self: Self, args: Args<P>) => NoInfer<Returned<R>>;
+}
+
+export interface EntityCommand<P extends Params = Params, R extends Returns = Returns>
+  extends Declared<P, R> {
+  kind: 'read' | 'write';
+  waits?: boolean;
+  run: (self: Self, args: never) => unknown;
+}
+
+type Commands = Record<string, EntityCommand>;
+
+/** One entity. Its methods do not run the commands, but return calls of them. */
+export type Stub<C extends Commands> = {
+  [N in keyof C]: C[N] extends EntityCommand<infer P, infer R>
+    ? (...args: CallArgs<P>) => PendingCall<Result<R>>
+    : never;
+};
+
+/** The property under which a type of entity keeps its commands for `app`. */
+export const COMMANDS = Symbol('commands');
+
+/** The property under which a stub keeps its key. */
+const KEY = Symbol('key');
+
+export interface EntityType {
+  [COMMANDS]: { prefix: string; signature: Signature; spec: Spec }[];
+}
+
+/** Returns the entity with a key, or undefined if the key is not one of this type. */
+type Locate = (key: string) => Self | undefined;
+
+function specOf(signature: Signature, command: EntityCommand, example: string, locate: Locate) {
+  const { name, summary, params, returns, visibility } = signature;
+  const syntax = ['key', ...params.map(([param]) => param)].join(' ');
+  const run = ([key = '', ...words]: readonly Binary[]) => {
+    if (words.length !== params.length) {
+      throw new CommandError(`wrong number of arguments; usage: ${name} ${syntax}`);
+    }
+    const self = locate(toText(key) ?? '');
+    if (!self) throw new CommandError(`the key of ${name} must be like ${example}`, 'INVALID');
+    const value = command.run(self, decodeArgs(signature, words) as never);
+    if (value instanceof Promise || value instanceof PendingCall) {
+      throw new TypeError('a command cannot await a call; use `send`, or write a procedure');
+    }
+    return encodeReply(returns, value, visibility === 'internal');
+  };
+  return {
+    name,
+    summary,
+    syntax,
+    arity: params.length + 2,
+    kind: command.kind,
+    keys: { first: 1, last: 1, step: 1 },
+    blind: false,
+    aggregate: 'single',
+    waits: command.waits ?? false,
+    run,
+  } satisfies Spec;
+}
+
+function define<C extends Commands>(prefix: string, commands: C, example: string, locate: Locate) {
+  const methods: Record<string, unknown> = {};
+  const declared = Object.entries(commands).map(([method, command]) => {
+    const signature = signatureOf(commandName('command', method), command);
+    if (signature.params.some(([name]) => name === 'key')) {
+      throw new Error(`command ${signature.name}: \`key\` is taken; rename the parameter`);
+    }
+    const decode = (result: Binary) => decodeReply(signature.returns, result);
+    methods[method] = function (this: { [KEY]: Binary }, args?: Record<string, unknown>) {
+      const words = [this[KEY], ...encodeArgs(signature, args)];
+      return new PendingCall({ command: signature.name, args: words }, decode);
+    };
+    return { prefix, signature, spec: specOf(signature, command, example, locate) };
+  });
+  const stub = (key: string) => ({ __proto__: methods, [KEY]: fromText(key) }) as Stub<C>;
+  return { stub, type: { [COMMANDS]: declared } satisfies EntityType };
+}
+
+/**
+ * Declares the entities whose keys are `prefix` and an id. The method `addItem` is the command
+ * `ADD_ITEM key …`, so its name must be unique in the guest.
+ */
+export function entity<C extends Commands>(
+  prefix: string,
+  commands: C,
+): EntityType & ((id: string | number) => Stub<C>) {
+  const { stub, type } = define(prefix, commands, `${prefix}ID`, (key) =>
+    key.startsWith(prefix) ? { key, id: key.slice(prefix.length) } : undefined,
+  );
+  return Object.assign((id: string | number) => stub(prefix + id), type);
+}
+
+/** Declares the only entity of its type. */
+entity.single = <C extends Commands>(key: string, commands: C): EntityType & Stub<C> => {
+  const locate = (given: string) => (given === key ? { key, id: '' } : undefined);
+  const { stub, type } = define(key, commands, key, locate);
+  return Object.assign(stub(key), type);
+};
+
+function declare(kind: EntityCommand['kind']) {
+  return <P extends Params = NoParams, R extends Returns = undefined>(
+    declaration: CommandDeclaration<P, R>,
+  ): NoInfer<EntityCommand<P, R>> => ({ ...declaration, kind });
+}
+
+/** A command that does not write. A client can watch it as a live query. */
+entity.read = declare('read');
+
+/** A command that may write its entity's rows and have effects. */
+entity.write = declare('write');

@@ -1,0 +1,26 @@
+// Declares an event, which is sent to a workflow and awaited there with `step.event`.
+
+import { fromText } from '../binary.ts';
+import { PendingCall } from './call.ts';
+import { fromResp } from './results.ts';
+import type { Input, Schema } from './schema.ts';
+import { encodeArgument } from './values.ts';
+
+export interface WorkflowEvent<S extends Schema> {
+  name: string;
+  payload: S;
+  /** The workflow keeps the event until it asks for it. The result is false if it has finished. */
+  signal(id: string, payload: Input<S>): PendingCall<boolean>;
+}
+
+export function event<S extends Schema>(name: string, payload: S): WorkflowEvent<S> {
+  return {
+    name,
+    payload,
+    signal(id, value) {
+      const args = [fromText(id), fromText(name), encodeArgument('payload', payload, value)];
+      const decode = (result: string) => fromResp(result) === true;
+      return new PendingCall({ command: 'WORKFLOW.SIGNAL', args }, decode);
+    },
+  };
+}

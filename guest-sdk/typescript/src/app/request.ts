@@ -1,0 +1,87 @@
+// A request that has matched a route.
+
+import { fromBytes, fromText, toJson, toTextLossy, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import { check, type Output, type Schema } from './schema.ts';
+
+/** The record `app.http-request`. */
+export interface RawRequest {
+  method: string;
+  path: string;
+  params: [string, string][];
+  query: string;
+  headers: [string, string][];
+  body: Uint8Array;
+  client: string;
+}
+
+/** Unlike `decodeURIComponent`, it accepts any input. */
+export function percentDecode(encoded: Binary): string {
+  return toTextLossy(encoded.replace(/(%[\da-f]{2})+/gi, unescape));
+}
+
+function formFields(encoded: Binary): Record<string, string> {
+  const pairs = encoded.replaceAll('+', ' ').split('&').filter(Boolean);
+  return Object.fromEntries(
+    pairs.map((pair) => {
+      const [name = '', ...value] = pair.split('=');
+      return [percentDecode(name), percentDecode(value.join('='))];
+    }),
+  );
+}
+
+/** A method that takes a schema throws `INVALID` if the request does not fit it. */
+export class Request<Param extends string = string> {
+  /** It is `GET` for a `HEAD` request. */
+  readonly method: string;
+  /** As the client sent it, including the service's mount. */
+  readonly path: string;
+  /** The decoded value of each `{name}` of the route. */
+  readonly params: Record<Param, string>;
+  /** Exactly as it was sent. */
+  readonly body: Uint8Array;
+  /** The client's IP address. */
+  readonly client: string;
+
+  constructor(private readonly raw: RawRequest) {
+    this.method = raw.method;
+    this.path = raw.path;
+    this.params = Object.fromEntries(raw.params) as Record<Param, string>;
+    this.body = raw.body;
+    this.client = raw.client;
+  }
+
+  header(name: string): string | undefined {
+    const wanted = name.toLowerCase();
+    return this.raw.headers.find(([given]) => given === wanted)?.[1];
+  }
+
+  /** The value of a cookie, as `Response.withCookie` has set it. */
+  cookie(name: string): string | undefined {
+    const pair = this.raw.headers
+      .flatMap(([header, line]) => (header === 'cookie' ? line.split(';') : []))
+      .map((each) => each.trim())
+      .find((each) => each.startsWith(`${name}=`));
+    return pair && percentDecode(fromText(pair.slice(name.length + 1)));
+  }
+
+  /** The query string, as an object of strings. */
+  query<S extends Schema>(schema: S): Output<S> {
+    return check(schema, formFields(fromText(this.raw.query)), 'the query is invalid');
+  }
+
+  text(): string {
+    return toTextLossy(fromBytes(this.body));
+  }
+
+  json<S extends Schema>(schema: S): Output<S> {
+    const value = toJson(fromBytes(this.body));
+    if (value === undefined) throw new CommandError('the body is not JSON', 'INVALID');
+    return check(schema, value, 'the body is invalid');
+  }
+
+  /** The body of an HTML form, as an object of strings. */
+  form<S extends Schema>(schema: S): Output<S> {
+    return check(schema, formFields(fromBytes(this.body)), 'the body is invalid');
+  }
+}

@@ -1,0 +1,74 @@
+// The answer of a route, or of an HTTP step.
+
+import { fromBytes, fromText, toBytes, toHex, toTextLossy, wellFormed } from '../binary.ts';
+import type { Data } from '../binary.ts';
+
+export interface ResponseOptions {
+  /** From 200 to 599. Defaults to 200, or to 204 without a body. */
+  status?: number;
+  headers?: Record<string, string>;
+}
+
+function withType(type: string, { status, headers }: ResponseOptions): ResponseOptions {
+  const isGiven = Object.keys(headers ?? {}).some((name) => name.toLowerCase() === 'content-type');
+  return { status, headers: isGiven ? headers : { 'content-type': type, ...headers } };
+}
+
+export class Response {
+  readonly status: number;
+  readonly headers: [name: string, value: string][] = [];
+  readonly body: Uint8Array;
+
+  constructor(body?: Data, options: ResponseOptions = {}) {
+    const { status = body === undefined ? 204 : 200, headers = {} } = options;
+    if (!Number.isInteger(status) || status < 200 || status > 599) {
+      throw new RangeError(`a status must be from 200 to 599, not ${status}`);
+    }
+    this.status = status;
+    this.body = body instanceof Uint8Array ? body : toBytes(fromText(body ?? ''));
+    for (const [name, value] of Object.entries(headers)) this.withHeader(name, value);
+  }
+
+  static json(value: unknown, options: ResponseOptions = {}): Response {
+    const json = JSON.stringify(value ?? null);
+    return new Response(json, withType('application/json; charset=utf-8', options));
+  }
+
+  static text(text: string, options: ResponseOptions = {}): Response {
+    return new Response(text, withType('text/plain; charset=utf-8', options));
+  }
+
+  /** Status 303, which sends a browser to `location`. */
+  static redirect(location: string): Response {
+    return new Response(undefined, { status: 303, headers: { location } });
+  }
+
+  /** Adds a header. If it is invalid, the client gets status 500 instead. */
+  withHeader(name: string, value: string): this {
+    this.headers.push([wellFormed(name), wellFormed(value)]);
+    return this;
+  }
+
+  /**
+   * Sets a cookie with any text as its value. Scripts cannot read it, and browsers send it only
+   * over HTTPS or to localhost. A lifetime of zero removes it.
+   */
+  withCookie(name: string, value: string, lifetimeMs: number): this {
+    const encoded = fromText(value).replace(/[\W_]/g, (byte) => `%${toHex(byte).toUpperCase()}`);
+    const seconds = Math.floor(lifetimeMs / 1000);
+    const rules = `Max-Age=${seconds}; Path=/; HttpOnly; Secure; SameSite=Lax`;
+    return this.withHeader('set-cookie', `${name}=${encoded}; ${rules}`);
+  }
+
+  header(name: string): string | undefined {
+    return this.headers.find(([given]) => given.toLowerCase() === name.toLowerCase())?.[1];
+  }
+
+  text(): string {
+    return toTextLossy(fromBytes(this.body));
+  }
+
+  json(): unknown {
+    return JSON.parse(this.text());
+  }
+}

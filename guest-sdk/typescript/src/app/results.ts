@@ -1,0 +1,56 @@
+// Reads the RESP3 values that are the results of calls and steps.
+
+import { toTextLossy, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+
+/** Turns a result that is not an error into a value. */
+export type Decode<T> = (result: Binary) => T;
+
+export function toError(result: Binary): CommandError {
+  const [, code, message] = /^-(\S*) ?(.*)/.exec(toTextLossy(result))!;
+  return new CommandError(message!, code);
+}
+
+export function fromError({ code, message }: { code: string; message: string }): string {
+  return `-${code} ${message}\r\n`;
+}
+
+/** Maps become objects, and `bulk` converts the bulk strings that are not the names of fields. */
+export function fromResp(resp: Binary, bulk: Decode<unknown> = toTextLossy): unknown {
+  let at = 0;
+  const take = (length: number) => resp.slice(at, (at += length + 2) - 2);
+
+  function next(convert: Decode<unknown>): unknown {
+    const kind = resp[at++];
+    const line = take(resp.indexOf('\r\n', at) - at);
+    switch (kind) {
+      case '_':
+        return null;
+      case '#':
+        return line === 't';
+      case ':':
+      case '(':
+        return Number.isSafeInteger(+line) ? +line : BigInt(line);
+      case ',':
+        return +line.replace('inf', 'Infinity');
+      case '+':
+        return toTextLossy(line);
+      case '-':
+        return toError(`-${line}`);
+      case '$':
+        return convert(take(+line));
+      case '=':
+        return toTextLossy(take(+line).slice('txt:'.length));
+      case '*':
+      case '~':
+        return Array.from({ length: +line }, () => next(bulk));
+      case '%':
+        return Object.fromEntries(
+          Array.from({ length: +line }, () => [String(next(toTextLossy)), next(bulk)]),
+        );
+      default:
+        throw new TypeError('a result is not valid RESP3');
+    }
+  }
+  return next(bulk);
+}

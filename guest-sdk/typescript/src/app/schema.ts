@@ -1,0 +1,63 @@
+// Schemas from any library that implements Standard Schema and Standard JSON Schema, such as Zod.
+
+import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec';
+
+import { CommandError } from '../error.ts';
+
+/** Describes JSON values. It may fill in defaults, but must accept its own output. */
+export type Schema<In = unknown, Out = In> = StandardSchemaV1<In, Out> &
+  StandardJSONSchemaV1<In, Out>;
+
+export type Input<S extends Schema> = StandardSchemaV1.InferInput<S>;
+export type Output<S extends Schema> = StandardSchemaV1.InferOutput<S>;
+
+export type JsonSchema = Record<string, unknown>;
+
+const jsonSchemas = new WeakMap<Schema, JsonSchema>();
+
+/** JSON has no undefined, so null also stands for a value that is left out. */
+export function attempt(schema: Schema, value: unknown): StandardSchemaV1.Result<unknown> {
+  const result = validate(schema, value);
+  if (!result.issues || value !== null) return result;
+  const absent = validate(schema, undefined);
+  return absent.issues ? result : absent;
+}
+
+function validate(schema: Schema, value: unknown): StandardSchemaV1.Result<unknown> {
+  const result = schema['~standard'].validate(value);
+  if ('then' in result) throw new TypeError('a schema cannot be async');
+  return result;
+}
+
+/** The JSON Schema of the values that `attempt` accepts. */
+export function jsonSchemaOf(schema: Schema): JsonSchema {
+  let json = jsonSchemas.get(schema);
+  if (!json) jsonSchemas.set(schema, (json = convert(schema)));
+  return json;
+}
+
+function convert(schema: Schema): JsonSchema {
+  const converter = (schema as Partial<Schema>)['~standard']?.jsonSchema;
+  if (!converter) throw new TypeError('it is not a schema with JSON Schema, such as z.string()');
+  const { $defs, ...json } = converter.input({ target: 'draft-2020-12' });
+  delete json.$schema;
+  const isOptional = !validate(schema, undefined).issues && validate(schema, null).issues;
+  return { ...(isOptional ? { anyOf: [json, { type: 'null' }] } : json), $defs };
+}
+
+/** Returns the schema's output, or throws an error with this code that starts with `problem`. */
+export function check<S extends Schema>(
+  schema: S,
+  value: unknown,
+  problem: string,
+  code = 'INVALID',
+): Output<S> {
+  const result = attempt(schema, value);
+  if (result.issues) throw new CommandError(`${problem}: ${explain(result.issues[0])}`, code);
+  return result.value;
+}
+
+function explain(issue: StandardSchemaV1.Issue | undefined): string {
+  const path = issue?.path?.map((part) => String(typeof part === 'object' ? part.key : part));
+  return `${path?.length ? `${path.join('.')}: ` : ''}${issue?.message}`;
+}

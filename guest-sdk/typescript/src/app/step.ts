@@ -1,0 +1,105 @@
+// The steps of a workflow. A step begins when it is made. Its name matches it with the workflow's
+// log, so keep the name while such workflows are running. A loop may use a name again.
+
+import { toBytes, wellFormed, type Binary } from '../binary.ts';
+import { wholeNumber } from '../check.ts';
+import { httpRequest, type HttpRequest } from '../invocation.ts';
+import type { PendingCall } from './call.ts';
+import type { WorkflowEvent } from './event.ts';
+import { abandon } from './promise.ts';
+import { Response } from './response.ts';
+import { fromResp, type Decode } from './results.ts';
+import type { Output, Schema } from './schema.ts';
+import { decodeArgument } from './values.ts';
+import { WorkflowRun, type Action, type Retry } from './workflow-run.ts';
+
+export interface Options {
+  /** Fails the step with `DEADLINE` after this time. An attempt that has begun is awaited. */
+  timeoutMs?: number;
+  /** Cancelling the workflow does not fail this step. Use it for compensation. */
+  shielded?: boolean;
+}
+
+export interface RetryOptions extends Options {
+  /** The delays default to 100 ms at first, and at most one minute. */
+  retry?: Pick<Retry, 'attempts'> & Partial<Retry>;
+}
+
+function begin<T>(name: string, action: Action, options: RetryOptions, decode: Decode<T>) {
+  const { retry, timeoutMs, shielded = false } = options;
+  const step = {
+    name: wellFormed(name),
+    action,
+    retry: retry && {
+      attempts: Math.min(wholeNumber('attempts', retry.attempts, 1), 2 ** 32 - 1),
+      firstDelayMs: wholeNumber('firstDelayMs', retry.firstDelayMs ?? 100),
+      maxDelayMs: wholeNumber('maxDelayMs', retry.maxDelayMs ?? 60_000),
+    },
+    timeoutMs: timeoutMs === undefined ? undefined : wholeNumber('timeoutMs', timeoutMs),
+    shielded,
+  };
+  return WorkflowRun.request(step, decode);
+}
+
+/**
+ * Runs a command, or starts another workflow, by default with one attempt. In a strong service it
+ * applies exactly once, and a step that fails has not been applied.
+ */
+export function call<T>(name: string, call: PendingCall<T>, options: RetryOptions = {}) {
+  const val = { service: call.service, ...call.invocation };
+  return begin(name, { tag: 'call', val }, options, call.decode);
+}
+
+/**
+ * Sends a request at least once, always with the same `Idempotency-Key`. A network error and the
+ * statuses 408, 429 and 5xx are retried, by default for 12 attempts, and finally fail the step with
+ * `HTTPFAILED`. The response has no headers.
+ */
+export function http(name: string, request: HttpRequest, options: RetryOptions = {}) {
+  return begin(name, { tag: 'http', val: httpRequest(request) }, options, (result) => {
+    const [status, body] = fromResp(result, toBytes) as [number, Uint8Array];
+    return new Response(body, { status });
+  });
+}
+
+/** Waits, at no cost. */
+export function sleep(name: string, ms: number, options: Options = {}): Promise<void> {
+  return begin(name, { tag: 'sleep', val: wholeNumber('ms', ms) }, options, () => {});
+}
+
+/** Takes the oldest event of this kind, or waits for one. The step has the event's name. */
+export function event<S extends Schema>(
+  { name, payload }: WorkflowEvent<S>,
+  options: Options = {},
+): Promise<Output<S>> {
+  return begin(name, { tag: 'event', val: name }, options, (result) =>
+    decodeArgument('payload', payload, fromResp(result, (bytes) => bytes) as Binary),
+  );
+}
+
+/**
+ * Guards steps that a new version adds before existing ones. It is false for the workflows that had
+ * already passed this place, and true for all others.
+ */
+export function patched(name: string): Promise<boolean> {
+  return begin(name, { tag: 'patch' }, {}, (result) => fromResp(result) === true);
+}
+
+/**
+ * Like `Promise.race`, but abandons the losers, unless other code awaits them too. An abandoned
+ * step takes no event and makes no further attempt, though one that has begun may still be applied.
+ * An abandoned async function stops at its `await`, without running `catch` or `finally` blocks.
+ */
+export function race<T extends readonly Promise<unknown>[]>(
+  racers: readonly [...T],
+): Promise<Awaited<T[number]>> {
+  return new Promise((resolve) => {
+    const watchers: Promise<void>[] = racers.map((racer, winner) => {
+      const win = () => {
+        watchers.filter((_, i) => i !== winner).forEach(abandon);
+        resolve(racer as Promise<Awaited<T[number]>>);
+      };
+      return racer.then(win, win);
+    });
+  });
+}

@@ -1,0 +1,88 @@
+// Runs the async code of a procedure or a workflow until it waits only for the host.
+
+import type { Binary } from '../binary.ts';
+import { enter, running, type Host } from '../host.ts';
+import { runToRest } from './promise.ts';
+import { toError, type Decode } from './results.ts';
+
+/** What code without rows can ask its host. The answers are the same in every replay. */
+export interface Surroundings extends Pick<Host, 'now' | 'config' | 'log' | 'user'> {
+  /** The next 64 random bits. */
+  random(): bigint;
+}
+
+export type Outcome<T> = { value: T } | { thrown: unknown };
+
+/** Hands the result of a call or a step to the code that awaits it. */
+export type Deliver = (result: Binary) => void;
+
+/** The task whose code is running. */
+export let activeTask: Task<unknown> | undefined;
+
+/** The transaction of a task, in which everything but its surroundings is an error. */
+export function withoutRows(surroundings: Surroundings): Host {
+  const refusals = new Proxy({}, {
+    get() {
+      throw new Error('only a command can use the store, tables, effects or `caller`');
+    },
+  });
+  const offered: Partial<Host> = {
+    ...surroundings,
+    host: () => host,
+    seed() {
+      const bits = surroundings.random();
+      return [Number(bits & 0xffffffffn), Number(bits >> 32n)];
+    },
+    randomBytes(length) {
+      const words = Array.from({ length: Math.ceil(length / 8) }, () => surroundings.random());
+      return new Uint8Array(new BigUint64Array(words).buffer, 0, length);
+    },
+  };
+  const host = Object.setPrototypeOf(offered, refusals) as Host;
+  return host;
+}
+
+export abstract class Task<T> {
+  protected outcome: Outcome<T> | undefined;
+
+  constructor(
+    private readonly host: Host,
+    private readonly body: () => T | PromiseLike<T>,
+  ) {}
+
+  protected begin(): void {
+    this.advance(() => {
+      new Promise<T>((resolve) => resolve(this.body())).then(
+        (value) => (this.outcome = { value }),
+        (thrown: unknown) => (this.outcome = { thrown }),
+      );
+    });
+  }
+
+  protected advance(action: () => void): void {
+    const outer = running.transaction;
+    activate(this);
+    enter(this.host);
+    try {
+      runToRest(action);
+    } finally {
+      activate(undefined);
+      enter(outer);
+    }
+  }
+}
+
+function activate(task: Task<unknown> | undefined): void {
+  activeTask = task;
+}
+
+/** The promise of a result, and the function that settles it. */
+export function expectResult<T>(decode: Decode<T>): [Promise<T>, Deliver] {
+  let deliver: Deliver;
+  const result = new Promise<Binary>((resolve) => (deliver = resolve));
+  const value = result.then((resp) => {
+    if (resp.startsWith('-')) throw toError(resp);
+    return decode(resp);
+  });
+  return [value, deliver!];
+}

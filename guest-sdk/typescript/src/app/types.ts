@@ -1,0 +1,100 @@
+// Describes the types of an application as JSON Schema; see `wit/signatures.wit`.
+
+import { jsonSchemaOf, type JsonSchema, type Schema } from './schema.ts';
+import type { Signature } from './signature.ts';
+
+export interface Description {
+  signatures: { name: string; parameters: [string, string][]; reply: string }[];
+  definitions: [string, string][];
+}
+
+interface Typed {
+  signature: Signature;
+}
+
+const DEFS = '#/$defs/';
+
+/** Gathers the named types of all schemas in one namespace. */
+class Definitions {
+  readonly all = new Map<string, string>();
+
+  /** Returns the schema without its definitions. `place` names it in errors, and if it recurs. */
+  add(place: string, schema: Schema): string {
+    const { $defs = {}, ...root } = convert(place, schema);
+    const own = place.replace(/\W/g, '_');
+    // A library makes up a name for a recursive type that has none, such as `__schema0`.
+    const rename = (name: string) => (name.startsWith('_') ? own + name : name);
+    let isRecursive = false;
+    const print = (json: unknown) =>
+      JSON.stringify(json, (key, value: unknown) => {
+        if (key !== '$ref' || typeof value !== 'string') return value;
+        isRecursive ||= value === '#';
+        return DEFS + (value === '#' ? own : rename(value.slice(DEFS.length)));
+      });
+    for (const [name, json] of Object.entries($defs as JsonSchema)) {
+      this.define(place, rename(name), print(json));
+    }
+    const text = print(root);
+    if (!isRecursive) return text;
+    this.define(place, own, text);
+    return JSON.stringify({ $ref: DEFS + own });
+  }
+
+  private define(place: string, name: string, text: string): void {
+    if ((this.all.get(name) ?? text) !== text) {
+      throw new Error(`${place}: two different types have the name ${name}; rename one of them`);
+    }
+    this.all.set(name, text);
+  }
+}
+
+function convert(place: string, schema: Schema): JsonSchema {
+  try {
+    return jsonSchemaOf(schema);
+  } catch (cause) {
+    const { message } = cause as Error;
+    throw new TypeError(`${place} must describe JSON values: ${message}`, { cause });
+  }
+}
+
+function keySchema(prefix: string): string {
+  const pattern = `^${prefix.replace(/[\\^$.|?*+()[\]{}]/g, '\\$&')}`;
+  return JSON.stringify({ type: 'string', pattern });
+}
+
+/** It also converts the schemas that no web client sees, so that the build finds a bad one. */
+export function describeTypes(
+  commands: (Typed & { prefix: string })[],
+  procedures: Typed[],
+  workflows: Typed[],
+  routes: Typed[],
+): Description {
+  const definitions = new Definitions();
+  const signatures: Description['signatures'] = [];
+
+  function describe(signature: Signature, first: [string, string][], reply: string, force = false) {
+    const { name, visibility, params, returns } = signature;
+    const isShown = force || visibility === 'public' || visibility === 'anonymous';
+    const target = isShown ? definitions : new Definitions();
+    const rest = params.map(([param, schema]): [string, string] => [
+      param,
+      target.add(`${name}.${param}`, schema),
+    ]);
+    if (returns) reply = target.add(`${name}.returns`, returns);
+    if (isShown) signatures.push({ name, parameters: [...first, ...rest], reply });
+  }
+
+  const nothing = '{"type":"null"}';
+  for (const { signature, prefix } of commands) {
+    describe(signature, [['key', keySchema(prefix)]], nothing);
+  }
+  for (const { signature } of procedures) describe(signature, [], nothing);
+  for (const { signature } of workflows) {
+    const start = { ...signature, returns: undefined };
+    describe(start, [['id', '{"type":"string"}']], '{"type":"boolean"}');
+  }
+  for (const { signature } of routes) {
+    describe(signature, [], '{}', signature.params.length > 0 || signature.returns !== undefined);
+  }
+  return { signatures, definitions: [...definitions.all].sort() };
+}

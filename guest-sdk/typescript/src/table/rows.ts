@@ -1,0 +1,158 @@
+// The rows of one table. All are private rows, whose keys start with the entity's key and the
+// table's name. guest-sdk/tests/tables.txt pins the bytes.
+//
+// | Rest of the key                    | Value                                  |
+// | 0                                  | the header, as JSON                    |
+// | 1, primary key                     | the record, as JSON                    |
+// | 2, index id, 0, value, primary key | the primary key                        |
+// | 2, index id, 1, value              | the number of records with this value  |
+
+import { check, type Schema } from '../app/schema.ts';
+import { fromText, toJson, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import { running, type Entry, type Host } from '../host.ts';
+import { encode, ESCAPE } from './key.ts';
+
+/**
+ * The rows that one step reads or deletes for each index. A table of this size is indexed by its
+ * first write, and scanned by queries until then.
+ */
+export const STEP_ROWS = 200;
+
+export interface Index<R> {
+  name: string;
+  unique: boolean;
+  counted: boolean;
+  /** The encoded value of a record. */
+  valueFor: (record: R) => Binary;
+}
+
+export interface Definition<R> {
+  name: string;
+  schema: Schema<unknown, R>;
+  keyOf: (record: R) => Binary;
+  indexes: Index<R>[];
+}
+
+/** The order of the fields is part of the stored bytes. */
+export interface StoredIndex {
+  id: number;
+  name: string;
+  unique: boolean;
+  counted: boolean;
+  /** While the index is being filled: the lowest primary key that it may lack, in hexadecimal. */
+  lacks_from?: string;
+}
+
+/** What a table knows about itself. An empty table has no header. */
+export interface Header {
+  count: number;
+  /** The indexes that every write since their creation has maintained. */
+  indexes: StoredIndex[];
+  /** The ids of dropped indexes whose rows are not all deleted yet. */
+  dropped: number[];
+}
+
+/** The positions from `start` to before `end`, which follow a prefix. */
+export interface Span {
+  start?: Binary;
+  end?: Binary;
+  reverse?: boolean;
+}
+
+/** Whether a stored index has the rows of a declared one, which do not depend on uniqueness. */
+export function isSame(stored: StoredIndex, index: Index<never>): boolean {
+  return stored.name === index.name && stored.counted === index.counted;
+}
+
+export function printHeader({ count, indexes, dropped }: Header): string {
+  const unlessEmpty = (list: unknown[]) => (list.length > 0 ? list : undefined);
+  return JSON.stringify({ count, indexes: unlessEmpty(indexes), dropped: unlessEmpty(dropped) });
+}
+
+export class Rows<R> {
+  /** The prefix of the records. */
+  readonly records: Binary;
+  private readonly prefix: Binary;
+
+  constructor(
+    readonly definition: Definition<R>,
+    entity: string,
+  ) {
+    // The entity's key is encoded as bytes, which differ from text only in their first byte.
+    const names = `\x01${encode([entity, definition.name]).slice(1)}`;
+    this.prefix = this.host.privatePrefix(fromText(entity)) + names;
+    this.records = this.prefix + encode(1);
+  }
+
+  get host(): Host {
+    return running.transaction.host();
+  }
+
+  /** The prefix of all rows of an index. */
+  index(id: number): Binary {
+    return this.prefix + encode([2, id]);
+  }
+
+  entries(id: number): Binary {
+    return this.index(id) + encode(0);
+  }
+
+  counter(id: number, value: Binary): Binary {
+    return this.index(id) + encode(1) + value;
+  }
+
+  /** Stores a value, or deletes the row if there is none. */
+  set(key: Binary, value: Binary | undefined): void {
+    if (value === undefined) this.host.delete(key);
+    else this.host.put(key, value, 'unlimited');
+  }
+
+  /** The first rows of a span, with their keys cut down to their positions. */
+  range(prefix: Binary, span: Span, limit: number, projection: 'keys' | 'rows' = 'rows'): Entry[] {
+    const { start = '', end = ESCAPE, reverse = false } = span;
+    if (limit === 0 || start >= end) return [];
+    const range = { prefix, start: prefix + start, end: prefix + end, reverse };
+    const rows = this.host.readRange(range, Math.min(limit, 2 ** 32 - 1), projection);
+    return rows.map(([key, value]) => [key.slice(prefix.length), value]);
+  }
+
+  readHeader(): Header {
+    const stored = this.host.get(this.prefix + encode(0));
+    return { count: 0, indexes: [], dropped: [], ...(stored && (toJson(stored) as object)) };
+  }
+
+  writeHeader(header: Header): void {
+    const isEmpty = header.count === 0 && header.dropped.length === 0;
+    this.set(this.prefix + encode(0), isEmpty ? undefined : fromText(printHeader(header)));
+  }
+
+  /** The id of an index, if it has an entry for every record. */
+  completeId(index: Index<R>): number | undefined {
+    const stored = this.readHeader().indexes.find((each) => isSame(each, index));
+    return stored?.lacks_from === undefined ? stored?.id : undefined;
+  }
+
+  read(key: Binary): R | undefined {
+    const value = this.host.get(this.records + key);
+    return value === undefined ? undefined : this.decode(value);
+  }
+
+  decode(value: Binary): R {
+    const { name, schema } = this.definition;
+    return check(schema, toJson(value), `a record of ${name} cannot be read`, 'ERR');
+  }
+
+  /** All records with their positions in an index that is not complete, if the table is small. */
+  scanFor(index: Index<R>): [position: Binary, record: R][] {
+    const rows = this.range(this.records, {}, STEP_ROWS + 1);
+    if (rows.length > STEP_ROWS) {
+      const which = `the index ${index.name} of ${this.definition.name}`;
+      throw new CommandError(`${which} is not complete; see \`fillIndexes\``, 'INDEXING');
+    }
+    return rows.map(([key, value]) => {
+      const record = this.decode(value);
+      return [index.valueFor(record) + key, record];
+    });
+  }
+}

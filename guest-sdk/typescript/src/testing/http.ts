@@ -1,0 +1,37 @@
+// The HTTP requests of a guest, which a test answers.
+
+import { fromData, toText, type Binary, type Data } from '../binary.ts';
+import type { HttpRequest } from '../host.ts';
+
+export interface HttpCall {
+  method: string;
+  url: string;
+  headers: Record<string, string>;
+  body: string;
+  /**
+   * Answers the request. The statuses that a host retries (0 for a network error, 408, 429 and 5xx)
+   * count as the last attempt of a named request, and as one attempt of a workflow's step.
+   */
+  respond: (status: number, body?: Data) => void;
+}
+
+export function isTransient(status: number): boolean {
+  return status === 0 || status === 408 || status === 429 || status >= 500;
+}
+
+/** Bytes that are not UTF-8 appear as one character each. */
+export function show(binary: Binary): string {
+  return toText(binary) ?? binary;
+}
+
+export function httpCall(
+  request: HttpRequest,
+  onResponse: (status: number, body: Binary) => void,
+): HttpCall {
+  return {
+    ...request,
+    headers: Object.fromEntries(request.headers),
+    body: show(request.body),
+    respond: (status, body = '') => onResponse(status, fromData(body)),
+  };
+}

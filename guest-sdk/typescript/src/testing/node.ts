@@ -1,0 +1,340 @@
+// Runs the commands of services, with their rows in memory and a clock that the test advances.
+
+import type { Addressed } from '../app/procedure-run.ts';
+import type { Binary } from '../binary.ts';
+import { wholeNumber } from '../check.ts';
+import { CommandError } from '../error.ts';
+import { enter, NO_TRANSACTION, type Invocation, type Level } from '../host.ts';
+import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
+import type { Service } from '../service.ts';
+import type { Spec } from '../spec.ts';
+import { httpCall, isTransient, show, type HttpCall } from './http.ts';
+import { join, route, split, tagOf } from './keys.ts';
+import { MemoryTransaction, type Effect, type Sender, type Stored } from './transaction.ts';
+import { Workflows } from './workflows.ts';
+
+/** A command that may be waiting. */
+export interface Pending {
+  readonly done: boolean;
+  /** Throws if the command has failed or is still waiting. */
+  reply(): Reply;
+}
+
+/** A service's current version, and its state. */
+export interface Deployed {
+  guest: Service;
+  rows: Map<Binary, Stored>;
+  workflows: Workflows;
+}
+
+interface Timer {
+  service: string;
+  due: number;
+  every: number | undefined;
+  run: Invocation;
+}
+
+interface Waiter {
+  service: Deployed;
+  tag: Binary | undefined;
+  due: number;
+  /** Whether a row of the tag has changed since the last run. */
+  woken: boolean;
+  run(): void;
+}
+
+/** Stops a test whose messages or timers cause each other without end. */
+const MOST_STEPS_AT_ONE_TIME = 100_000;
+
+export abstract class TestNode {
+  /** The messages that committed commands have published, oldest first. */
+  readonly published: { channel: string; message: string }[] = [];
+  /** The messages that committed commands have sent, including those for unknown services. */
+  readonly sent: { service: string; words: string[] }[] = [];
+  readonly httpCalls: HttpCall[] = [];
+  /** Timers, messages and HTTP responses whose command was refused. They are not retried. */
+  readonly failures: { service: string; words: string[]; error: CommandError }[] = [];
+  /** Lines written with `log`, such as `info: text`. */
+  readonly logs: string[] = [];
+  /** Likely mistakes that a host would not report. Node also prints each of them. */
+  readonly warnings: string[] = [];
+
+  protected readonly main: Deployed;
+  private readonly services: Deployed[];
+  private seed = 0;
+  private readonly timers = new Map<string, Timer>();
+  private readonly namedRequests = new Map<string, HttpCall>();
+  private readonly outbox: { service: string; run: Invocation }[] = [];
+  private readonly waiters = new Set<Waiter>();
+
+  /** What a procedure or a workflow may use of its service. */
+  protected readonly surroundings = {
+    config: (key: string) => (Object.hasOwn(this.config, key) ? this.config[key] : undefined),
+    log: (level: Level, message: string) => void this.logs.push(`${level}: ${message}`),
+  };
+
+  constructor(
+    guests: [Service, ...Service[]],
+    private readonly config: Record<string, string>,
+    private clock: number,
+  ) {
+    this.services = guests.map((guest) => this.install(guest));
+    this.main = this.services[0]!;
+  }
+
+  /** In milliseconds since 1970. */
+  get now(): number {
+    return this.clock;
+  }
+
+  /** Delivers pending messages, and moves the clock through the timers and timeouts on the way. */
+  advance(ms = 0): void {
+    const end = this.clock + wholeNumber('ms', ms);
+    for (;;) {
+      for (let steps = 0; this.step(); steps++) {
+        if (steps > MOST_STEPS_AT_ONE_TIME) throw new Error('messages or timers form a cycle');
+      }
+      if (this.clock === end) return;
+      const pending = [...this.timers.values(), ...this.waiters, ...this.allWorkflows()];
+      this.clock = pending.reduce((next, { due }) => Math.min(next, due), end);
+    }
+  }
+
+  /** The service and the upper-case name of a command, which may start with `service.`. */
+  protected resolve(command: string): [Deployed, string] {
+    const [, prefix = '', rest = ''] = /^([^.]*)\.(.*)$/.exec(command) ?? [];
+    const named = this.find(prefix);
+    return named ? [named, rest.toUpperCase()] : [this.main, command.toUpperCase()];
+  }
+
+  /** Runs a command whatever its visibility, split by key. */
+  protected execute(service: Deployed, name: string, words: Binary[], sender: Sender): Pending {
+    if (service.workflows.has(name)) {
+      const reply = plain(service.workflows.call(name, words, sender.user));
+      return { done: true, reply: () => reply };
+    }
+    const spec = specOf(service, name);
+    const parts = split(spec, words).map((part) => this.runOrWait(service, spec, part, sender));
+    this.wake();
+    return {
+      get done() {
+        return parts.every((part) => part.done);
+      },
+      reply: () => join(spec, parts.map((part) => part.reply())),
+    };
+  }
+
+  /** Runs a call of a procedure or a workflow of the service `from`. */
+  protected invoke(from: Deployed, call: Addressed, sender: Sender): Pending {
+    const service = call.service === undefined ? from : this.find(call.service);
+    if (!service) throw new Error(`there is no service ${call.service}; add it to \`peers\``);
+    return this.execute(service, call.command.toUpperCase(), call.args, sender);
+  }
+
+  protected initialize(service: Deployed): void {
+    this.attempt(service, undefined, undefined, service.guest.init);
+  }
+
+  private install(guest: Service): Deployed {
+    const workflows = new Workflows({
+      ...this.surroundings,
+      now: () => this.clock,
+      declared: (name) => service.guest.app?.workflows.get(name),
+      invoke: (call) => this.invoke(service, call, {}).reply(),
+      httpCalls: this.httpCalls,
+    });
+    const service: Deployed = { guest, rows: new Map(), workflows };
+    this.initialize(service);
+    return service;
+  }
+
+  private allWorkflows(): Workflows[] {
+    return this.services.map(({ workflows }) => workflows);
+  }
+
+  /** Runs one message, timer, step or timeout that is due. Returns whether there was any. */
+  private step(): boolean {
+    const message = this.outbox.shift() ?? this.takeTimer();
+    if (message) {
+      this.deliver(message.service, message.run);
+      return true;
+    }
+    if (this.allWorkflows().some((workflows) => workflows.runDue())) return true;
+    const waiter = [...this.waiters].find(({ due }) => due <= this.clock);
+    waiter?.run();
+    this.wake();
+    return waiter !== undefined;
+  }
+
+  private takeTimer(): Timer | undefined {
+    for (const [id, timer] of this.timers) {
+      if (timer.due > this.clock) continue;
+      if (timer.every === undefined) this.timers.delete(id);
+      else timer.due = this.clock + timer.every;
+      return timer;
+    }
+    return undefined;
+  }
+
+  private wake(): void {
+    const next = () => [...this.waiters].find(({ woken }) => woken);
+    for (let waiter = next(); waiter; waiter = next()) waiter.run();
+  }
+
+  private find(name: string): Deployed | undefined {
+    return this.services.find(({ guest }) => guest.name.toUpperCase() === name.toUpperCase());
+  }
+
+  /** Runs a command now, and again whenever it is woken. */
+  private runOrWait(service: Deployed, spec: Spec, words: Binary[], sender: Sender): Pending {
+    const [tag, started] = [route(spec, words), this.clock];
+    const body = () => plain(spec.run(words));
+    const pending = {
+      done: false,
+      reply(): Reply {
+        throw new Error(`${spec.name} is waiting; use start(), then write to its tag or advance()`);
+      },
+    };
+    const run = () => {
+      this.waiters.delete(waiter);
+      try {
+        const [reply, transaction] = this.attempt(service, spec, tag, body, sender);
+        const { timeout } = transaction;
+        const due = timeout === 0 ? Infinity : started + (timeout ?? 0);
+        if (due > this.clock) {
+          this.warnOfDropped(spec, transaction);
+          this.waiters.add(Object.assign(waiter, { due, woken: false }));
+          return;
+        }
+        this.commit(service, tag, transaction);
+        pending.reply = () => reply;
+      } catch (error) {
+        pending.reply = () => {
+          throw error;
+        };
+      }
+      pending.done = true;
+    };
+    const waiter: Waiter = { service, tag, due: Infinity, woken: false, run };
+    run();
+    return pending;
+  }
+
+  private warnOfDropped({ name }: Spec, { writes, effects }: MemoryTransaction): void {
+    const warning = `${name} has writes or effects that \`effects.wait\` drops; make them later`;
+    if (writes.size + effects.length === 0 || this.warnings.includes(warning)) return;
+    this.warnings.push(warning);
+    process.emitWarning(warning);
+  }
+
+  /** Runs a command that no client sent, and which therefore cannot wait. */
+  private deliver(name: string, run: Invocation): void {
+    try {
+      const [service, command] = this.resolve(`${name}.${run.command}`);
+      if (service.workflows.has(command)) return void service.workflows.call(command, run.args);
+      const spec = specOf(service, command);
+      if (spec.kind !== 'write') throw new CommandError(`${spec.name} is not a write command`);
+      const tag = route(spec, run.args);
+      const [, transaction] = this.attempt(service, spec, tag, () => plain(spec.run(run.args)));
+      this.commit(service, tag, transaction);
+    } catch (error) {
+      if (!(error instanceof CommandError)) throw error;
+      this.failures.push({ service: name, words: wordsOf(run), error });
+    }
+    this.wake();
+  }
+
+  private attempt<T>(
+    { guest: service, rows }: Deployed,
+    spec: Spec | undefined,
+    tag: Binary | undefined,
+    body: () => T,
+    sender: Sender = {},
+  ): [T, MemoryTransaction] {
+    const { surroundings, now } = this;
+    const scope = { service, spec, tag, rows, now, seed: ++this.seed, ...surroundings, ...sender };
+    const transaction = new MemoryTransaction(scope);
+    enter(transaction);
+    try {
+      return [body(), transaction];
+    } finally {
+      enter(NO_TRANSACTION);
+    }
+  }
+
+  private commit(service: Deployed, tag: Binary | undefined, done: MemoryTransaction): void {
+    const { guest, rows } = service;
+    for (const [key, row] of done.writes) {
+      if (row) rows.set(key, row);
+      else rows.delete(key);
+      for (const waiter of this.waiters) {
+        waiter.woken ||= waiter.service === service && waiter.tag === tagOf(key);
+      }
+    }
+    for (const effect of done.effects) this.apply(guest.name, tag, effect);
+  }
+
+  private apply(service: string, tag: Binary | undefined, effect: Effect): void {
+    const id = (name: Binary) => JSON.stringify([service, tag, name]);
+    const answer = (run: Invocation, status: number, body: Binary) =>
+      this.deliver(service, { ...run, args: [...run.args, `${status}`, body] });
+    switch (effect.type) {
+      case 'timer':
+        this.timers.set(id(effect.name), { ...effect, service });
+        break;
+      case 'cancel':
+        this.timers.delete(id(effect.name));
+        break;
+      case 'send':
+        this.sent.push({ service: effect.service, words: wordsOf(effect.run) });
+        if (this.find(effect.service)) this.outbox.push(effect);
+        break;
+      case 'publish':
+        this.published.push({ channel: show(effect.channel), message: show(effect.message) });
+        break;
+      case 'http': {
+        const call = httpCall(effect.request, (status, body) => {
+          if (isTransient(status)) {
+            throw new Error(`the host retries status ${status} and runs no callback`);
+          }
+          if (effect.onResponse) answer(effect.onResponse, status, body);
+        });
+        this.httpCalls.push(call);
+        break;
+      }
+      case 'start-http': {
+        const call = httpCall(effect.request, (status, body) => {
+          if (this.namedRequests.get(id(effect.name)) !== call) return;
+          this.namedRequests.delete(id(effect.name));
+          answer(effect.onEnd, status, body);
+        });
+        this.namedRequests.set(id(effect.name), call);
+        this.httpCalls.push(call);
+        break;
+      }
+      case 'cancel-http':
+        this.namedRequests.delete(id(effect.name));
+    }
+  }
+}
+
+function specOf({ guest }: Deployed, name: string): Spec {
+  const spec = guest.specs.find((each) => each.name === name);
+  if (!spec) throw new CommandError(`unknown command '${name}'`);
+  return spec;
+}
+
+function wordsOf({ command, args }: Invocation): string[] {
+  return [command, ...args.map(show)];
+}
+
+/** A copy of a reply in the form that a client would see. */
+export function plain(reply: Reply): Reply {
+  if (reply instanceof Status) return reply.line;
+  if (reply === undefined || reply === null) return null;
+  if (typeof reply !== 'object' || reply instanceof Uint8Array) return reply;
+  // Only procedures and workflows get one, and they need to recognise it.
+  if (reply instanceof Verbatim) return reply;
+  if (Array.isArray(reply)) return Array.from(reply, plain);
+  return Object.fromEntries(fieldsOf(reply).map(([name, value]) => [name, plain(value)]));
+}

@@ -1,0 +1,131 @@
+// Serves an application's routes, public commands and files, as the web listener does.
+
+import type { Application } from '../app/application.ts';
+import { percentDecode, type RawRequest } from '../app/request.ts';
+import { Response } from '../app/response.ts';
+import type { Route } from '../app/route.ts';
+import { fromBytes, fromData, fromText, toBytes, toJson, type Data } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import type { VerifiedUser } from '../host.ts';
+import type { Reply } from '../reply.ts';
+
+export interface RequestOptions {
+  headers?: Record<string, string>;
+  body?: Data;
+  /** A value to send as the body, in JSON. */
+  json?: unknown;
+  /** A token that the guest has signed. It replaces the user of `signIn`. */
+  token?: string;
+}
+
+/** What the listener needs from the test's host. */
+export interface Backend {
+  service: string;
+  app: Application;
+  authenticate(token: string | undefined): VerifiedUser | undefined;
+  call(user: VerifiedUser | undefined, command: string, args: string[]): Reply;
+  run(user: VerifiedUser | undefined, handle: () => Promise<Response>): Response;
+}
+
+/** The statuses of errors that the guest has not declared. Any other gets 400. */
+const HOST_STATUSES: Record<string, number> = { ERR: 500, INDEXING: 500, TOOBIG: 413, BUSY: 503 };
+
+const notFound = () => new CommandError('not found', 'NOTFOUND');
+const segmentsOf = (path: string) => path.replace(/\/$/, '').split('/').slice(1);
+
+/** Unlike a host, it shows the message of an internal error, and throws a guest's exception. */
+export function serve(backend: Backend, method: string, target: string, options: RequestOptions) {
+  try {
+    return answer(backend, rawRequest(method, target, options));
+  } catch (error) {
+    if (!(error instanceof CommandError)) throw error;
+    const { code, message } = error;
+    const status = backend.app.statuses.get(code) ?? HOST_STATUSES[code] ?? 400;
+    return Response.json({ error: { code, message } }, { status });
+  }
+}
+
+function rawRequest(method: string, target: string, options: RequestOptions): RawRequest {
+  const { json, token, body = json === undefined ? '' : JSON.stringify(json) } = options;
+  const [path = '', ...query] = target.split('?');
+  const headers = Object.entries({
+    ...(json !== undefined && { 'content-type': 'application/json' }),
+    ...(token !== undefined && { authorization: `Bearer ${token}` }),
+    ...options.headers,
+  });
+  return {
+    method: method === 'HEAD' ? 'GET' : method,
+    path,
+    params: [],
+    query: query.join('?'),
+    headers: headers.map(([name, value]) => [name.toLowerCase(), value]),
+    body: toBytes(fromData(body)),
+    client: '127.0.0.1',
+  };
+}
+
+function answer(backend: Backend, request: RawRequest): Response {
+  const [, credentials = ''] = request.headers.find(([name]) => name === 'authorization') ?? [];
+  const user = backend.authenticate(/^\w+ ([^.]*\.[^.]*\.[^.]*)$/.exec(credentials)?.[1]);
+  const admit = (isAnonymous: boolean) => {
+    if (!user && !isAnonymous) throw new CommandError('sign in first', 'UNAUTHORIZED');
+  };
+
+  const calls = `/_vnode/call/${backend.service}/`;
+  if (request.path.startsWith(calls)) {
+    const name = request.path.slice(calls.length).toUpperCase();
+    const { visibility } = backend.app.policies.get(name) ?? {};
+    if (visibility !== 'public' && visibility !== 'anonymous') throw notFound();
+    admit(visibility === 'anonymous');
+    return Response.json({ value: backend.call(user, name, argsOf(request)) });
+  }
+
+  const path = segmentsOf(request.path).map((segment) => percentDecode(fromText(segment)));
+  const [match] = [...backend.app.routes.values()]
+    .filter(({ method }) => method === request.method)
+    .sort((a, b) => precedence(a).localeCompare(precedence(b)))
+    .flatMap((route) => {
+      const params = paramsOf(route, path);
+      return params ? [{ route, params }] : [];
+    });
+  if (!match) return file(backend.app, request);
+  const { route, params } = match;
+  admit(route.anonymous);
+  const response = backend.run(user, () => route.handle({ ...request, params }));
+  const [invalid] = response.headers.find(([, value]) => /[\r\n]/.test(value)) ?? [];
+  if (invalid) throw new CommandError(`the route's header ${invalid} is invalid`);
+  return response;
+}
+
+function argsOf({ body }: RawRequest): string[] {
+  const call = (body.length > 0 ? toJson(fromBytes(body)) : {}) as { args?: unknown } | undefined;
+  const args = call && (call.args ?? []);
+  if (!Array.isArray(args)) throw new CommandError('the body must be {"args": [...]}', 'INVALID');
+  return args.map((arg) => (typeof arg === 'string' ? arg : JSON.stringify(arg)));
+}
+
+function file({ files }: Application, { method, path }: RawRequest): Response {
+  const content = files[path.endsWith('/') ? `${path}index.html` : path];
+  if (method !== 'GET' || content === undefined) throw notFound();
+  return new Response(content);
+}
+
+/** Sorts a literal before a parameter, and that before the rest of a path. */
+function precedence({ path }: Route): string {
+  const rank = (segment: string) => +segment.startsWith('{') + +segment.startsWith('{*');
+  return segmentsOf(path).map(rank).join('');
+}
+
+/** The values of a route's parameters, if a path matches it. */
+function paramsOf(route: Route, path: string[]): [string, string][] | undefined {
+  const params: [string, string][] = [];
+  const rest = [...path];
+  for (const segment of segmentsOf(route.path)) {
+    const [, star, name] = /^\{(\*?)(.*)\}$/.exec(segment) ?? [];
+    if (rest.length === 0) return undefined;
+    const value = rest.splice(0, star ? rest.length : 1).join('/');
+    if (name !== undefined) params.push([name, value]);
+    else if (value !== segment) return undefined;
+  }
+  return rest.length === 0 ? params : undefined;
+}

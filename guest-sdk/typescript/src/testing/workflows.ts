@@ -1,0 +1,250 @@
+// Runs the workflows of one service. As in a host, each result replays a workflow from its start.
+// Attempts, sleeps and deadlines happen in `TestHost.advance`.
+
+import type { Addressed } from '../app/procedure-run.ts';
+import type { Outcome, Surroundings } from '../app/task.ts';
+import type { Step } from '../app/workflow-run.ts';
+import type { Workflow } from '../app/workflow.ts';
+import { fromText, toBytes, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import type { VerifiedUser } from '../host.ts';
+import type { Reply } from '../reply.ts';
+import { httpCall, isTransient, type HttpCall } from './http.ts';
+import { resultOf } from './procedures.ts';
+import { isCrash, replay, type Log, type Logged } from './workflow-log.ts';
+
+const STEPS_MAX = 1024;
+const HTTP_ATTEMPTS = 12;
+
+/** What workflows need from the test's host. */
+export interface Backend extends Pick<Surroundings, 'now' | 'config' | 'log'> {
+  declared(name: string): Workflow | undefined;
+  invoke(call: Addressed): Reply;
+  httpCalls: HttpCall[];
+}
+
+interface Instance extends Log {
+  name: string;
+  events: [name: Binary, payload: Binary][];
+  cancellation: 'none' | 'requested' | 'raised';
+  outcome: Outcome<Reply> | undefined;
+  expiresAt: number;
+}
+
+const failure = (code: string, message: string) =>
+  resultOf(() => {
+    throw new CommandError(message, code);
+  });
+
+const awaitedBy = ({ steps, outcome }: Instance) =>
+  outcome ? [] : [...steps].filter(([, logged]) => logged.isAwaited);
+
+export class Workflows {
+  private readonly instances = new Map<Binary, Instance>();
+
+  constructor(private readonly backend: Backend) {}
+
+  /** Whether the host adds a command of this name. */
+  has(command: string): boolean {
+    const isControl = /^WORKFLOW\.(SIGNAL|CANCEL|STATUS|RETRY)$/.test(command);
+    return isControl || this.backend.declared(command) !== undefined;
+  }
+
+  call(command: string, args: Binary[], user?: VerifiedUser): Reply {
+    const [id = '', event = '', payload = ''] = args;
+    const declared = this.backend.declared(command);
+    const arity = declared?.signature.params.length ?? (command === 'WORKFLOW.SIGNAL' ? 2 : 0);
+    if (args.length !== arity + 1) {
+      throw new CommandError(`wrong number of arguments for ${command}`);
+    }
+    const instance = this.find(id);
+    if (declared && !instance) return this.start(command, args, user);
+    if (!instance) throw new CommandError('there is no such workflow', 'NOTFOUND');
+    if (command === instance.name) return false;
+    if (declared) throw new CommandError('another workflow has this id', 'CONFLICT');
+    if (command === 'WORKFLOW.STATUS') return statusOf(instance);
+    if (command === 'WORKFLOW.RETRY') return this.retry(instance);
+
+    const isRunning = !instance.outcome || isCrash(instance.outcome);
+    if (command === 'WORKFLOW.SIGNAL') instance.events.push([event, payload]);
+    else if (instance.cancellation === 'none') instance.cancellation = 'requested';
+    this.advance(instance);
+    return isRunning;
+  }
+
+  /** The names of the steps that a workflow has begun. */
+  steps(id: string): string[] {
+    return [...(this.find(fromText(id))?.steps.values() ?? [])].map(({ step }) => step.name);
+  }
+
+  /** When the next attempt, sleep or deadline is due. */
+  get due(): number {
+    const awaited = [...this.instances.values()].flatMap(awaitedBy);
+    return awaited.reduce((next, [, one]) => Math.min(next, one.due, one.deadline), Infinity);
+  }
+
+  /** Runs one attempt, sleep or deadline that is due. Returns whether there was any. */
+  runDue(): boolean {
+    const now = this.backend.now();
+    for (const instance of this.instances.values()) {
+      for (const [key, logged] of awaitedBy(instance)) {
+        if (logged.due <= now) this.attempt(instance, key, logged);
+        else if (logged.deadline > now) continue;
+        else this.finish(instance, key, failure('DEADLINE', 'the step has timed out'));
+        return true;
+      }
+    }
+    return false;
+  }
+
+  /** Replays the unfinished workflows after their code has changed. */
+  replayAll(): void {
+    for (const instance of this.instances.values()) {
+      if (instance.outcome && isCrash(instance.outcome)) instance.outcome = undefined;
+      this.advance(instance);
+    }
+  }
+
+  private find(id: Binary): Instance | undefined {
+    const instance = this.instances.get(id);
+    return instance && instance.expiresAt > this.backend.now() ? instance : undefined;
+  }
+
+  private start(name: string, args: Binary[], user: VerifiedUser | undefined): true {
+    const instance: Instance = {
+      name,
+      args,
+      user,
+      startedAt: this.backend.now(),
+      steps: new Map(),
+      results: [],
+      events: [],
+      cancellation: 'none',
+      outcome: undefined,
+      expiresAt: Infinity,
+    };
+    this.instances.set(args[0]!, instance);
+    this.advance(instance);
+    return true;
+  }
+
+  private retry(instance: Instance): boolean {
+    const { outcome, results, steps } = instance;
+    if (!outcome || 'value' in outcome) return false;
+    if (!isCrash(outcome)) {
+      if (!results.at(-1)?.result.startsWith('-')) return false;
+      steps.delete(results.pop()!.key);
+    }
+    Object.assign(instance, { outcome: undefined, expiresAt: Infinity });
+    this.advance(instance);
+    return true;
+  }
+
+  private attempt(instance: Instance, key: string, logged: Logged): void {
+    const { action, retry } = logged.step;
+    const end = (result: Binary, attempts: number) => {
+      const { firstDelayMs = 100, maxDelayMs = 60_000 } = retry ?? {};
+      if (!result.startsWith('-') || ++logged.attempts >= (retry?.attempts ?? attempts)) {
+        return this.finish(instance, key, result);
+      }
+      const delay = Math.min(firstDelayMs * 2 ** (logged.attempts - 1), maxDelayMs);
+      logged.due = this.backend.now() + delay;
+    };
+    logged.due = Infinity;
+    if (action.tag !== 'http') {
+      const run = () => (action.tag === 'call' ? this.backend.invoke(action.val) : null);
+      return end(resultOf(run), 1);
+    }
+    const onResponse = (status: number, body: Binary) => {
+      const result = isTransient(status)
+        ? failure('HTTPFAILED', `the endpoint returned HTTP ${status}`)
+        : resultOf(() => [status, toBytes(body)]);
+      end(result, HTTP_ATTEMPTS);
+    };
+    this.backend.httpCalls.push(httpCall(action.val, onResponse));
+  }
+
+  private finish(instance: Instance, key: string, result: Binary): void {
+    this.record(instance, key, result);
+    this.advance(instance);
+  }
+
+  private record(instance: Instance, key: string, result: Binary): void {
+    const logged = instance.steps.get(key)!;
+    if (logged.isAwaited) instance.results.push({ key, result, at: this.backend.now() });
+    logged.isAwaited = false;
+  }
+
+  /** Replays a workflow for as long as steps can finish at once. Throws what makes it stuck. */
+  private advance(instance: Instance): void {
+    if (instance.outcome) return;
+    try {
+      do this.replay(instance);
+      while (this.finishReady(instance));
+    } catch (thrown) {
+      instance.outcome = { thrown };
+      throw thrown;
+    }
+  }
+
+  private replay(instance: Instance): void {
+    const { backend } = this;
+    const workflow = backend.declared(instance.name);
+    if (!workflow) throw new Error(`this version has no workflow ${instance.name}`);
+    const { steps, skipped, outcome } = replay(workflow, instance, backend);
+    if (outcome && 'thrown' in outcome && isCrash(outcome)) throw outcome.thrown;
+    if (steps.size > STEPS_MAX) throw new Error(`a workflow may have at most ${STEPS_MAX} steps`);
+    for (const [key, step] of steps) {
+      const isSkippedPatch = step.action.tag === 'patch' && skipped.has(key);
+      if (!instance.steps.has(key) && !isSkippedPatch) {
+        instance.steps.set(key, begin(step, backend.now()));
+      }
+    }
+    for (const [key, logged] of instance.steps) logged.isAwaited &&= !skipped.has(key);
+    instance.outcome = outcome;
+    if (outcome) instance.expiresAt = backend.now() + workflow.retentionMs;
+  }
+
+  /** Finishes the steps of a cancellation, a patch or an event. Returns whether there were any. */
+  private finishReady(instance: Instance): boolean {
+    const awaited = awaitedBy(instance);
+    const cancellable = awaited.filter(
+      ([, { step }]) => !step.shielded && step.action.tag !== 'patch',
+    );
+    if (instance.cancellation === 'requested' && cancellable.length > 0) {
+      instance.cancellation = 'raised';
+      const cancelled = failure('CANCELLED', 'the workflow was cancelled');
+      for (const [key] of cancellable) this.record(instance, key, cancelled);
+      return true;
+    }
+    return awaited.some(([key, { step }]) => {
+      const reply = step.action.tag === 'patch' || takeEvent(instance, step);
+      if (reply) this.record(instance, key, resultOf(() => reply));
+      return reply;
+    });
+  }
+}
+
+function begin(step: Step, now: number): Logged {
+  const { action, timeoutMs = Infinity } = step;
+  const isAttempted = action.tag === 'call' || action.tag === 'http';
+  const delay = action.tag === 'sleep' ? action.val : isAttempted ? 0 : Infinity;
+  return { step, isAwaited: true, attempts: 0, due: now + delay, deadline: now + timeoutMs };
+}
+
+function takeEvent({ events }: Instance, { action }: Step): Uint8Array | undefined {
+  const at = events.findIndex(([name]) => action.tag === 'event' && name === fromText(action.val));
+  return at < 0 ? undefined : toBytes(events.splice(at, 1)[0]![1]);
+}
+
+function statusOf({ name, outcome }: Instance): Reply {
+  const status = { workflow: name, state: 'running', result: null, error: null };
+  if (!outcome) return status;
+  if ('value' in outcome) return { ...status, state: 'completed', result: outcome.value };
+  const { thrown } = outcome;
+  if (!(thrown instanceof CommandError)) {
+    return { ...status, state: 'stuck', error: String(thrown) };
+  }
+  const state = thrown.code === 'CANCELLED' ? 'cancelled' : 'failed';
+  return { ...status, state, error: `${thrown.code} ${thrown.message}` };
+}

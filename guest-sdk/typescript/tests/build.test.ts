@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { test, type TestContext } from 'node:test';
+
+/** Returns a function that builds a new project with this `src/index.ts`. */
+function project(t: TestContext, VNODE_DEV: string) {
+  const cwd = mkdtempSync(join(tmpdir(), 'guest-'));
+  t.after(() => rmSync(cwd, { recursive: true }));
+  mkdirSync(join(cwd, 'src'));
+  mkdirSync(join(cwd, 'node_modules'));
+  symlinkSync(resolve('.'), join(cwd, 'node_modules/vnode-sdk'));
+  writeFileSync(join(cwd, 'package.json'), '{ "name": "guest" }');
+  return (source: string) => {
+    writeFileSync(join(cwd, 'src/index.ts'), source);
+    const options = { cwd, env: { ...process.env, VNODE_DEV }, encoding: 'utf8' } as const;
+    const result = spawnSync(process.execPath, [resolve('tools/cli.js'), 'build'], options);
+    return { ...result, component: () => readFileSync(join(cwd, 'target/guest.wasm'), 'latin1') };
+  };
+}
+
+test('both builds report a bad declaration with its file and line', (t) => {
+  for (const mode of ['0', '1']) {
+    const { status, stderr } = project(t, mode)(
+      `import { service, write } from 'vnode-sdk';
+       type OnlyInTypeScript = 1;
+       export default service({ name: 'bad', commands: { A: write('', {}, () => 1) } });`,
+    );
+    assert.equal(status, 1);
+    assert.match(stderr, /^error: command A: it needs a key.*\n +in: src\/index.ts:3/);
+  }
+});
+
+test('a save reuses the interpreter, which has only the interfaces that the guest uses', (t) => {
+  const build = project(t, '1');
+  const save = (reply: string) => {
+    const { stdout, stderr, component } = build(
+      `import { effects, read, service } from 'vnode-sdk';
+       const A = read('', {}, () => [typeof effects.send, '${reply}']);
+       export default service({ name: 'plain', commands: { A } });`,
+    );
+    assert.equal(stderr, '');
+    return { stdout, bytes: component(), at: component().lastIndexOf('vnode-source') };
+  };
+  const [first, second] = [save('first'), save('again')];
+  assert.match(first.stdout, /building the interpreter/);
+  assert.equal(second.stdout, 'built target/guest.wasm\n');
+  assert.ok(first.bytes.slice(0, first.at) === second.bytes.slice(0, second.at));
+  assert.match(second.bytes.slice(second.at), /"again"/);
+  const optional = /vnode:host\/(app|migration|outbound|request|signatures|source|workflows)@/g;
+  assert.deepEqual(new Set(first.bytes.match(optional)), new Set(['vnode:host/source@']));
+});

@@ -1,0 +1,97 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import * as z from 'zod';
+
+import { decodeArgument, decodeReply, encodeArgument, encodeReply } from '../src/app/values.ts';
+import { fromText } from '../src/binary.ts';
+import { app, entity, procedure, Response, route, workflow, type Schema } from '../src/index.ts';
+import { toResp } from '../src/resp.ts';
+
+test('values survive as arguments and as replies', () => {
+  const cases: [Schema, unknown, string][] = [
+    [z.string(), '"null" é', '"null" é'],
+    [z.string().meta({ id: 'Name' }), 'ada', 'ada'],
+    [z.string().nullable(), 'null', '"null"'],
+    [z.string().nullable(), null, 'null'],
+    [z.string().optional(), undefined, 'null'],
+    [z.enum(['red', '1']), '1', '"1"'],
+    [z.tuple([z.int(), z.number(), z.boolean()]), [-1, 0.5, true], '[-1,0.5,true]'],
+    [z.object({ b: z.int(), a: z.string() }), { a: 'a:\r\n', b: 1 }, '{"b":1,"a":"a:\\r\\n"}'],
+  ];
+  for (const [schema, value, argument] of cases) {
+    assert.equal(encodeArgument('a', schema, value), fromText(argument));
+    assert.deepEqual(decodeArgument('a', schema, fromText(argument)), value);
+    for (const isInternal of [false, true]) {
+      assert.deepEqual(decodeReply(schema, toResp(encodeReply(schema, value, isInternal))), value);
+    }
+  }
+});
+
+test('a client may leave out quotes, and a wrong argument names its parameter', () => {
+  assert.equal(decodeArgument('a', z.string().nullable(), 'bare'), 'bare');
+  assert.equal(decodeArgument('a', z.enum(['1', '2']), '1'), '1');
+  const Book = z.object({ year: z.int() });
+  assert.throws(() => decodeArgument('book', Book, '{"year":"x"}'), {
+    code: 'INVALID',
+    message: /^the argument book is invalid: year: .*expected number/,
+  });
+  assert.throws(() => decodeArgument('a', z.string(), '\xff'), /not UTF-8/);
+});
+
+test('a reply has sorted fields and no others, unless it is internal JSON', () => {
+  const counts = z.record(z.string(), z.int());
+  const sorted = '%2\r\n$2\r\n10\r\n:1\r\n$1\r\n9\r\n:2\r\n';
+  assert.equal(toResp(encodeReply(counts, { 9: 2, 10: 1 }, false)), sorted);
+  const User = z.object({ b: z.int(), a: z.int() });
+  const reply = encodeReply(User, { a: 1, b: 2, hash: 'secret' }, true);
+  assert.equal(toResp(reply), '=17\r\ntxt:{"b":2,"a":1}\r\n');
+  assert.throws(() => encodeReply(User, {}, false), { code: 'ERR', message: /`returns`: b: / });
+});
+
+test('the signatures have what web clients may call, with shared named types', () => {
+  const Item = z.object({ name: z.string() }).meta({ id: 'Item' });
+  const Tree = z.object({
+    get children() {
+      return z.array(Tree);
+    },
+  });
+  const run = () => assert.fail();
+  const guest = app({
+    name: 'test',
+    entities: [
+      entity('a.b:', {
+        addItem: entity.write({ summary: '', visibility: 'public', params: { item: Item }, run }),
+        hidden: entity.read({ summary: '', returns: Item.meta({ id: 'Hidden' }), run }),
+      }),
+    ],
+    procedures: [procedure('tree', { summary: '', visibility: 'anonymous', returns: Tree, run })],
+    workflows: [workflow('flow', { summary: '', visibility: 'public', returns: Item, run })],
+    routes: [
+      route('items', { method: 'GET', path: '/', returns: z.array(Item), run }),
+      route('untyped', { method: 'GET', path: '/x', run: () => new Response() }),
+    ],
+  });
+  const { signatures, definitions } = guest.app!.describeTypes();
+  const item = '{"$ref":"#/$defs/Item"}';
+  const key = '{"type":"string","pattern":"^a\\\\.b:"}';
+  assert.deepEqual(signatures, [
+    { name: 'ADD_ITEM', parameters: [['key', key], ['item', item]], reply: '{"type":"null"}' },
+    { name: 'TREE', parameters: [], reply: '{"$ref":"#/$defs/TREE_returns"}' },
+    { name: 'FLOW', parameters: [['id', '{"type":"string"}']], reply: '{"type":"boolean"}' },
+    { name: 'WEB.ITEMS', parameters: [], reply: `{"type":"array","items":${item}}` },
+  ]);
+  assert.deepEqual(definitions.map(([name]) => name), ['Item', 'TREE_returns']);
+});
+
+test('a bad declaration says what to change', () => {
+  const declare = (name: string, params = {}) => procedure(name, { summary: '', params, run() {} });
+  const appOf = (...procedures: ReturnType<typeof declare>[]) => app({ name: 'a', procedures });
+  assert.throws(() => appOf(declare('isOn'), declare('is_on')), /IS_ON is declared twice/);
+  assert.throws(() => declare('no spaces'), /procedure NO SPACES: a name has/);
+  assert.throws(
+    () => appOf(declare('when', { at: z.date() })).app!.describeTypes(),
+    /WHEN.at must describe JSON values/,
+  );
+  assert.throws(() => app({ name: 'a', statuses: { FINE: 200 } }), /FINE must be from 400/);
+});

@@ -1,0 +1,33 @@
+// Bundles a guest with esbuild.
+
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+import * as esbuild from 'esbuild';
+
+export const SDK = fileURLToPath(new URL('..', import.meta.url));
+export const ENTRY = 'src/index.ts';
+
+/** Compiles async functions to generators; `src/app/promise.ts` has the reason. */
+export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, 'for-await': false };
+
+/** The path of one of the SDK's component modules, as a string literal. */
+export const component = (file) => JSON.stringify(join(SDK, 'src/component', file));
+
+/** Bundles a module that is given as text. Returns its code, its source map and its metafile. */
+export async function bundle(contents, options) {
+  const { outputFiles, metafile } = await esbuild.build({
+    stdin: { contents, resolveDir: '.' },
+    outfile: 'guest.js',
+    write: false,
+    bundle: true,
+    format: 'esm',
+    platform: 'neutral',
+    mainFields: ['module', 'main'],
+    target: 'es2023',
+    supported: { ...WITHOUT_ASYNC, 'top-level-await': true },
+    ...options,
+  });
+  const text = (suffix) => outputFiles.find(({ path }) => path.endsWith(suffix))?.text;
+  return { code: text('.js'), map: text('.map'), output: metafile?.outputs['guest.js'] };
+}

@@ -1,0 +1,48 @@
+// Compiles a bundle to a component with componentize-qjs.
+
+import { existsSync } from 'node:fs';
+import { cp, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+
+import { ENTRY, SDK } from './bundle.js';
+import { placeOf } from './source-lines.js';
+import { witOf } from './world.js';
+
+/** The name of the bundle in the engine's stack traces. */
+export const SCRIPT = 'user.js';
+
+/** A project has the contract inside its copy of the SDK, and the repository beside it. */
+export function contractFolder() {
+  const folder = ['wit', '../../wit'].map((path) => join(SDK, path)).find(existsSync);
+  if (!folder) throw new Error(`${SDK}wit is missing; copy it from a project of \`host new\``);
+  return folder;
+}
+
+/** Lays out a world with the contract as its dependency. */
+async function writeWit(folder, world) {
+  const contract = contractFolder();
+  await rm(folder, { recursive: true, force: true });
+  await cp(join(contract, 'deps'), join(folder, 'deps'), { recursive: true });
+  await cp(contract, join(folder, 'deps/host'), { recursive: true });
+  await writeFile(join(folder, 'world.wit'), witOf(world));
+}
+
+/** Runs the bundle's top-level code, and takes a snapshot of the engine. */
+export async function compile(jsSource, lines, world) {
+  // Imported here, because a development build rarely needs it.
+  const { componentize } = await import('componentize-qjs');
+  const witPath = 'target/wit';
+  await writeWit(witPath, world);
+  try {
+    return (await componentize({ witPath, jsSource, sync: true })).component;
+  } catch (error) {
+    const [, thrown] = /module evaluation: (.*)/.exec(error.message) ?? [];
+    if (!thrown) throw error;
+    throw startFailure(thrown.replace(/^Error: /, ''), placeOf(error.message, lines), error);
+  }
+}
+
+/** The error for an exception in the guest's top-level code. */
+export function startFailure(message, place, cause) {
+  return new Error(`${message}\n  in: ${place ?? ENTRY}`, { cause });
+}

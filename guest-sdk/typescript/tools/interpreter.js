@@ -1,0 +1,109 @@
+// The development build: a cached interpreter with the SDK and the guest's packages, to which the
+// guest's own files are appended as the section `vnode-source`. See `wit/source.wit`.
+
+import { createHash } from 'node:crypto';
+import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { createRequire, SourceMap } from 'node:module';
+import { join } from 'node:path';
+import { runInNewContext } from 'node:vm';
+
+import * as esbuild from 'esbuild';
+
+import { bundle, component, ENTRY, SDK } from './bundle.js';
+import { compile, contractFolder, startFailure } from './engine.js';
+import { isOwnFile, sourceLines } from './source-lines.js';
+import { importsOf, linkerOf, witOf } from './world.js';
+
+const CACHE = 'target/interpreter';
+
+/** The name of evaluated code in the engine's stack traces. */
+const SCRIPT = '<input>';
+
+/**
+ * Runs the guest's top-level code, so that a bad declaration fails the build as it does in a
+ * snapshot. `whole` is the guest with its packages, as a script.
+ */
+export function checkDeclarations(whole) {
+  const console = new Proxy({}, { get: () => () => {} });
+  const globals = { atob, btoa, console, TextDecoder, TextEncoder };
+  try {
+    runInNewContext(whole.code, globals, { filename: 'guest.js' });
+  } catch (error) {
+    const map = new SourceMap(JSON.parse(whole.map));
+    const frame = [...`${error?.stack}`.matchAll(/guest\.js:(\d+):(\d+)/g)]
+      .map(([, line, column]) => map.findEntry(line - 1, column - 1))
+      .find(({ originalSource }) => originalSource && isOwnFile(originalSource, SDK));
+    const place = frame && `${frame.originalSource}:${frame.originalLine + 1}`;
+    throw startFailure(`${error}`.replace(/^Error: /, ''), place, error);
+  }
+}
+
+/** The guest's own files as the `Source` of `src/component/interpreter.ts`, and their imports. */
+async function sourceOf(extras) {
+  const options = { packages: 'external', sourcemap: 'inline', metafile: true, logLevel: 'error' };
+  const own = await bundle(`export { default } from './${ENTRY}';`, options);
+  // A second step, because a bundle in CommonJS would take each package for its default export.
+  const { code, map } = await esbuild.transform(own.code, {
+    format: 'cjs',
+    banner: '[function (require, module) { "use strict";',
+    sourcemap: 'external',
+  });
+  const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
+  return {
+    text: `${code}}, ${JSON.stringify({ ...extras, sources })}]`,
+    packages: [...new Set(own.output.imports.map(({ path }) => path))].sort(),
+  };
+}
+
+/** A hash of all inputs of the compiler, and of its version. */
+async function cacheKey(code, world) {
+  const { version } = createRequire(import.meta.url)('componentize-qjs/package.json');
+  const hash = createHash('sha256').update(version).update(code).update(witOf(world));
+  const contract = contractFolder();
+  const files = (await readdir(contract, { recursive: true })).filter((f) => f.endsWith('.wit'));
+  for (const file of files.sort()) hash.update(await readFile(join(contract, file)));
+  return hash.digest('hex');
+}
+
+async function interpreterFor(world, packages) {
+  const names = packages.map((name) => JSON.stringify(name));
+  const contents = `
+    ${linkerOf(world)}
+    import { interpret } from ${component('interpreter.ts')};
+    ${names.map((name, i) => `import * as package${i} from ${name};`).join('')}
+    const exported = interpret({ ${names.map((name, i) => `${name}: package${i}`)} }, link);
+    ${world.exports.map((name) => `export const ${name} = exported('${name}');`).join('')}`;
+  const { code } = await bundle(contents, importsOf(world));
+  const file = join(CACHE, `${await cacheKey(code, world)}.wasm`);
+  const cached = await readFile(file).catch(() => undefined);
+  if (cached) return cached;
+
+  console.log('building the interpreter, which later saves reuse');
+  const interpreter = await compile(code, {}, world);
+  await rm(CACHE, { recursive: true, force: true });
+  await mkdir(CACHE, { recursive: true });
+  await writeFile(`${file}.tmp`, interpreter);
+  await rename(`${file}.tmp`, file);
+  return interpreter;
+}
+
+/** Bytes after their length in LEB128. */
+function counted(bytes) {
+  const length = [];
+  let rest = bytes.length;
+  for (; rest > 127; rest >>>= 7) length.push((rest & 127) | 128);
+  return Buffer.concat([Buffer.of(...length, rest), bytes]);
+}
+
+function customSection(name, text) {
+  const content = Buffer.concat([counted(Buffer.from(name)), Buffer.from(text)]);
+  return Buffer.concat([Buffer.of(0), counted(content)]);
+}
+
+/** `extras` are the version and the files of `src/component/program.ts`. */
+export async function interpreted(world, extras) {
+  const { text, packages } = await sourceOf(extras);
+  const imports = [...world.imports, 'source'];
+  const interpreter = await interpreterFor({ ...world, imports }, packages);
+  return Buffer.concat([interpreter, customSection('vnode-source', text)]);
+}

@@ -1,0 +1,20 @@
+// The normal build: a snapshot of the engine after the guest's top-level code has run.
+
+import { bundle, ENTRY, SDK } from './bundle.js';
+import { compile, SCRIPT } from './engine.js';
+import { sourceLines } from './source-lines.js';
+import { importsOf, linkerOf } from './world.js';
+
+/** `extras` are the version and the files of `src/component/program.ts`. */
+export async function snapshot(world, extras) {
+  const contents = `
+    ${linkerOf(world)}
+    import guest from './${ENTRY}';
+    guest.app?.describeTypes();
+    export const { ${world.exports} } = link({ guest, ...__program() });`;
+  const { code, map } = await bundle(contents, { ...importsOf(world), sourcemap: 'external' });
+  const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
+  // Appended, so that it does not move the lines that it describes.
+  const program = `function __program() { return ${JSON.stringify({ ...extras, sources })}; }`;
+  return compile(code + program, sources, world);
+}

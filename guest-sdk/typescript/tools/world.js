@@ -1,0 +1,72 @@
+// Chooses a component's imports and exports by the parts of the SDK that its guest uses.
+
+import { join, relative } from 'node:path';
+
+import { component, SDK } from './bundle.js';
+
+/** A feature is used if its `module` is in the bundle. Its `glue` provides its exports. */
+const FEATURES = [
+  { glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
+  { module: 'outbound.ts', imports: ['outbound'] },
+  { module: 'app/identity.ts', imports: ['request'] },
+  { module: 'migration.ts', glue: 'migration.ts', exports: ['migration'] },
+  {
+    module: 'app/application.ts',
+    glue: 'app.ts',
+    imports: ['request'],
+    exports: ['app', 'signatures'],
+  },
+  { module: 'app/workflow.ts', glue: 'workflows.ts', imports: ['request'], exports: ['workflows'] },
+];
+
+const OPTIONAL_IMPORT = /^vnode:host\/(outbound|request)@/;
+
+/** `inputs` are those of the guest's bundle, as in esbuild's metafile. */
+export function worldOf(inputs) {
+  const isBundled = (module) =>
+    inputs[relative('.', join(SDK, 'src', module)).replaceAll('\\', '/')]?.bytesInOutput > 0;
+  const used = FEATURES.filter(({ module }) => !module || isBundled(module));
+  const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
+  return { imports: all('imports'), exports: all('exports'), glue: all('glue') };
+}
+
+export function witOf({ imports, exports }) {
+  const lines = (keyword, names) => names.map((name) => `${keyword} vnode:host/${name}@0.1.0;`);
+  const optional = exports.filter((name) => name !== 'vnode');
+  return `package vnode:typescript;
+
+world guest {
+    include vnode:host/guest-effects@0.1.0;
+    import wasi:config/store@0.2.0-rc.1;
+    import wasi:random/random@0.2.12;
+    ${[...lines('import', imports), ...lines('export', optional)].join('\n    ')}
+}
+
+/// The part of WASI that \`crypto\` uses.
+package wasi:random@0.2.12 {
+    interface random {
+        get-random-bytes: func(len: u64) -> list<u8>;
+    }
+}
+`;
+}
+
+/** Code that sets up the globals, and defines `link`, which turns a program into the exports. */
+export function linkerOf({ glue }) {
+  return `
+    import ${component('globals.ts')};
+    ${glue.map((file, i) => `import { exportsOf as part${i} } from ${component(file)};`).join('')}
+    const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
+}
+
+/** Options for esbuild that keep the world's imports, and replace the others by empty modules. */
+export function importsOf({ imports }) {
+  const setup = (build) => {
+    build.onResolve({ filter: OPTIONAL_IMPORT }, ({ path }) => {
+      const [, name] = OPTIONAL_IMPORT.exec(path);
+      return imports.includes(name) ? undefined : { path: name, namespace: 'absent' };
+    });
+    build.onLoad({ filter: /./, namespace: 'absent' }, () => ({ contents: 'export default {}' }));
+  };
+  return { external: ['vnode:*', 'wasi:*'], plugins: [{ name: 'absent imports', setup }] };
+}

@@ -1,0 +1,294 @@
+// tests/guests/parity in TypeScript. It must give the same replies, store the same bytes and take
+// the same steps.
+
+import { app, CommandError, config, entity, event, identity, migration } from 'vnode-sdk';
+import { outbound, procedure, Response, route, step, store, table, workflow } from 'vnode-sdk';
+import * as z from 'zod';
+
+const HOUR_MS = 3_600_000;
+
+/** In schema 2, the value of a note starts with this. */
+const LEAD = '2:';
+
+const notes = migration({
+  schema: 2,
+  upgrade: (row) => (row.key.startsWith('note:') ? LEAD + row.text() : row.bytes()),
+  downgrade(row) {
+    if (!row.key.startsWith('note:')) return row.bytes();
+    if (!row.text().startsWith(LEAD)) throw new CommandError('not of schema 2');
+    return row.text().slice(LEAD.length);
+  },
+});
+
+const Unsigned = z.int().nonnegative();
+
+const Book = z
+  .object({
+    isbn: Unsigned,
+    title: z.string(),
+    author: z.string(),
+    year: z.int32(),
+    series: z.string().nullable().default(null),
+  })
+  .meta({ id: 'Book' });
+
+const Listing = z
+  .object({ books: z.array(Book), next: z.string().nullable().default(null), count: Unsigned })
+  .meta({ id: 'Listing' });
+
+const Books = table('books', Book, {
+  key: (book) => book.isbn,
+  indexes: {
+    title: { unique: true, value: (book) => book.title },
+    author: { value: (book) => [book.author, book.year] },
+  },
+});
+
+export const Shelf = entity('shelf:', {
+  addBook: entity.write({
+    summary: 'Add a book, and count the books',
+    visibility: 'public',
+    params: { book: Book },
+    returns: Unsigned,
+    run(self, { book }) {
+      const books = Books.of(self);
+      books.insert(book);
+      return books.count();
+    },
+  }),
+
+  books: entity.read({
+    summary: 'Two books of an author, latest first',
+    visibility: 'anonymous',
+    params: { author: z.string(), after: z.string().nullable() },
+    returns: Listing,
+    run(self, { author, after }) {
+      const books = Books.of(self);
+      const page = books.by('author').equal(author).reverse().after(after).limit(2).page();
+      return { books: page.rows, next: page.next, count: books.count() };
+    },
+  }),
+});
+
+export const Stock = entity('stock:', {
+  adjust: entity.write({
+    summary: 'Add or remove stock',
+    visibility: 'anonymous',
+    params: { change: z.int() },
+    returns: z.int(),
+    run({ key }, { change }) {
+      const left = (store.getInteger(key) ?? 0) + change;
+      if (left < 0) throw new CommandError('none left', 'SOLDOUT');
+      store.put(key, left);
+      return left;
+    },
+  }),
+
+  left: entity.read({
+    summary: 'The stock',
+    visibility: 'internal',
+    returns: z.int(),
+    run: ({ key }) => store.getInteger(key) ?? 0,
+  }),
+
+  sell: entity.write({
+    summary: 'Start an order as an effect',
+    params: { id: z.string(), url: z.string() },
+    run(self, { id, url }) {
+      order.start(id, { item: self.id, url }).send();
+    },
+  }),
+});
+
+export const Note = entity('note:', {
+  jot: entity.write({
+    summary: 'Store a text',
+    params: { text: z.string() },
+    run: ({ key }, { text }) => store.put(key, LEAD + text),
+  }),
+
+  recall: entity.read({
+    summary: 'The text, and who asks for it',
+    visibility: 'anonymous',
+    returns: z.array(z.string().nullable()),
+    run: ({ key }) => [
+      store.get(key)?.slice(LEAD.length) ?? null,
+      identity.optionalUser()?.id ?? null,
+    ],
+  }),
+
+  fetch: entity.write({
+    summary: 'Store the status of a request',
+    params: { url: z.string() },
+    run: ({ key }, { url }) => outbound.start('fetch', { url }, ['FETCHED', key]),
+  }),
+
+  unfetch: entity.write({ summary: 'Cancel the request', run: () => outbound.cancel('fetch') }),
+
+  fetched: entity.write({
+    summary: 'Take the end of the request',
+    visibility: 'internal',
+    params: { status: Unsigned.max(65_535), _body: z.string() },
+    run: ({ key }, { status }) => store.put(key, LEAD + status),
+  }),
+});
+
+const stocks = procedure('stocks', {
+  summary: 'The stock of several items',
+  visibility: 'anonymous',
+  params: { names: z.array(z.string()) },
+  returns: z.array(z.int()),
+  run: ({ names }) => Promise.all(names.map((name) => Stock(name).left())),
+});
+
+const login = procedure('login', {
+  summary: 'A token, for the password `secret`',
+  visibility: 'anonymous',
+  sensitive: true,
+  params: { name: z.string(), password: z.string() },
+  returns: z.string(),
+  async run({ name, password }) {
+    const hash = await identity.hashPassword('secret');
+    if (await identity.verifyPassword(password, hash)) {
+      return identity.signToken(name, { lifetimeMs: HOUR_MS });
+    }
+    throw new CommandError('wrong password', 'UNAUTHORIZED');
+  },
+});
+
+const whoami = procedure('whoami', {
+  summary: 'The signed-in user',
+  visibility: 'public',
+  returns: z.string(),
+  run: () => identity.user().id,
+});
+
+const isDone = procedure('isDone', {
+  summary: 'Whether a workflow has completed',
+  visibility: 'anonymous',
+  params: { id: z.string() },
+  returns: z.boolean(),
+  run: async ({ id }) => (await order.status(id)).state === 'completed',
+});
+
+const shelve = route('shelve', {
+  method: 'POST',
+  path: '/shelves/{name}',
+  body: Book,
+  returns: Unsigned,
+  async run({ params }, book) {
+    return Response.json(await Shelf(params.name).addBook({ book }), { status: 201 });
+  },
+});
+
+const EchoQuery = z.object({ word: z.string() });
+
+const echo = route('echo', {
+  method: 'GET',
+  path: '/echo/{*rest}',
+  visibility: 'anonymous',
+  run(request) {
+    const { word } = request.query(EchoQuery);
+    const text = `${request.params.rest} ${word} ${request.cookie('taste') ?? ''}`;
+    return Response.text(text, { headers: { 'x-echo': 'yes' } });
+  },
+});
+
+export const Paid = event('paid', z.string());
+export const Go = event('go', z.string());
+const Never = event('never', z.string());
+
+/** Passes the body on to a workflow, if it is signed with the secret `HOOK`. */
+const hook = route('hook', {
+  method: 'POST',
+  path: '/hooks/{id}',
+  visibility: 'anonymous',
+  async run(request) {
+    if (!(await identity.verifyHmac('HOOK', request.body, request.header('x-signature') ?? ''))) {
+      throw new CommandError('wrong signature', 'FORBIDDEN');
+    }
+    return Response.json(await Paid.signal(request.params.id, request.text()));
+  },
+});
+
+async function charge(id: string, url: string): Promise<string> {
+  const retry = { attempts: 3, firstDelayMs: 10, maxDelayMs: 20 };
+  const response = await step.http('charge', { url, body: id }, { retry });
+  const payer = await step.event(Paid);
+  return `${response.status} ${response.text()} ${payer}`;
+}
+
+export const order = workflow('order', {
+  summary: 'Reserve an item and charge for it, or else put it back',
+  params: { item: z.string(), url: z.string() },
+  returns: z.string(),
+  async run(id, { item, url }) {
+    await step.call('reserve', Stock(item).adjust({ change: -1 }));
+    try {
+      return await charge(id, url);
+    } catch (error) {
+      await step.call('release', Stock(item).adjust({ change: 1 }), { shielded: true });
+      throw error;
+    }
+  },
+});
+
+export const gamble = workflow('gamble', {
+  summary: 'Race an event against a sleep, wait for an event in vain, and join two calls',
+  visibility: 'public',
+  retentionMs: HOUR_MS,
+  params: { wait_ms: Unsigned },
+  returns: z.string(),
+  async run(id, { wait_ms }) {
+    const begun = Date.now();
+    const change = Number(crypto.getRandomValues(new BigUint64Array(1))[0]! % 1000n) + 1;
+    const first = await step.race([step.event(Go), step.sleep('nap', wait_ms)]);
+    const late = await step
+      .event(Never, { timeoutMs: 20 })
+      .catch((error: CommandError) => error.code);
+    const add = (name: string) => step.call('add', Stock(`${id}-${name}`).adjust({ change }));
+    const [a, b] = await Promise.all([add('a'), add('b')]);
+    const isStable = a === b && a === change && Date.now() >= begun + 20;
+    return `${first ?? 'slept'} ${late} ${isStable} ${identity.optionalUser()?.id ?? 'nobody'}`;
+  },
+});
+
+export const evolve = workflow('evolve', {
+  summary: 'Version 2 adds a step before the others',
+  returns: z.string(),
+  async run(id) {
+    const isNew = await step.patched('count');
+    if (isNew) await step.call('count', Stock(id).adjust({ change: 1 }));
+    return `${await step.event(Go)} ${isNew}`;
+  },
+});
+
+const drift = workflow('drift', {
+  summary: 'Version 2 renames the step',
+  returns: z.string(),
+  async run() {
+    await step.sleep('after', HOUR_MS);
+    return 'woke';
+  },
+});
+
+export const fragile = workflow('fragile', {
+  summary: 'Has a bug that the event `go` with the payload `crash` triggers',
+  returns: z.string(),
+  async run() {
+    const payload = await step.event(Go);
+    if (payload === 'crash' && config.get('fixed') === undefined) throw new Error('a bug');
+    return payload;
+  },
+});
+
+export default app({
+  name: 'parity',
+  entities: [Shelf, Stock, Note],
+  procedures: [stocks, login, whoami, isDone],
+  workflows: [order, gamble, evolve, drift, fragile],
+  routes: [shelve, echo, hook],
+  files: { '/index.html': '<h1>Parity</h1>' },
+  statuses: { SOLDOUT: 409 },
+  migration: notes,
+});
