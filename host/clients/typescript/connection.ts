@@ -1,0 +1,549 @@
+// The connection of a generated client: calls and live queries over one WebSocket, which it opens
+// again whenever it is lost. It runs in browsers and in Node, where versions before 22 need the
+// package `ws`.
+
+export interface Options {
+  /** One or more web listeners, such as `https://shop.example`. Defaults to the page's origin. */
+  url?: string | readonly string[];
+  /** The token of the signed-in user. */
+  token?: string | null;
+  /** How long a call may take, including reconnecting and retrying. Defaults to one minute. */
+  timeoutMs?: number;
+  /** After this time without a message, the connection is tested. Defaults to 15 seconds. */
+  heartbeatMs?: number;
+  /** The delay before a retry doubles between these bounds. They default to 100 ms and 10 s. */
+  backoff?: { firstMs: number; maxMs: number };
+}
+
+/** `idle` until the first call or subscription. */
+export type Status = 'idle' | 'connecting' | 'open' | 'closed';
+
+/**
+ * Whether a call may be sent again if its answer is missing: `always` for a read, `key` for a write
+ * that an idempotency key applies once, and `never` for a write to a causal service.
+ */
+export type Resend = 'always' | 'key' | 'never';
+
+/**
+ * An error of the service or its host, or one of the client's own: `TIMEOUT`, `DISCONNECTED`,
+ * `USERCHANGED`, `CLOSED`, and `UNUSABLE` if it lacks a URL or a WebSocket.
+ */
+export class CallError extends Error {
+  override readonly name = 'CallError';
+  readonly code: string;
+  /** Whether the call is a write that may have been applied nevertheless. */
+  readonly isOutcomeUnknown: boolean;
+
+  constructor(code: string, message: string, isOutcomeUnknown = false) {
+    super(message);
+    this.code = code;
+    this.isOutcomeUnknown = isOutcomeUnknown;
+  }
+
+  /** Whether the service is only unavailable or overloaded for now. */
+  get isTransient(): boolean {
+    return this.code === 'TIMEOUT' || REFUSALS.includes(this.code);
+  }
+}
+
+/**
+ * A read whose value follows the service's state. Iterating over it skips to the newest value,
+ * waits out transient errors and throws the others, and ends when the connection is closed.
+ */
+export interface Query<T> extends AsyncIterable<T> {
+  readonly connection: Connection;
+  /** Equal queries of a connection have the same key. */
+  readonly key: string;
+  /** Values may follow an error, such as when access is granted. Returns a function to stop. */
+  subscribe(onValue: (value: T) => void, onError?: (error: CallError) => void): () => void;
+}
+
+/** The errors after which a call has not been applied, and may succeed later. */
+const REFUSALS = ['BUSY', 'TRYAGAIN', 'LOADING', 'NOREPLICAS', 'CLUSTERDOWN', 'NOTACTIVE'];
+
+/** How long the host is sure to remember an idempotency key. */
+const KEY_LIFETIME_MS = 10 * 60_000;
+
+/** The longest delay that `setTimeout` accepts. */
+const DELAY_MAX_MS = 2 ** 31 - 1;
+
+type Timer = ReturnType<typeof setTimeout>;
+
+interface Answer {
+  id?: number;
+  value?: unknown;
+  error?: { code: string; message: string };
+  end?: boolean;
+}
+
+interface Call {
+  message: { id: number; call: string };
+  resend: Resend;
+  /** Who has made it; see `userOf`. */
+  user: string | null;
+  /** Whether the current socket owes an answer. */
+  isSent: boolean;
+  /** Whether an earlier attempt has ended without a certain outcome. */
+  isInDoubt: boolean;
+  firstSentAt?: number;
+  failures: number;
+  /** Set while it waits to be sent again. */
+  retry?: Timer | undefined;
+  deadline: Timer;
+  resolve(value: unknown): void;
+  reject(error: CallError): void;
+}
+
+interface Subscriber {
+  onValue(value: unknown): void;
+  onError(error: CallError): void;
+}
+
+/** One watch serves all subscribers of equal queries. */
+interface Watch {
+  key: string;
+  message: { id: number };
+  subscribers: Set<Subscriber>;
+  latest?: { value: unknown } | CallError | undefined;
+  /** The code of the error with which the host has ended it. */
+  endedBy?: string | undefined;
+  failures: number;
+  retry?: Timer;
+}
+
+export class Connection {
+  private readonly service: string;
+  private readonly options: Options;
+  private readonly link: Link;
+  private readonly calls = new Map<number, Call>();
+  private readonly watches = new Map<number, Watch>();
+  private readonly listeners = new Set<(status: Status) => void>();
+  private token: string | null;
+  private user: string | null;
+  private lastId = 0;
+  private closure = new CallError('CLOSED', 'the connection is closed');
+
+  constructor(service: string, options: Options = {}) {
+    this.service = service;
+    this.options = options;
+    this.token = options.token ?? null;
+    this.user = userOf(this.token);
+    this.link = new Link(options, {
+      onOpen: () => this.resume(),
+      onAnswer: (answer) => this.receive(answer),
+      onLoss: () => this.recover(),
+      onStatus: (status) => notify(this.listeners, (listener) => listener(status)),
+      onFailure: (message) => {
+        this.closure = new CallError('UNUSABLE', message);
+        this.close();
+      },
+      ping: () => ({ id: ++this.lastId, ping: true }),
+    });
+  }
+
+  get status(): Status {
+    return this.link.status;
+  }
+
+  /** Calls `listener` whenever the status changes. Returns a function to stop. */
+  onStatus(listener: (status: Status) => void): () => void {
+    this.listeners.add(listener);
+    return () => void this.listeners.delete(listener);
+  }
+
+  /**
+   * Signs in, renews the token, or with null signs out. Queries continue as the new user. A call is
+   * never sent as another user than the one who made it, and fails with `USERCHANGED` instead.
+   */
+  setToken(token: string | null): void {
+    if (token === this.token) return;
+    this.token = token;
+    this.user = userOf(token);
+    for (const call of this.calls.values()) {
+      if (call.isSent || call.user === this.user) continue;
+      this.fail(call, 'USERCHANGED', 'the user changed before the call was answered');
+    }
+    // With new ids, the watches ignore answers for the previous token that are still on their way.
+    const watches = [...this.watches.values()].filter(
+      ({ endedBy }) => endedBy === undefined || endedBy === 'UNAUTHORIZED',
+    );
+    for (const watch of watches) this.unregister(watch);
+    this.link.send({ auth: token });
+    for (const watch of watches) this.register(watch);
+  }
+
+  call<T>(name: string, args: readonly string[], resend: Resend): Promise<T> {
+    return new Promise((resolve, reject) => {
+      if (this.status === 'closed') throw this.closure;
+      const id = ++this.lastId;
+      const key = resend === 'key' ? randomKey() : undefined;
+      const message = { id, service: this.service, call: name, args, key };
+      const { timeoutMs = 60_000 } = this.options;
+      const expire = () => this.fail(call, 'TIMEOUT', `no answer within ${timeoutMs} ms`);
+      const call: Call = {
+        message,
+        resend,
+        user: this.user,
+        isSent: false,
+        isInDoubt: false,
+        failures: 0,
+        deadline: setTimeout(expire, Math.min(timeoutMs, DELAY_MAX_MS)),
+        resolve: (value) => resolve(value as T),
+        reject,
+      };
+      this.calls.set(id, call);
+      this.transmit(call);
+      this.link.start();
+    });
+  }
+
+  query<T>(name: string, args: readonly string[]): Query<T> {
+    const key = JSON.stringify([name, ...args]);
+    const message = { service: this.service, watch: name, args };
+    const query: Query<T> = {
+      connection: this,
+      key,
+      subscribe: (onValue, onError = () => {}) =>
+        this.subscribe(key, message, { onValue, onError }),
+      [Symbol.asyncIterator]: () => newestValues(query),
+    };
+    return query;
+  }
+
+  /** Fails the unanswered calls and the queries with `CLOSED`. A Node process can then exit. */
+  close(): void {
+    const watches = [...this.watches.values()];
+    const { code, message } = this.closure;
+    for (const call of this.calls.values()) this.fail(call, code, message);
+    for (const watch of watches) this.unregister(watch);
+    this.link.close();
+    for (const watch of watches) this.publish(watch, this.closure);
+  }
+
+  private transmit(call: Call): void {
+    call.retry = undefined;
+    if (this.status !== 'open') return;
+    call.firstSentAt ??= Date.now();
+    if (call.resend === 'key' && Date.now() - call.firstSentAt > KEY_LIFETIME_MS) {
+      return this.fail(call, 'TIMEOUT', 'it is too late to send the call again');
+    }
+    call.isSent = true;
+    this.link.send(call.message);
+  }
+
+  private finish(call: Call): void {
+    clearTimeout(call.deadline);
+    clearTimeout(call.retry);
+    this.calls.delete(call.message.id);
+  }
+
+  private fail(call: Call, code: string, message: string): void {
+    this.finish(call);
+    const isUnknown = call.resend !== 'always' && (call.isSent || call.isInDoubt);
+    call.reject(new CallError(code, message, isUnknown));
+  }
+
+  private answerCall(call: Call, { value, error }: Answer): void {
+    if (!error) {
+      this.finish(call);
+      return call.resolve(value);
+    }
+    const { code, message } = error;
+    call.isSent = false;
+    call.isInDoubt ||= code === 'TIMEOUT';
+    const mayRetry = REFUSALS.includes(code) || (code === 'TIMEOUT' && call.resend !== 'never');
+    if (!mayRetry || call.user !== this.user) return this.fail(call, code, message);
+    call.retry = setTimeout(() => this.transmit(call), delay(this.options, call.failures++));
+  }
+
+  private subscribe(key: string, message: object, subscriber: Subscriber): () => void {
+    if (this.status === 'closed') {
+      subscriber.onError(this.closure);
+      return () => {};
+    }
+    const watch =
+      [...this.watches.values()].find((each) => each.key === key) ??
+      this.register({ key, message: { ...message, id: 0 }, subscribers: new Set(), failures: 0 });
+    watch.subscribers.add(subscriber);
+    this.link.start();
+    // Later, so that a subscriber never runs before it has the function that stops it.
+    const { latest } = watch;
+    queueMicrotask(() => {
+      const isCurrent = latest === watch.latest && watch.subscribers.has(subscriber);
+      if (latest && isCurrent) tell(subscriber, latest);
+    });
+    return () => {
+      if (watch.subscribers.delete(subscriber) && watch.subscribers.size === 0) {
+        this.unregister(watch);
+      }
+    };
+  }
+
+  private register(watch: Watch): Watch {
+    watch.message.id = ++this.lastId;
+    watch.endedBy = watch.latest = undefined;
+    this.watches.set(watch.message.id, watch);
+    this.link.send(watch.message);
+    return watch;
+  }
+
+  private unregister({ message: { id }, endedBy, retry }: Watch): void {
+    clearTimeout(retry);
+    if (this.watches.delete(id) && endedBy === undefined) this.link.send({ id, cancel: true });
+  }
+
+  private answerWatch(watch: Watch, { value, error, end }: Answer): void {
+    if (!error) {
+      watch.failures = 0;
+      return this.publish(watch, { value });
+    }
+    const failure = new CallError(error.code, error.message);
+    if (end) watch.endedBy = error.code;
+    if (end && failure.isTransient) {
+      const again = () => {
+        this.unregister(watch);
+        this.register(watch);
+      };
+      watch.retry = setTimeout(again, delay(this.options, watch.failures++));
+    }
+    this.publish(watch, failure);
+  }
+
+  private publish(watch: Watch, latest: { value: unknown } | CallError): void {
+    watch.latest = latest;
+    notify(watch.subscribers, (subscriber) => tell(subscriber, latest));
+  }
+
+  private receive(answer: Answer): void {
+    const [call, watch] = [this.calls.get(answer.id ?? 0), this.watches.get(answer.id ?? 0)];
+    if (call) this.answerCall(call, answer);
+    if (watch) this.answerWatch(watch, answer);
+  }
+
+  private resume(): void {
+    if (this.token !== null) this.link.send({ auth: this.token });
+    for (const { message, endedBy } of this.watches.values()) {
+      if (endedBy === undefined) this.link.send(message);
+    }
+    for (const call of this.calls.values()) if (!call.retry) this.transmit(call);
+  }
+
+  private recover(): void {
+    for (const call of this.calls.values()) {
+      if (!call.isSent) continue;
+      if (call.resend === 'never' || call.user !== this.user) {
+        this.fail(call, 'DISCONNECTED', 'the connection was lost before the call was answered');
+      }
+      call.isSent = false;
+      call.isInDoubt = true;
+    }
+  }
+}
+
+interface LinkEvents {
+  onOpen(): void;
+  onAnswer(answer: Answer): void;
+  /** An open socket has been lost. */
+  onLoss(): void;
+  onStatus(status: Status): void;
+  /** No socket can ever be opened. */
+  onFailure(message: string): void;
+  /** A message that the host answers. */
+  ping(): object;
+}
+
+/** What the WebSockets of browsers, Node and the package `ws` have in common. */
+interface Socket {
+  addEventListener(type: string, listener: (event: { data: unknown }) => void): void;
+  send(text: string): void;
+  close(): void;
+  /** Closes it without waiting for the other side. */
+  terminate?(): void;
+}
+
+type SocketClass = new (url: string) => Socket;
+
+/** Keeps one socket open, to any of the URLs. */
+class Link {
+  status: Status = 'idle';
+
+  private readonly options: Options;
+  private readonly events: LinkEvents;
+  private readonly urls: string[];
+  private socket: Socket | undefined;
+  private attempts = 0;
+  private failures = 0;
+  private timer: Timer | undefined;
+
+  constructor(options: Options, events: LinkEvents) {
+    this.options = options;
+    this.events = events;
+    const { url = (globalThis as { location?: { origin: string } }).location?.origin } = options;
+    this.urls = [url ?? []].flat().map(socketUrl);
+  }
+
+  start(): void {
+    if (this.status !== 'idle') return;
+    this.change('connecting');
+    socketClass()
+      .then((type) => this.connect(type))
+      .catch((error: Error) => this.events.onFailure(error.message));
+  }
+
+  /** Does nothing unless a socket is open. */
+  send(message: object): void {
+    if (this.status === 'open') this.socket?.send(JSON.stringify(message));
+  }
+
+  close(): void {
+    this.discard();
+    this.change('closed');
+  }
+
+  private connect(type: SocketClass): void {
+    if (this.status === 'closed') return;
+    const url = this.urls[this.attempts++ % this.urls.length];
+    if (!url) throw new Error('outside a browser, the client needs the option `url`');
+    const socket = (this.socket = new type(url));
+    const on = (event: string, listener: (data: unknown) => void) =>
+      socket.addEventListener(event, ({ data }) => this.socket === socket && listener(data));
+
+    const lose = () => {
+      const wasOpen = this.status === 'open';
+      this.discard();
+      this.timer = setTimeout(() => this.connect(type), delay(this.options, this.failures++));
+      if (!wasOpen) return;
+      this.events.onLoss();
+      this.change('connecting');
+    };
+    const afterSilence = (action: () => void) => {
+      clearTimeout(this.timer);
+      this.timer = setTimeout(action, this.options.heartbeatMs ?? 15_000);
+    };
+    const probe = () => {
+      this.send(this.events.ping());
+      afterSilence(lose);
+    };
+
+    afterSilence(lose);
+    on('error', lose);
+    on('close', lose);
+    on('open', () => {
+      afterSilence(probe);
+      this.status = 'open';
+      this.events.onOpen();
+      this.events.onStatus('open');
+    });
+    on('message', (data) => {
+      const answer = parse(String(data));
+      if (!answer) return lose();
+      this.failures = 0;
+      afterSilence(probe);
+      this.events.onAnswer(answer);
+    });
+  }
+
+  private discard(): void {
+    const { socket } = this;
+    clearTimeout(this.timer);
+    this.socket = undefined;
+    if (socket?.terminate) socket.terminate();
+    else socket?.close();
+  }
+
+  private change(status: Status): void {
+    if (this.status !== status) this.events.onStatus((this.status = status));
+  }
+}
+
+function socketUrl(url: string): string {
+  const [, secure, host] = /^(?:http|ws)(s?):\/\/([^/?#]+)/i.exec(url) ?? [];
+  if (!host) throw new TypeError(`the URL must be like https://shop.example, not "${url}"`);
+  return `${secure ? 'wss' : 'ws'}://${host}/_vnode/socket`;
+}
+
+async function socketClass(): Promise<SocketClass> {
+  const { WebSocket } = globalThis as unknown as { WebSocket?: SocketClass };
+  if (WebSocket) return WebSocket;
+  try {
+    // The name is not a literal, so that bundlers for browsers leave it alone.
+    const name = 'ws';
+    const ws: unknown = await import(/* webpackIgnore: true */ /* @vite-ignore */ name);
+    return (ws as { WebSocket: SocketClass }).WebSocket;
+  } catch {
+    throw new Error('this runtime has no WebSocket; run `npm install ws`');
+  }
+}
+
+function parse(json: string): Record<string, unknown> | undefined {
+  try {
+    return JSON.parse(json) as Record<string, unknown>;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Identifies a token's user, so that a renewed token counts as the same. */
+function userOf(token: string | null): string | null {
+  try {
+    const payload = token?.split('.')[1]?.replace(/-/g, '+').replace(/_/g, '/');
+    const { iss, sub } = parse(atob(payload ?? '')) ?? {};
+    return sub === undefined ? token : JSON.stringify([iss, sub]);
+  } catch {
+    return token;
+  }
+}
+
+/** `crypto.randomUUID` would need a page that is served over HTTPS. */
+function randomKey(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
+}
+
+/** Has jitter, so that the clients of a stopped node do not all return at once. */
+function delay({ backoff = { firstMs: 100, maxMs: 10_000 } }: Options, failures: number): number {
+  return Math.min(backoff.firstMs * 2 ** failures, backoff.maxMs) * (0.5 + Math.random() / 2);
+}
+
+function tell(subscriber: Subscriber, latest: { value: unknown } | CallError): void {
+  if (latest instanceof CallError) subscriber.onError(latest);
+  else subscriber.onValue(latest.value);
+}
+
+/** An exception of one listener is reported as uncaught, and does not disturb the others. */
+function notify<T>(listeners: Set<T>, call: (listener: T) => void): void {
+  for (const listener of [...listeners]) {
+    try {
+      if (listeners.has(listener)) call(listener);
+    } catch (error) {
+      queueMicrotask(() => {
+        throw error;
+      });
+    }
+  }
+}
+
+async function* newestValues<T>(query: Query<T>): AsyncGenerator<T> {
+  let pending: { value: T } | CallError | undefined;
+  let wake = () => {};
+  const offer = (latest: { value: T } | CallError) => {
+    pending = latest;
+    wake();
+  };
+  const stop = query.subscribe(
+    (value) => offer({ value }),
+    (error) => error.isTransient || offer(error),
+  );
+  try {
+    for (;;) {
+      if (!pending) await new Promise<void>((resolve) => (wake = resolve));
+      const latest = pending!;
+      pending = undefined;
+      if (!(latest instanceof CallError)) yield latest.value;
+      else if (latest.code === 'CLOSED') return;
+      else throw latest;
+    }
+  } finally {
+    stop();
+  }
+}
