@@ -5,7 +5,7 @@ import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { dirname, join, relative, sep } from 'node:path';
 
 import { bundle, ENTRY } from './bundle.js';
-import { checkDeclarations, interpreted } from './interpreter.js';
+import { interpreted } from './interpreter.js';
 import { snapshot } from './snapshot.js';
 import { worldOf } from './world.js';
 
@@ -24,7 +24,7 @@ async function staticFiles(folder) {
 /** The guest with all that it uses, and nothing else. */
 function wholeGuest(options) {
   const contents = `import guest from './${ENTRY}'; guest.app?.describeTypes();`;
-  return bundle(contents, { metafile: true, logLevel: 'error', ...options });
+  return bundle(contents, { logLevel: 'error', ...options });
 }
 
 /** Undefined if the guest is not valid as a script, such as one with a top-level `await`. */
@@ -44,8 +44,7 @@ export async function build({ out, static: folder }) {
     throw new Error('--static needs an application; declare the service with `app({ ... })`');
   }
   const extras = { version, files: folder ? await staticFiles(folder) : {} };
-  if (script) checkDeclarations(script);
-  const component = await (script ? interpreted : snapshot)(world, extras);
+  const component = await (script ? interpreted(script, world, extras) : snapshot(world, extras));
 
   // `host dev` watches the file, and must not see half of it.
   const output = out ?? `target/${name}.wasm`;

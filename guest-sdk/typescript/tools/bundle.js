@@ -14,12 +14,16 @@ export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, '
 /** The path of one of the SDK's component modules, as a string literal. */
 export const component = (file) => JSON.stringify(join(SDK, 'src/component', file));
 
-/** Bundles a module that is given as text. Returns its code, its source map and its metafile. */
+/**
+ * Bundles a module that is given as text. Returns its code, its source map, the files that esbuild
+ * has read, and the metafile's description of the output.
+ */
 export async function bundle(contents, options) {
   const { outputFiles, metafile } = await esbuild.build({
     stdin: { contents, resolveDir: '.' },
     outfile: 'guest.js',
     write: false,
+    metafile: true,
     bundle: true,
     format: 'esm',
     platform: 'neutral',
@@ -29,5 +33,6 @@ export async function bundle(contents, options) {
     ...options,
   });
   const text = (suffix) => outputFiles.find(({ path }) => path.endsWith(suffix))?.text;
-  return { code: text('.js'), map: text('.map'), output: metafile?.outputs['guest.js'] };
+  const [files, output] = [Object.keys(metafile.inputs), metafile.outputs['guest.js']];
+  return { code: text('.js'), map: text('.map'), files, output };
 }

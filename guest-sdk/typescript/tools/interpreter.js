@@ -2,8 +2,9 @@
 // guest's own files are appended as the section `vnode-source`. See `wit/source.wit`.
 
 import { createHash } from 'node:crypto';
-import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
-import { createRequire, SourceMap } from 'node:module';
+import { readdirSync, readFileSync } from 'node:fs';
+import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { SourceMap } from 'node:module';
 import { join } from 'node:path';
 import { runInNewContext } from 'node:vm';
 
@@ -12,7 +13,7 @@ import * as esbuild from 'esbuild';
 import { bundle, component, ENTRY, SDK } from './bundle.js';
 import { compile, contractFolder, startFailure } from './engine.js';
 import { isOwnFile, sourceLines } from './source-lines.js';
-import { importsOf, linkerOf, witOf } from './world.js';
+import { importsOf, linkerOf } from './world.js';
 
 const CACHE = 'target/interpreter';
 
@@ -21,9 +22,9 @@ const SCRIPT = '<input>';
 
 /**
  * Runs the guest's top-level code, so that a bad declaration fails the build as it does in a
- * snapshot. `whole` is the guest with its packages, as a script.
+ * snapshot.
  */
-export function checkDeclarations(whole) {
+function checkDeclarations(whole) {
   const console = new Proxy({}, { get: () => () => {} });
   const globals = { atob, btoa, console, TextDecoder, TextEncoder };
   try {
@@ -40,7 +41,7 @@ export function checkDeclarations(whole) {
 
 /** The guest's own files as the `Source` of `src/component/interpreter.ts`, and their imports. */
 async function sourceOf(extras) {
-  const options = { packages: 'external', sourcemap: 'inline', metafile: true, logLevel: 'error' };
+  const options = { packages: 'external', sourcemap: 'inline', logLevel: 'error' };
   const own = await bundle(`export { default } from './${ENTRY}';`, options);
   // A second step, because a bundle in CommonJS would take each package for its default export.
   const { code, map } = await esbuild.transform(own.code, {
@@ -51,21 +52,29 @@ async function sourceOf(extras) {
   const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
   return {
     text: `${code}}, ${JSON.stringify({ ...extras, sources })}]`,
+    ownFiles: own.files,
     packages: [...new Set(own.output.imports.map(({ path }) => path))].sort(),
   };
 }
 
-/** A hash of all inputs of the compiler, and of its version. */
-async function cacheKey(code, world) {
-  const { version } = createRequire(import.meta.url)('componentize-qjs/package.json');
-  const hash = createHash('sha256').update(version).update(code).update(witOf(world));
-  const contract = contractFolder();
-  const files = (await readdir(contract, { recursive: true })).filter((f) => f.endsWith('.wit'));
-  for (const file of files.sort()) hash.update(await readFile(join(contract, file)));
+function filesIn(folder) {
+  const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
+  return entries.filter((entry) => entry.isFile()).map((file) => join(file.parentPath, file.name));
+}
+
+/** A hash of all that an interpreter is made from. The SDK's manifest pins the tools. */
+function cacheKey(entry, packageFiles) {
+  const folders = [join(SDK, 'src'), join(SDK, 'tools'), contractFolder()];
+  const settings = ['package.json', 'tsconfig.json'].map((file) => join(SDK, file));
+  const hash = createHash('sha256').update(entry);
+  for (const file of [...packageFiles, ...settings, ...folders.flatMap(filesIn)].sort()) {
+    // A module that a package disables for this platform is listed, but is not a file.
+    if (!file.startsWith('(disabled):')) hash.update(file).update(readFileSync(file));
+  }
   return hash.digest('hex');
 }
 
-async function interpreterFor(world, packages) {
+async function interpreterFor(world, packages, packageFiles) {
   const names = packages.map((name) => JSON.stringify(name));
   const contents = `
     ${linkerOf(world)}
@@ -73,12 +82,12 @@ async function interpreterFor(world, packages) {
     ${names.map((name, i) => `import * as package${i} from ${name};`).join('')}
     const exported = interpret({ ${names.map((name, i) => `${name}: package${i}`)} }, link);
     ${world.exports.map((name) => `export const ${name} = exported('${name}');`).join('')}`;
-  const { code } = await bundle(contents, importsOf(world));
-  const file = join(CACHE, `${await cacheKey(code, world)}.wasm`);
+  const file = join(CACHE, `${cacheKey(contents + world.imports, packageFiles)}.wasm`);
   const cached = await readFile(file).catch(() => undefined);
   if (cached) return cached;
 
   console.log('building the interpreter, which later saves reuse');
+  const { code } = await bundle(contents, importsOf(world));
   const interpreter = await compile(code, {}, world);
   await rm(CACHE, { recursive: true, force: true });
   await mkdir(CACHE, { recursive: true });
@@ -100,10 +109,15 @@ function customSection(name, text) {
   return Buffer.concat([Buffer.of(0), counted(content)]);
 }
 
-/** `extras` are the version and the files of `src/component/program.ts`. */
-export async function interpreted(world, extras) {
-  const { text, packages } = await sourceOf(extras);
+/**
+ * `whole` is the guest with its packages, as a script. `extras` are the version and the files of
+ * `src/component/program.ts`.
+ */
+export async function interpreted(whole, world, extras) {
+  checkDeclarations(whole);
+  const { text, ownFiles, packages } = await sourceOf(extras);
+  const packageFiles = whole.files.filter((file) => !ownFiles.includes(file));
   const imports = [...world.imports, 'source'];
-  const interpreter = await interpreterFor({ ...world, imports }, packages);
+  const interpreter = await interpreterFor({ ...world, imports }, packages, packageFiles);
   return Buffer.concat([interpreter, customSection('vnode-source', text)]);
 }
