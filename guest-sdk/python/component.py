@@ -23,6 +23,9 @@ if "migration" in program.FEATURES:
 for _module in ("_strptime", "encodings.idna"):
     import_module(_module)
 program.prepare()
+if "source" not in program.FEATURES:
+    # A declaration that the contract cannot express should fail the build, and not a deploy.
+    Vnode().describe()
 
 # Freeze the heap, or garbage collection would write to the snapshot pages that instances share.
 gc.collect()

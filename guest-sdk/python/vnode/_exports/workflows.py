@@ -12,25 +12,27 @@ from .._steps import Action, Begun, Event, Patch, Replay, Sleep
 from .._values import Error
 from .procedures import application
 
+# This is not an attribute, because componentize-py makes an object for each exported function.
+_replay: Replay | None = None
+
 
 class Workflows(exports.Workflows):
-    _replay: Replay | None = None
-
     def describe_workflows(self) -> list[wit.Declaration]:
         declared = [(one.signature, one.retention_ms) for one in application().workflows.values()]
         return [wit.Declaration(s.name, s.summary, s.syntax, s.arity, ms) for s, ms in declared]
 
     def start(self, name: str, args: list[bytes]) -> wit.Progress:
-        if self._replay:
-            self._replay.task.drop()
-        self._replay = Replay(application().workflows[name].run(args))
-        return _advance(self._replay)
+        global _replay
+        if _replay:
+            _replay.task.drop()
+        _replay = Replay(application().workflows[name].run(args))
+        return _advance(_replay)
 
     def resume(self, step: int, outcome: bytes) -> wit.Progress:
-        if not self._replay:
+        if not _replay:
             return wit.Progress([], [], wit.State_Crashed("no workflow has started"))
-        self._replay.slots[step].fill(outcome)
-        return _advance(self._replay)
+        _replay.slots[step].fill(outcome)
+        return _advance(_replay)
 
 
 def _advance(replay: Replay) -> wit.Progress:
