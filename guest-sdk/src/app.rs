@@ -39,9 +39,12 @@ mod entity;
 pub(crate) mod export;
 mod macros;
 #[doc(hidden)]
+pub mod types;
+#[doc(hidden)]
 pub mod values;
 
 use std::pin::Pin;
+use std::time::Duration;
 
 pub use self::entity::{Commands, Entity};
 #[doc(hidden)]
@@ -55,8 +58,8 @@ pub mod prelude {
     pub use crate::procedure::{Pending, join, join_all};
     pub use crate::table::{AnyIndex, Index, Page, Record, Table};
     pub use crate::web::{Request, Response};
-    pub use crate::{Error, Result, config, context, effects, identity, log, store};
-    pub use crate::{app, entity, procedures, record, routes};
+    pub use crate::{Error, Result, config, context, effects, identity, log, store, workflow};
+    pub use crate::{app, entity, procedures, record, routes, workflows};
 }
 
 /// The HTTP statuses of the error codes that [`Error`] has constructors for.
@@ -80,6 +83,7 @@ pub struct App {
     is_declared: bool,
     entities: &'static [Commands],
     pub(crate) procedures: &'static [&'static [Procedure]],
+    workflows: &'static [&'static [Workflow]],
     policies: &'static [Policy],
     pub(crate) routes: &'static [Route],
     pub(crate) files: &'static [(&'static str, &'static [u8])],
@@ -106,6 +110,7 @@ impl App {
             is_declared: true,
             entities: &[],
             procedures: &[],
+            workflows: &[],
             policies: &[],
             routes: &[],
             files: &[],
@@ -122,6 +127,11 @@ impl App {
     /// The constant of each [`procedures!`](crate::procedures).
     pub const fn procedures(self, procedures: &'static [&'static [Procedure]]) -> App {
         App { procedures, ..self }
+    }
+
+    /// The constant of each [`workflows!`](crate::workflows).
+    pub const fn workflows(self, workflows: &'static [&'static [Workflow]]) -> App {
+        App { workflows, ..self }
     }
 
     /// The access rules of commands that are not declared with [`entity!`](crate::entity), such as
@@ -172,11 +182,24 @@ impl App {
         self.procedures.iter().copied().flatten()
     }
 
-    /// The access rules of all commands and procedures that have any, but not of routes.
+    pub(crate) fn all_workflows(&self) -> impl Iterator<Item = &'static Workflow> + use<> {
+        self.workflows.iter().copied().flatten()
+    }
+
+    pub(crate) fn workflow(&self, name: &str) -> Option<&'static Workflow> {
+        let mut all = self.all_workflows();
+        all.find(|one| one.procedure.policy.name.eq_ignore_ascii_case(name))
+    }
+
+    /// The access rules of all commands, procedures and workflows that have any, but not of routes.
     pub(crate) fn all_policies(&self) -> impl Iterator<Item = &'static Policy> {
         let entities = self.entities.iter().flat_map(|entity| entity.policies);
         let procedures = self.all_procedures().map(|procedure| &procedure.policy);
-        entities.chain(procedures).chain(self.policies)
+        let workflows = self.all_workflows().map(|one| &one.procedure.policy);
+        entities
+            .chain(procedures)
+            .chain(workflows)
+            .chain(self.policies)
     }
 }
 
@@ -197,6 +220,7 @@ pub struct Policy {
     pub(crate) name: &'static str,
     pub(crate) visibility: Visibility,
     pub(crate) is_sensitive: bool,
+    pub(crate) types: Option<types::Describe>,
 }
 
 impl Policy {
@@ -206,7 +230,19 @@ impl Policy {
             name,
             visibility: Visibility::Trusted,
             is_sensitive: false,
+            types: None,
         }
+    }
+
+    /// Adds the types for generated clients. They are left out of the component unless a web
+    /// client may make the call.
+    #[doc(hidden)]
+    pub const fn typed(self, describe: types::Describe) -> Policy {
+        let types = match self.visibility {
+            Visibility::Public | Visibility::Anonymous => Some(describe),
+            Visibility::Internal | Visibility::Trusted => None,
+        };
+        Policy { types, ..self }
     }
 
     /// Only timers, messages, procedures and routes may call it.
@@ -250,6 +286,15 @@ pub struct Procedure {
     pub run: fn(Vec<Vec<u8>>) -> Running<Reply>,
 }
 
+/// One workflow of [`workflows!`](crate::workflows).
+#[derive(Clone, Copy, Debug)]
+pub struct Workflow {
+    #[doc(hidden)]
+    pub procedure: Procedure,
+    #[doc(hidden)]
+    pub retention: Duration,
+}
+
 /// One route of [`routes!`](crate::routes).
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
@@ -264,6 +309,8 @@ pub struct Route {
     pub is_anonymous: bool,
     #[doc(hidden)]
     pub run: fn(Request) -> Running<Response>,
+    #[doc(hidden)]
+    pub types: Option<types::Describe>,
 }
 
 impl Route {

@@ -135,6 +135,9 @@ pub(crate) enum Effect {
     CancelTimer(Vec<u8>),
     Send(Option<String>, Call),
     Http(Http),
+    /// Replaces or removes the request of this name.
+    #[cfg(not(target_family = "wasm"))]
+    NamedHttp(Vec<u8>, Option<Http>),
     Publish(Vec<u8>, Vec<u8>),
     Wait(u64),
 }
@@ -185,6 +188,23 @@ pub fn call_http(request: Http) -> Result<()> {
     apply(Effect::Http(request))
 }
 
+/// Like [`call_http`], but the command of [`Http::then`] also runs when the last attempt has
+/// failed: with that attempt's status and body, or else with the status 0 and the reason. The
+/// request replaces any request of the tag that has the same name. Needs host 0.1.2.
+pub fn start_http(name: impl AsRef<[u8]>, mut request: Http) -> Result<()> {
+    defer_if_batched()?;
+    let on_end = request.on_response.take();
+    let on_end = on_end.ok_or("a named request needs a command; add one with `then`")?;
+    rows::start_http(name.as_ref(), request, on_end)
+}
+
+/// Removes the tag's request of this name, if there is one. Its command does not run, but an
+/// attempt that has begun may still reach the endpoint.
+pub fn cancel_http(name: impl AsRef<[u8]>) -> Result<()> {
+    defer_if_batched()?;
+    rows::cancel_http(name.as_ref())
+}
+
 /// Sends a message to the subscribers of `channel` on all nodes, after the commit and at most once.
 ///
 /// # Errors
@@ -214,6 +234,6 @@ fn apply(effect: Effect) -> Result<()> {
 
 /// Converts a duration to milliseconds. Rounds up, so that a short timeout does not become 0, which
 /// means no timeout.
-fn milliseconds(time: Duration) -> u64 {
+pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
 //! The store backend of a WebAssembly build, which calls the host's imports.
 
-use crate::bindings::vnode::host::{effects, expiry, ranges, store as host};
-use crate::effects::{Call, Effect};
+use crate::bindings::vnode::host::{effects, expiry, outbound, ranges, store as host};
+use crate::effects::{Call, Effect, Http};
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Result};
 
@@ -72,26 +72,42 @@ pub(crate) fn put_object(key: &[u8], value: &[u8], context: &[u8]) -> Result<Vec
 }
 
 pub(crate) fn effect(effect: Effect) -> Result<()> {
-    let invocation = |Call { command, args }| effects::Invocation { command, args };
     let done = match effect {
         Effect::SetTimer(name, due_ms, every_ms, call) => {
             effects::set_timer(&name, due_ms, every_ms, &invocation(call))
         }
         Effect::CancelTimer(name) => effects::cancel_timer(&name),
         Effect::Send(service, call) => effects::send(service.as_deref(), &invocation(call)),
-        Effect::Http(http) => {
-            let request = effects::HttpRequest {
-                method: http.method,
-                url: http.url,
-                headers: http.headers,
-                body: http.body,
-            };
-            effects::call_http(&request, http.on_response.map(invocation).as_ref())
+        Effect::Http(mut http) => {
+            let on_response = http.on_response.take().map(invocation);
+            effects::call_http(&request(http), on_response.as_ref())
         }
         Effect::Publish(channel, message) => effects::publish(&channel, &message),
         Effect::Wait(timeout_ms) => effects::wait(timeout_ms),
     };
     done.map_err(Error::from)
+}
+
+// These two are not part of `effect`, so that only the guests that call them import `outbound`.
+pub(crate) fn start_http(name: &[u8], http: Http, on_end: Call) -> Result<()> {
+    outbound::start(name, &request(http), &invocation(on_end)).map_err(Error::from)
+}
+
+pub(crate) fn cancel_http(name: &[u8]) -> Result<()> {
+    outbound::cancel(name).map_err(Error::from)
+}
+
+fn invocation(Call { command, args }: Call) -> effects::Invocation {
+    effects::Invocation { command, args }
+}
+
+fn request(http: Http) -> effects::HttpRequest {
+    effects::HttpRequest {
+        method: http.method,
+        url: http.url,
+        headers: http.headers,
+        body: http.body,
+    }
 }
 
 fn lower(projection: Projection) -> host::Projection {

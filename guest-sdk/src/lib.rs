@@ -51,12 +51,16 @@ pub mod testing;
 mod vnode;
 #[cfg(feature = "app")]
 pub mod web;
+#[cfg(feature = "app")]
+pub mod workflow;
 
 pub use bytes::Bytes;
 pub use command::{Command, Context, Identity, Replica};
 pub use details::Details;
 pub use error::{Error, Result};
 pub use reply::{Format, Reply};
+#[cfg(feature = "app")]
+pub use schemars;
 pub use spec::{
     Aggregate, CommandSpec, Keys, Kind, Quorum, any, coverage, coverage_write, each, read, write,
 };
@@ -87,7 +91,7 @@ pub mod prelude {
 pub mod bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; import vnode:host/request@0.1.0; }",
+        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; import vnode:host/outbound@0.1.0; import vnode:host/request@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,
         pub_export_macro: true,
@@ -119,7 +123,7 @@ pub mod lifecycle_bindings {
     });
 }
 
-/// Bindings of the optional `app` interface.
+/// Bindings of the optional interfaces of an application.
 #[cfg(feature = "app")]
 #[doc(hidden)]
 #[allow(
@@ -133,7 +137,7 @@ pub mod lifecycle_bindings {
 pub mod app_bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world application { export vnode:host/app@0.1.0; }",
+        inline: "package vnode:sdk; world application { export vnode:host/app@0.1.0; export vnode:host/signatures@0.1.0; export vnode:host/workflows@0.1.0; }",
         world: "vnode:sdk/application",
         additional_derives: [PartialEq],
         pub_export_macro: true,

@@ -10,10 +10,9 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use self::task::Slot;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::task::is_running;
-pub(crate) use self::task::{Progress, Task};
+pub(crate) use self::task::{Executor, Progress, Slot, Task};
 use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::effects::{self, Call};
 use crate::{Error, Reply, Result, resp};
@@ -23,7 +22,7 @@ use crate::{Error, Reply, Result, resp};
 #[derive(Debug)]
 pub struct Pending<T> {
     state: State,
-    decode: fn(&[u8]) -> Result<T>,
+    pub(crate) decode: fn(&[u8]) -> Result<T>,
 }
 
 #[derive(Debug)]
@@ -74,7 +73,7 @@ impl<T> Pending<T> {
         Ok(self.into_parts()?.1)
     }
 
-    fn into_parts(self) -> Result<(Option<String>, Call)> {
+    pub(crate) fn into_parts(self) -> Result<(Option<String>, Call)> {
         match self.state {
             State::New(Ok(wit::Call::Command(wit::Invocation {
                 service,
@@ -82,7 +81,7 @@ impl<T> Pending<T> {
                 args,
             }))) => Ok((service, Call { command, args })),
             State::New(Err(error)) => Err(error),
-            _ => Err("only a command that has not been awaited can run later".into()),
+            _ => Err("only a command that has not been awaited can run later, or as a step".into()),
         }
     }
 }
@@ -102,10 +101,15 @@ impl<T> Future for Pending<T> {
             self.state = State::Made(slot);
             return Poll::Pending;
         };
-        Poll::Ready(match result.starts_with(b"-") {
-            true => Err(resp::read_error(&result)),
-            false => (self.decode)(&result),
-        })
+        Poll::Ready(decode_result(&result, self.decode))
+    }
+}
+
+/// Decodes the result of a call or a step, which may be an error.
+pub(crate) fn decode_result<T>(result: &[u8], decode: fn(&[u8]) -> Result<T>) -> Result<T> {
+    match result.starts_with(b"-") {
+        true => Err(resp::read_error(result)),
+        false => decode(result),
     }
 }
 

@@ -21,6 +21,14 @@ pub(crate) fn read_error(bytes: &[u8]) -> crate::Error {
     crate::Error::new(code.to_owned(), message.to_owned())
 }
 
+/// Encodes a value or an error.
+#[cfg(feature = "app")]
+pub(crate) fn encode(result: crate::Result<Reply>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(&result.unwrap_or_else(Reply::Error), &mut bytes);
+    bytes
+}
+
 /// Appends `reply` to `out`.
 pub(crate) fn write(reply: &Reply, out: &mut Vec<u8>) {
     match reply {

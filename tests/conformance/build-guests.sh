@@ -56,6 +56,7 @@ rust() {
     made "$name" "$name"
   done
   made polyglot polyglot-rust
+  made parity parity-rust
   # The variants of the clerk guest that rollout tests use.
   for make in two trap-key trap-all trap-init loop refuse hoard slow slower wrong stray rare silent schema \
     less quirks migrates-wrong \
@@ -67,6 +68,9 @@ rust() {
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml -p vault --features stray
   made vault vault-stray
+  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
+    --manifest-path tests/guests/Cargo.toml -p parity --features old
+  made parity parity-old
   for name in courier desk; do
     CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
       --manifest-path tests/guests/Cargo.toml -p "$name" --features other

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 ui=host/server/ui tests=tests/dashboard
-others=({guests/conduit,host/templates/web}/static/*.js host/benches/conduit/*.js)
+others=({guests/{conduit,poll},host/templates/{live,web}}/static/*.js host/benches/conduit/*.js)
 PATH=$PWD/$tests/node_modules/.bin:$PATH
 
 if ! command -v npm >/dev/null && [ "${CI:-}" != true ]; then

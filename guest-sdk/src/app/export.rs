@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{App, Policy, Visibility};
+use super::{App, Policy, Procedure, Visibility};
 use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::door::Export;
 use crate::procedure::{Progress, Task};
@@ -74,9 +74,7 @@ pub(crate) fn start(app: App, name: &str, input: wit::Input) -> Task<'static, wi
 }
 
 fn replied(result: Result<Reply>) -> wit::Step {
-    let mut bytes = Vec::new();
-    resp::write(&result.unwrap_or_else(Reply::Error), &mut bytes);
-    wit::Step::Replied(bytes)
+    wit::Step::Replied(resp::encode(result))
 }
 
 fn responded(app: &App, result: Result<Response>) -> wit::Step {
@@ -90,9 +88,20 @@ fn responded(app: &App, result: Result<Response>) -> wit::Step {
     }
 }
 
+impl Procedure {
+    pub(crate) fn declaration(&self) -> wit::Procedure {
+        wit::Procedure {
+            name: self.policy.name.into(),
+            summary: self.summary.into(),
+            syntax: self.parameters.join(" "),
+            arity: i32::try_from(self.parameters.len() + 1).unwrap_or(i32::MAX),
+        }
+    }
+}
+
 fn manifest(app: &App) -> wit::Manifest {
     let mut manifest = wit::Manifest {
-        procedures: Vec::new(),
+        procedures: app.all_procedures().map(Procedure::declaration).collect(),
         policies: app
             .all_policies()
             .map(|one| policy(one.name, *one))
@@ -104,14 +113,6 @@ fn manifest(app: &App) -> wit::Manifest {
             .map(|(code, status)| (code.into(), status))
             .collect(),
     };
-    for procedure in app.all_procedures() {
-        manifest.procedures.push(wit::Procedure {
-            name: procedure.policy.name.into(),
-            summary: procedure.summary.into(),
-            syntax: procedure.parameters.join(" "),
-            arity: i32::try_from(procedure.parameters.len() + 1).unwrap_or(i32::MAX),
-        });
-    }
     let mut handlers = BTreeSet::new();
     for route in app.routes {
         let name = route.procedure();

@@ -118,6 +118,9 @@ macro_rules! entity {
                     }),+],
                     policies: &[$(
                         Policy::of($crate::entity!(@name $name)) $($($(.$read())*)?)? $($($(.$write())*)?)?
+                            .typed($crate::describe_types!(
+                                [$prefix] ($($arg: $type),*) -> <$result as values::Returns>::Value
+                            ))
                     ),+],
                     handlers: &[$(|command| {
                         let entity: $entity = $crate::app::entity_of(command)?;
@@ -222,7 +225,9 @@ macro_rules! procedures {
 
             const POLICY: Policy = Policy::of($crate::entity!(@name $name)) $($(.$option())*)?;
             $crate::app::Procedure {
-                policy: POLICY,
+                policy: POLICY.typed($crate::describe_types!(
+                    ($($arg: $type),*) -> <$result as values::Returns>::Value
+                )),
                 summary: $summary.trim_ascii(),
                 parameters: &[$(stringify!($arg)),*],
                 run: |args| Box::pin(async move {
@@ -247,30 +252,115 @@ macro_rules! procedures {
     };
 }
 
+/// Defines [workflows](mod@crate::workflow), and a constant that lists them for
+/// [`App::workflows`](crate::app::App::workflows).
+///
+/// ```text
+/// workflows! {
+///     const WORKFLOWS;
+///
+///     /// Reserve an item and ship it
+///     #[workflow(internal)]
+///     #[retention = Duration::from_secs(3600)]
+///     async fn checkout(id: String, item: String) -> Result<u64> { … }
+/// }
+/// ```
+///
+/// The first parameter is the workflow's id, which is unique in the service. The options are those
+/// of [`Policy`](crate::app::Policy), except `sensitive`. A finished workflow is kept for its
+/// `retention`, which is a week by default.
+///
+/// **Calling the function does not run its body**, but returns the
+/// [`Pending`](crate::procedure::Pending) call that starts the workflow. Its result is false if the
+/// id was in use. A procedure awaits that call, and a command sends it.
+#[macro_export]
+macro_rules! workflows {
+    (
+        $visibility:vis const $list:ident;
+        $(
+            #[doc = $summary:literal]
+            $(#[doc = $more:literal])*
+            #[workflow $(($($option:ident),*))?]
+            $(#[retention = $retention:expr])?
+            $scope:vis async fn $name:ident($id:ident: String $(, $arg:ident: $type:ty)* $(,)?)
+                -> $result:ty $body:block
+        )+
+    ) => {
+        /// The workflows of this module, for `App::workflows`.
+        $visibility const $list: &[$crate::app::Workflow] = &[$({
+            use $crate::app::{Policy, values};
+
+            async fn body($id: String $(, $arg: $type)*) -> $result $body
+
+            $crate::app::Workflow {
+                procedure: $crate::app::Procedure {
+                    policy: Policy::of($crate::entity!(@name $name)) $($(.$option())*)?
+                        .typed($crate::describe_types!((id: String $(, $arg: $type)*) -> bool)),
+                    summary: $summary.trim_ascii(),
+                    parameters: &["id" $(, stringify!($arg))*],
+                    run: |args| Box::pin(async move {
+                        let args = &mut args.iter().map(Vec::as_slice);
+                        let running = body(
+                            values::decode_argument("id", args.next())?
+                            $(, values::decode_argument(stringify!($arg), args.next())?)*
+                        );
+                        values::encode_reply(&running.await?, Policy::of(""))
+                    }),
+                },
+                retention: [$($retention,)? ::std::time::Duration::from_secs(7 * 86_400)][0],
+            }
+        }),+];
+
+        $(
+            #[doc = $summary]
+            $(#[doc = $more])*
+            #[allow(dead_code, reason = "a workflow may be started only by clients")]
+            $scope fn $name(
+                id: impl Into<String> $(, $arg: impl $crate::app::values::Argument<$type>)*
+            ) -> $crate::procedure::Pending<bool> {
+                let args = [$($crate::app::values::Argument::<$type>::encode(&$arg)),*];
+                $crate::app::stub::<$crate::Result<bool>, _>($crate::entity!(@name $name), id.into(), args)
+            }
+        )+
+    };
+    ($($other:tt)*) => {
+        compile_error!(
+            "write `const WORKFLOWS;`, and then each workflow as `/// Summary`, `#[workflow]` \
+             and `async fn name(id: String, arg: Type) -> Result<Type> { … }`"
+        );
+    };
+}
+
 /// Lists routes for [`App::routes`](crate::app::App::routes).
 ///
 /// ```text
 /// routes![
 ///     POST "/login" => users::login for anyone,
-///     GET "/carts/{id}" => carts::show,
+///     GET "/carts/{id}" (=> Cart) => carts::show,
+///     PUT "/carts/{id}" (Item => Cart) => carts::add,
 ///     GET "/files/{*path}" => download,
 /// ]
 /// ```
 ///
 /// A route needs a signed-in user unless it is `for anyone`. A handler is an
 /// `async fn(Request) -> Result<Response>`. Metrics and rollouts know `users::login` as the
-/// procedure `WEB.USERS.LOGIN`, a name that must not exceed 32 characters.
+/// procedure `WEB.USERS.LOGIN`, a name that must not exceed 32 characters. The types in
+/// parentheses tell OpenAPI of the JSON in the request and in the response.
 #[macro_export]
 macro_rules! routes {
-    ($($method:ident $path:literal => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {
+    ($($method:ident $path:literal $(($($types:tt)*))? => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {
         &[$($crate::app::Route {
             method: stringify!($method),
             path: $path,
             handler: &[$(stringify!($handler)),+],
             is_anonymous: $crate::routes!(@for $($who)?),
             run: |request| Box::pin($($handler)::+(request)),
+            types: $crate::routes!(@types $($($types)*)?),
         }),*]
     };
+    (@types) => { None };
+    (@types => $reply:ty) => { Some($crate::describe_types!(() -> $reply)) };
+    (@types $body:ty => $reply:ty) => { Some($crate::describe_types!((body: $body) -> $reply)) };
     (@for) => { false };
     (@for anyone) => { true };
     (@for $other:ident) => { compile_error!("write `for anyone`, or nothing to require a signed-in user") };

@@ -2,7 +2,7 @@
 //! records it.
 
 use super::{ROWS, hash};
-use crate::effects::{Call, Effect};
+use crate::effects::{Call, Effect, Http};
 use crate::spec::{CommandSpec, Kind};
 use crate::{Error, Result};
 
@@ -19,6 +19,16 @@ pub(crate) struct Owner {
     pub(crate) may_wait: bool,
     /// All commands of the guest.
     pub(crate) commands: &'static [CommandSpec],
+    /// Whether a name is that of a command which the host adds for workflows.
+    pub(crate) is_of_workflows: fn(&str) -> bool,
+}
+
+pub(crate) fn start_http(name: &[u8], request: Http, on_end: Call) -> Result<()> {
+    effect(Effect::NamedHttp(name.into(), Some(request.then(on_end))))
+}
+
+pub(crate) fn cancel_http(name: &[u8]) -> Result<()> {
+    effect(Effect::NamedHttp(name.into(), None))
 }
 
 pub(crate) fn effect(effect: Effect) -> Result<()> {
@@ -60,10 +70,14 @@ impl Owner {
                 Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
             }
             Effect::SetTimer(.., call) => own(call, 0),
-            Effect::Http(request) if !is_url(&request.url) => {
+            Effect::Http(request) | Effect::NamedHttp(_, Some(request))
+                if !is_url(&request.url) =>
+            {
                 Err(format!("{} is not an allowed endpoint", request.url).into())
             }
-            Effect::Http(request) => request.on_response.iter().try_for_each(|call| own(call, 2)),
+            Effect::Http(request) | Effect::NamedHttp(_, Some(request)) => {
+                request.on_response.iter().try_for_each(|call| own(call, 2))
+            }
             Effect::Send(service, call) => match call.args.first() {
                 Some(key)
                     if service.as_ref().is_some_and(is_other)
@@ -73,13 +87,18 @@ impl Owner {
                 }
                 _ => Err(cannot(call, "the command's first argument must be its key")),
             },
-            Effect::CancelTimer(_) | Effect::Publish(..) => Ok(()),
+            Effect::CancelTimer(_) | Effect::NamedHttp(_, None) | Effect::Publish(..) => Ok(()),
         }
     }
 
     /// Validates a `call` to one of this guest's commands, and returns the hash of its tag. `more`
     /// is the number of arguments that the host will append.
     fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
+        if let Some(id) = call.args.first()
+            && (self.is_of_workflows)(&call.command)
+        {
+            return Ok(hash(id));
+        }
         let mut commands = self.commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&call.command));
         let spec = spec.ok_or_else(|| cannot(call, "the guest has no such command"))?;

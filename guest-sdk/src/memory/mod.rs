@@ -12,7 +12,7 @@ pub(crate) mod request;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-pub(crate) use self::effects::{Owner, effect};
+pub(crate) use self::effects::{Owner, cancel_http, effect, start_http};
 use self::range::private_hash;
 pub(crate) use self::range::{delete_range, private_prefix, read_range};
 use crate::effects::Effect;
@@ -77,6 +77,15 @@ pub(crate) fn within<R>(memory: &mut Memory, f: impl FnOnce() -> R) -> R {
     let result = f();
     ROWS.with_borrow_mut(|rows| std::mem::swap(rows, memory));
     result
+}
+
+/// Whether the running command has called `wait`, which drops its writes and its other effects.
+pub(crate) fn drops_changes() -> bool {
+    ROWS.with_borrow(|memory| {
+        let is_wait = |effect: &Effect| matches!(effect, Effect::Wait(_));
+        let has_changes = !memory.undo.is_empty() || !memory.effects.iter().all(is_wait);
+        has_changes && memory.effects.iter().any(is_wait)
+    })
 }
 
 pub(crate) fn get(key: &[u8]) -> Result<Option<Vec<u8>>> {

@@ -23,7 +23,7 @@ pub(crate) fn is_running() -> bool {
 
 /// Where the result of one call arrives.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Slot(Rc<RefCell<Arrival>>);
+pub(crate) struct Slot(Rc<RefCell<Arrival>>);
 
 #[derive(Debug, Default)]
 struct Arrival {
@@ -37,7 +37,7 @@ impl Slot {
         ROUND.with_borrow_mut(|round| {
             let round = round
                 .as_mut()
-                .ok_or("only a procedure or a route can await a call")?;
+                .ok_or("only a procedure or a route can await a call; a workflow uses `step`")?;
             let slot = Slot::default();
             round.push((call, slot.clone()));
             Ok(slot)
@@ -45,17 +45,29 @@ impl Slot {
     }
 
     /// Takes the result, or else arranges for `waker` to be woken when it arrives.
-    pub(super) fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
+    pub(crate) fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
         let mut arrival = self.0.borrow_mut();
         arrival.waker = Some(waker.clone());
         arrival.result.take()
+    }
+
+    /// Stores the result, and wakes the future that waits for it.
+    pub(crate) fn fill(&self, result: Vec<u8>) {
+        let mut arrival = self.0.borrow_mut();
+        arrival.result = Some(result);
+        arrival.waker.take().into_iter().for_each(Waker::wake);
     }
 }
 
 /// A procedure that has not finished.
 pub(crate) struct Task<'a, T> {
-    future: Pin<Box<dyn Future<Output = T> + 'a>>,
+    executor: Executor<'a, T>,
     awaited: Vec<Slot>,
+}
+
+/// Runs one future.
+pub(crate) struct Executor<'a, T> {
+    future: Pin<Box<dyn Future<Output = T> + 'a>>,
     is_woken: Arc<Flag>,
 }
 
@@ -73,23 +85,37 @@ impl Wake for Flag {
     }
 }
 
+impl<'a, T> Executor<'a, T> {
+    pub(crate) fn new(future: impl Future<Output = T> + 'a) -> Executor<'a, T> {
+        Executor {
+            future: Box::pin(future),
+            is_woken: Arc::new(Flag(AtomicBool::new(true))),
+        }
+    }
+
+    /// Polls the future until it is ready, or no longer wakes itself.
+    pub(crate) fn run(&mut self) -> Poll<T> {
+        let (waker, mut output) = (Waker::from(Arc::clone(&self.is_woken)), Poll::Pending);
+        self.is_woken.0.store(true, Relaxed);
+        while output.is_pending() && self.is_woken.0.swap(false, Relaxed) {
+            output = self.future.as_mut().poll(&mut Context::from_waker(&waker));
+        }
+        output
+    }
+}
+
 impl<'a, T> Task<'a, T> {
     pub(crate) fn new(future: impl Future<Output = T> + 'a) -> Task<'a, T> {
         Task {
-            future: Box::pin(future),
+            executor: Executor::new(future),
             awaited: Vec::new(),
-            is_woken: Arc::new(Flag(AtomicBool::new(true))),
         }
     }
 
     /// Runs one round. Fails if the future waits for something that will never happen.
     pub(crate) fn poll(&mut self) -> Result<Progress<T>> {
-        let (waker, mut output) = (Waker::from(Arc::clone(&self.is_woken)), Poll::Pending);
         ROUND.set(Some(Vec::new()));
-        self.is_woken.0.store(true, Relaxed);
-        while output.is_pending() && self.is_woken.0.swap(false, Relaxed) {
-            output = self.future.as_mut().poll(&mut Context::from_waker(&waker));
-        }
+        let output = self.executor.run();
         let calls: Vec<Call>;
         (calls, self.awaited) = ROUND.take().into_iter().flatten().unzip();
         match output {
@@ -104,9 +130,7 @@ impl<'a, T> Task<'a, T> {
     /// Hands over the results of the last round's calls, in their order.
     pub(crate) fn deliver(&mut self, results: Vec<Vec<u8>>) {
         for (slot, result) in self.awaited.drain(..).zip(results) {
-            let mut arrival = slot.0.borrow_mut();
-            arrival.result = Some(result);
-            arrival.waker.take().into_iter().for_each(Waker::wake);
+            slot.fill(result);
         }
     }
 }

@@ -130,15 +130,8 @@ impl<T: Vnode> TestVnode<T> {
                 let why = format!("a procedure may make {CALLS_MAX} calls in {ROUNDS_MAX} rounds");
                 return Err(Error::new("TOOBIG", why));
             }
-            let encode = |call: &Call| {
-                let mut bytes = Vec::new();
-                resp::write(
-                    &self.carry_out(call).unwrap_or_else(Reply::Error),
-                    &mut bytes,
-                );
-                bytes
-            };
-            let results = Vec::from_iter(calls.iter().map(encode));
+            let results = calls.iter().map(|call| resp::encode(self.carry_out(call)));
+            let results = Vec::from_iter(results);
             task.deliver(results.clone());
             rounds.push((first_random, calls, results));
         }
@@ -180,7 +173,7 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    fn invoke(
+    pub(super) fn invoke(
         &mut self,
         Invocation {
             service,
@@ -205,7 +198,7 @@ impl<T: Vnode> TestVnode<T> {
     /// Runs a command. If it is a read that waits, delivers the due messages and runs it again.
     fn call_until_ready(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
         let reply = self.call_command(words);
-        if self.waited().is_none() || Self::spec(words)?.writes() {
+        if self.waited().is_none() || !Self::spec(words).is_ok_and(|spec| !spec.writes()) {
             return reply;
         }
         self.advance(std::time::Duration::ZERO);

@@ -37,7 +37,9 @@ pub(super) struct Later {
     tasks: BTreeMap<Id, Task>,
     messages: u64,
     sent: Vec<(String, Call)>,
-    requests: Vec<Http>,
+    pub(super) requests: Vec<Http>,
+    /// The requests with a name that have been neither answered nor cancelled, by tag and name.
+    named: BTreeMap<(u64, Vec<u8>), Http>,
     published: Vec<(String, String)>,
     dead: Vec<(Call, Error)>,
     pub(super) waited: Option<Duration>,
@@ -70,6 +72,13 @@ impl Later {
                 self.tasks.insert(id, task(now_ms, None, call));
             }
             Effect::Http(request) => self.requests.push(request),
+            Effect::NamedHttp(name, request) => {
+                if let Some(replaced) = self.named.remove(&(tag, name.clone())) {
+                    self.requests.retain(|one| *one != replaced);
+                }
+                self.requests.extend(request.clone());
+                self.named.extend(request.map(|one| ((tag, name), one)));
+            }
             Effect::Publish(channel, message) => {
                 self.published.push((text(channel), text(message)))
             }
@@ -155,14 +164,19 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Simulates an HTTP response by running the request's `on_response` command with this status
     /// and body. Fails for 408, 429 and 5xx, because a real host retries those instead of running
-    /// the command.
+    /// the command. For a [named request](crate::effects::start_http) they count as its last
+    /// attempt, and for the step of a workflow as one attempt; so does 0, a network error.
     pub fn respond(
         &mut self,
         request: &Http,
         status: u16,
         body: impl AsRef<[u8]>,
     ) -> Result<Reply> {
-        if matches!(status, 408 | 429 | 500..) {
+        let mut named = self.later.named.extract_if(.., |_, one| one == request);
+        let is_step = |call: &Call| Self::is_of_workflows(&call.command);
+        let hears_failures =
+            named.next().is_some() || request.on_response.as_ref().is_some_and(is_step);
+        if is_transient(status) && !hears_failures {
             return Err(format!(
                 "the host retries status {status} and does not run the request's \
                          `on_response` command"
@@ -186,6 +200,11 @@ impl<T: Vnode> TestVnode<T> {
     pub fn waited(&self) -> Option<Duration> {
         self.later.waited
     }
+}
+
+/// Whether the host retries a request that gets this status.
+pub(super) fn is_transient(status: u16) -> bool {
+    matches!(status, 0 | 408 | 429 | 500..)
 }
 
 fn words(call: &Call) -> Vec<Vec<u8>> {

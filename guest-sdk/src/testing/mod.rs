@@ -40,12 +40,15 @@ mod split;
 #[cfg(feature = "app")]
 mod web;
 mod words;
+#[cfg(feature = "app")]
+mod workflows;
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
-use crate::memory::{Access, Memory, Owner, hash, within};
+use crate::memory::{Access, Memory, Owner, drops_changes, hash, within};
 use crate::spec::{Aggregate, CommandSpec};
 use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
@@ -77,9 +80,12 @@ pub struct TestVnode<T> {
     later: later::Later,
     #[cfg(feature = "app")]
     app: app::AppHost,
+    #[cfg(feature = "app")]
+    workflows: workflows::Workflows,
     door: Door,
     is_single: bool,
     calls: u64,
+    warnings: Vec<String>,
 }
 
 impl<T: Vnode> Default for TestVnode<T> {
@@ -107,9 +113,12 @@ impl<T: Vnode> TestVnode<T> {
             later: later::Later::default(),
             #[cfg(feature = "app")]
             app: app::AppHost::default(),
+            #[cfg(feature = "app")]
+            workflows: workflows::Workflows::default(),
             door: Door::default(),
             is_single: false,
             calls: 0,
+            warnings: Vec::new(),
         }
     }
 
@@ -139,6 +148,10 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Runs a command, even an internal one.
     fn call_command(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
+        #[cfg(feature = "app")]
+        if Self::is_of_workflows(&Self::short_name(words)) {
+            return self.call_workflow(words);
+        }
         let spec = Self::spec(words)?;
         if spec.covers() {
             return self.cover(spec, words);
@@ -171,18 +184,39 @@ impl<T: Vnode> TestVnode<T> {
             kind: spec.kind,
             may_wait: T::WAITS.contains(&spec.name),
             commands: T::COMMANDS,
+            is_of_workflows: Self::is_of_workflows,
         });
         let reply = self.transact(self.access(spec, words), |instance| {
-            door::handle(instance, &command)
+            door::handle(instance, &command).map(|reply| (reply, drops_changes()))
         });
         self.memory.owner = None;
         let effects = std::mem::take(&mut self.memory.effects);
-        let reply = reply?;
+        let (reply, drops_changes) = reply?;
+        if drops_changes {
+            self.warn(format!(
+                "{} calls `wait` and also writes or has effects; a host drops those in every run \
+                 but the one at the timeout",
+                spec.name
+            ));
+        }
         let of = (self.identity.service.as_str(), tag.unwrap_or(0));
         for effect in effects {
             self.later.commit(of, self.memory.now_ms, effect);
         }
         doors::raise(reply)
+    }
+
+    /// The mistakes that a host would not report. Each is also printed once.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            // Unlike `eprintln!`, this is shown for a test that passes too.
+            drop(writeln!(std::io::stderr(), "warning: {warning}"));
+            self.warnings.push(warning);
+        }
     }
 
     /// Runs one page of a coverage command.
@@ -217,6 +251,11 @@ impl<T: Vnode> TestVnode<T> {
     /// replicas different `actor`s, or each mistakes the other's writes for its own.
     pub fn merge_from(&mut self, other: &Self) {
         self.memory.merge(&other.memory);
+    }
+
+    #[cfg(not(feature = "app"))]
+    fn is_of_workflows(_: &str) -> bool {
+        false
     }
 
     /// The name of a command, without the service's name in front.

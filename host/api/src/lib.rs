@@ -32,3 +32,4 @@ pub mod text;
 pub mod transfers;
 pub mod users;
 pub mod web;
+pub mod workflows;

@@ -3,6 +3,7 @@
 pub mod end_user;
 pub mod files;
 pub mod pattern;
+pub mod sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +64,21 @@ pub struct Manifest {
     pub files: Files,
     /// The HTTP status of each error code.
     pub statuses: BTreeMap<String, u16>,
+    /// The entries of the descriptor that start a workflow, each with its retention in milliseconds.
+    pub workflows: BTreeMap<String, u64>,
+    /// The types of calls and routes, by the name of their command or procedure.
+    pub signatures: BTreeMap<String, Signature>,
+    /// The named types to which those refer.
+    pub definitions: BTreeMap<String, serde_json::Value>,
+}
+
+/// The types of a call, as JSON Schemas; see wit/signatures.wit.
+#[derive(Debug)]
+pub struct Signature {
+    /// The name and the type of each argument.
+    pub parameters: Vec<(String, serde_json::Value)>,
+    /// The type of the reply.
+    pub reply: serde_json::Value,
 }
 
 impl Manifest {

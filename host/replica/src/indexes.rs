@@ -17,7 +17,7 @@ use crate::stamps::Stamps;
 use crate::tags::TagDigests;
 use crate::tasks::{TaskQueues, is_record, is_task};
 use crate::trees::Trees;
-use crate::watch::Watched;
+use crate::watch::{Watched, Watcher};
 
 /// The indexes of one replica, which every commit keeps up to date.
 pub(crate) struct Indexes {
@@ -64,7 +64,7 @@ impl Observer for Indexes {
         if self.changes_tasks {
             self.tasks.note_batch(self.ring_size, batch);
         }
-        self.watched.note_batch(batch, self.tasks.agenda());
+        self.watched.note_batch(batch);
     }
 
     fn commit_failed(&mut self) {
@@ -98,6 +98,7 @@ impl Indexes {
         self.tasks.clear();
         self.stamps.clear();
         self.backups.clear();
+        self.watched.clear();
     }
 
     /// Drops the hash trees, the digests of tags and the key counters, which are rebuilt on demand.
@@ -117,8 +118,8 @@ impl Indexes {
 
     /// Watches the tag with this hash for blocked commands. The tag's next change is reported to
     /// the service's `Agenda`.
-    pub(crate) fn watch(&mut self, hash: u64) {
-        self.watched.add(hash, self.tasks.agenda());
+    pub(crate) fn watch(&mut self, hash: u64, watcher: Watcher) {
+        self.watched.add((hash, watcher), self.tasks.agenda());
     }
 
     pub(crate) fn private_deletions(&self) -> u64 {

@@ -1,12 +1,39 @@
 //! Internal rows, which the host stores among a service's rows. Guests neither see nor count them.
 
-use vnode_ring::{ObjectRef, PartitionId, RingSize, VersionRef, is_private};
+use vnode_ring::{HashId, ObjectRef, PartitionId, RingSize, VersionRef, is_private};
 use vnode_store::{Change, Liveness, RowKey};
 
 /// The key prefix of the host's internal rows. A guest may use the same prefix, so internal rows
 /// are also marked with the schema number `SCHEMA`.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
 pub(crate) const SCHEMA: u32 = u32::MAX;
+
+const WORKFLOW_PREFIX: &[u8] = b"\xffhost:flow:";
+
+/// The key of a workflow's head, or of one of its steps. Its steps sort right after its head. The
+/// key has no braces, so no guest key can address the same row.
+pub fn workflow_key(id: &[u8], step: Option<usize>) -> Vec<u8> {
+    let (hash, step) = (
+        HashId::EtfSha1.hash(b"workflow", id),
+        step.map(|at| format!(":{at:04x}")),
+    );
+    let digits = format!(
+        "{:032x}",
+        u128::from_be_bytes(hash.0.first_chunk().copied().unwrap_or_default())
+    );
+    [
+        WORKFLOW_PREFIX,
+        digits.as_bytes(),
+        step.unwrap_or_default().as_bytes(),
+    ]
+    .concat()
+}
+
+/// Whether a key is that of a workflow's head or step.
+#[inline]
+pub fn is_workflow_key(key: &[u8]) -> bool {
+    key.starts_with(WORKFLOW_PREFIX)
+}
 
 /// The row that stores a strong replica's log position. Its hash is outside the replica's range, so
 /// the row is not replicated.

@@ -11,7 +11,7 @@
 //! - `indexes` updates everything that is derived from the rows, before and after each commit:
 //!   - `trees` has the hash trees for anti-entropy, and `tags` the digests for quorum reads;
 //!   - `changes` and `backup` track writes during a resize and a backup;
-//!   - `stamps` and `watch` report changes to transactions and to blocked commands;
+//!   - `stamps` and `watch` report changes to transactions, blocked commands and live queries;
 //!   - `expiry` finds expired rows, and `key_counts` counts keys and deadlines for `INFO`;
 //!   - [`tasks`] has the queues of timers and messages, and writes their rows.
 //! - `log` tracks a strong service's log position. `overwrite` copies its rows without merging, and
@@ -56,6 +56,8 @@ pub use self::expiry::ExpirySchedule;
 pub use self::gaps::{Alias, AliasState, Gaps};
 pub use self::id::{ReplicaId, position};
 pub use self::internal::{is_internal, is_internal_key};
+#[doc(hidden)]
+pub use self::internal::{is_workflow_key, workflow_key};
 pub use self::key_counts::{KeyCount, KeyCounter};
 pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::range_counters::{RangeCounters, RangeOperation, RangeTotals};
@@ -64,4 +66,6 @@ pub use self::replica::Replica;
 pub use self::room::StorageGate;
 pub use self::rows::SchemasSeen;
 pub use self::stamps::Stamp;
+#[doc(hidden)]
+pub use self::watch::{ALL_TAGS, Watcher};
 pub use self::writer::Update;

@@ -18,7 +18,9 @@ use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
 use crate::tasks::Publication;
-use crate::{KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, StorageGate, Update};
+use crate::{
+    KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, StorageGate, Update, internal,
+};
 
 /// The rows of one partition of one service.
 ///
@@ -215,6 +217,35 @@ impl Replica {
         update: Update<'_>,
     ) -> Result<Option<(Vec<u8>, Liveness)>, ReplicaError> {
         self.rows.successor(row, pending, update)
+    }
+
+    /// Like [`successor`](Self::successor), for an internal row.
+    #[doc(hidden)]
+    pub fn internal_successor(
+        &mut self,
+        (row, pending): (RowKey<'_>, Option<&[u8]>),
+        value: Option<&[u8]>,
+        now_ms: u64,
+    ) -> Result<Option<(Vec<u8>, Liveness)>, ReplicaError> {
+        let update = Update {
+            value,
+            schema: internal::SCHEMA,
+            now_ms,
+        };
+        let next = self.rows.successor(row, pending, update)?;
+        Ok(next.map(|(object, _)| (object, internal::UNCOUNTED)))
+    }
+
+    /// The value in the object of an internal row.
+    #[doc(hidden)]
+    pub fn internal_value<'a>(key: &[u8], object: &'a [u8]) -> Option<&'a [u8]> {
+        internal::version(key, object)?.value
+    }
+
+    /// Whether the replica belongs to a causal service. A dry run does not know.
+    #[doc(hidden)]
+    pub fn is_causal(&self) -> bool {
+        !self.rows.is_strong() && !self.is_dry_run()
     }
 
     /// Stages an update of a row, encoding it directly into the batch.

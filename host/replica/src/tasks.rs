@@ -8,6 +8,7 @@
 //!   dispatcher.
 //! - `inbox` lets a receiver detect duplicate messages, and `cleanup` removes its old receipts.
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
+//! - `named` has the HTTP requests that can be cancelled.
 //! - `hold` holds messages back during a backup.
 
 mod agenda;
@@ -20,6 +21,8 @@ mod heads;
 mod hold;
 mod inbox;
 mod index;
+#[doc(hidden)]
+pub mod named;
 mod queues;
 mod task;
 
@@ -38,7 +41,7 @@ pub use self::census::{Call, Census};
 pub use self::cleanup::{CleanupStep, Outboxes, Record, Records};
 pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
-pub(crate) use self::hold::{is_hold, stage_hold};
+pub(crate) use self::hold::{is_hold, keeps_delivered, stage_hold};
 pub use self::inbox::{Receipt, Ticket};
 pub(crate) use self::inbox::{earlier_receipt, stage_receipt};
 pub use self::index::Listing;
@@ -236,7 +239,10 @@ impl<'a> TaskWriter<'a> {
         for one in deferred {
             let (id, action, identity) = match one {
                 Deferred::Publish(_) => continue,
-                Deferred::Cancel(name) => (TaskId::of_timer(hash, name), None, None),
+                Deferred::Cancel(name) => {
+                    named::cancel(self.store, (hash, name), &mut changes)?;
+                    (TaskId::of_timer(hash, name), None, None)
+                }
                 Deferred::Add(_, timer @ Action::Timer { name, .. }) => {
                     let id = TaskId::of_timer(hash, name);
                     (id, Some(timer), descendants.next(id))
@@ -282,7 +288,7 @@ impl<'a> TaskWriter<'a> {
             return Ok(());
         };
         let is_delivery = version.id.kind == Kind::Message && settlement == Settlement::Succeeded;
-        if is_delivery && hold::keeps_delivered(self.store, version.id.hash)? {
+        if is_delivery && keeps_delivered(self.store, version.id.hash)? {
             return Ok(());
         }
         let (mut id, mut last_seq) = (version.id, None);

@@ -1,40 +1,96 @@
-//! Watches the tags that blocked commands are waiting on, and reports when one changes.
+//! Watches the tags that blocked commands and live queries have read, and reports their next change
+//! to the nodes that asked.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use bincode::{Decode, Encode};
+use vnode_ring::NodeName;
 use vnode_store::Batch;
 
-use crate::tasks::Agenda;
+use crate::internal::{is_internal_key, is_workflow_key};
+use crate::tasks::{Agenda, digest};
 
 /// The maximum number of watched tags. At this limit, all of them are reported as changed, and
-/// commands that are still waiting register their tags again.
-const WATCHED_MAX: usize = 64 * 1024;
+/// those who still care register their tags again.
+const WATCHED_MAX: usize = 256 * 1024;
 
-/// The hashes of the tags that blocked commands are waiting on.
+/// Stands for every tag of a replica. A command of a service with single placement can read any.
+#[doc(hidden)]
+pub const ALL_TAGS: u64 = u64::MAX;
+
+/// The node that is told of a change. It is part of the wire format.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Watcher(u64);
+
+impl Watcher {
+    /// All nodes, for a command from a release that does not name its node.
+    pub const EVERY: Watcher = Watcher(0);
+
+    /// The node with this name.
+    pub fn of(node: &NodeName) -> Watcher {
+        Watcher(digest(b"watcher", node.as_str().as_bytes()))
+    }
+
+    /// Whether `node` is told.
+    pub fn includes(self, node: Watcher) -> bool {
+        self == node || self == Watcher::EVERY
+    }
+}
+
+/// The watchers of each tag, by its hash.
 #[derive(Default)]
-pub(crate) struct Watched(BTreeSet<u64>);
+pub(crate) struct Watched {
+    tags: BTreeMap<u64, Vec<Watcher>>,
+    agenda: Option<Arc<Agenda>>,
+}
 
 impl Watched {
-    /// Notifies `agenda` of each tag that `batch` changed and that a blocked command is waiting on.
-    /// Changes to the host's internal rows are ignored.
+    /// Reports each watched tag that `batch` changed. Of the host's internal rows, only those of
+    /// workflows count.
     #[inline]
-    pub(crate) fn note_batch(&mut self, batch: &Batch, agenda: &Agenda) {
-        if self.0.is_empty() {
+    pub(crate) fn note_batch(&mut self, batch: &Batch) {
+        if self.tags.is_empty() {
             return;
         }
         for row in batch.changes().map(|change| change.row) {
-            if !crate::is_internal_key(row.key) && self.0.remove(&row.hash) {
-                agenda.note_changed(row.hash);
+            if !is_internal_key(row.key) || is_workflow_key(row.key) {
+                let watched = [row.hash, ALL_TAGS].map(|hash| self.tags.remove_entry(&hash));
+                self.report(watched.into_iter().flatten());
             }
         }
     }
 
     /// Registers a one-shot watch on the tag with this hash.
-    pub(crate) fn add(&mut self, hash: u64, agenda: &Agenda) {
-        if self.0.len() >= WATCHED_MAX {
-            let all = std::mem::take(&mut self.0).into_iter();
-            all.for_each(|hash| agenda.note_changed(hash));
+    pub(crate) fn add(&mut self, (hash, watcher): (u64, Watcher), agenda: &Arc<Agenda>) {
+        if self.tags.len() >= WATCHED_MAX {
+            self.clear();
         }
-        self.0.insert(hash);
+        self.agenda.get_or_insert_with(|| Arc::clone(agenda));
+        let watchers = self.tags.entry(hash).or_default();
+        if !watchers.contains(&watcher) {
+            watchers.push(watcher);
+        }
+    }
+
+    /// Reports all watched tags, because their next change would go unnoticed.
+    pub(crate) fn clear(&mut self) {
+        let all = std::mem::take(&mut self.tags);
+        self.report(all.into_iter());
+    }
+
+    fn report(&self, tags: impl Iterator<Item = (u64, Vec<Watcher>)>) {
+        for (hash, watchers) in tags {
+            if let Some(agenda) = &self.agenda {
+                agenda.note_changed(hash, &watchers);
+            }
+        }
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        self.clear();
     }
 }

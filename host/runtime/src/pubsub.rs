@@ -1,14 +1,16 @@
-//! Delivers publications to the subscribers on all nodes, and wakes blocked commands.
+//! Delivers publications to the subscribers on all nodes, and wakes blocked commands and live
+//! queries.
 //!
 //! Nothing here is stored or acknowledged: a publication arrives at most once. Publications of one
 //! tag keep their order as long as the same node runs that tag's commands.
 //!
 //! - `subscription` holds one client's topics, and `queue` what waits for a client or a peer.
 //! - `backlog` decides when publishers must wait for a reader.
-//! - `waiters` decides which blocked commands a change wakes.
-//! - [`relay`] sends each notice to every other node.
+//! - `waiters` decides which blocked commands a change wakes, and `dependents` which queries.
+//! - [`relay`] sends notices to the other nodes.
 
 mod backlog;
+mod dependents;
 mod queue;
 pub mod relay;
 mod subscription;
@@ -21,9 +23,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 use vnode_protocol::resp::glob;
+use vnode_replica::Watcher;
 use vnode_replica::tasks::Publication;
 use vnode_ring::NodeName;
 
+#[doc(hidden)]
+pub use self::dependents::Dependencies;
+use self::dependents::Dependents;
 use self::queue::Queue;
 use self::relay::Peer;
 pub use self::subscription::{Received, Subscription, Topic};
@@ -44,6 +50,7 @@ type Subscribers = BTreeMap<Topic, Queues>;
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
     waiters: Waiters,
+    dependents: Arc<Dependents>,
     peers: RwLock<BTreeMap<NodeName, Arc<Peer>>>,
     /// The number of queues whose readers are behind.
     behind: Arc<AtomicUsize>,
@@ -81,26 +88,43 @@ impl PubSub {
     /// on this node.
     pub(crate) fn publish_one(&self, channel: &[u8], message: &[u8]) -> usize {
         self.published.fetch_add(1, Ordering::Relaxed);
-        self.broadcast(Notice::Published(channel.into(), message.into()))
+        let notice = Notice::Published(channel.into(), message.into());
+        self.relay(&notice, Watcher::EVERY);
+        self.deliver(&notice)
     }
 
-    pub(crate) fn announce_changes(&self, hashes: &[u64]) {
-        let notices = hashes.iter().copied().map(Notice::Changed);
-        for notice in notices {
-            self.broadcast(notice);
+    /// Tells a node, which may be this one (`me`), that a tag has changed.
+    pub(crate) fn announce_change(&self, hash: u64, (watcher, me): (Watcher, Watcher)) {
+        self.relay(&Notice::Changed(hash), watcher);
+        if watcher.includes(me) {
+            self.deliver(&Notice::Changed(hash));
         }
     }
 
-    fn broadcast(&self, notice: Notice) -> usize {
+    fn relay(&self, notice: &Notice, to: Watcher) {
         for peer in self.peers.read().values() {
-            if !peer
-                .queue
-                .push(notice.clone(), notice.size(), Instant::now())
-            {
+            if to.includes(peer.watcher) && !peer.push(notice) {
                 self.lost_notices.fetch_add(1, Ordering::Relaxed);
             }
         }
-        self.deliver(&notice)
+    }
+
+    /// Registers a live query.
+    #[doc(hidden)]
+    pub fn dependencies(&self) -> Dependencies {
+        Dependencies::new(&self.dependents)
+    }
+
+    /// Runs the live queries again that have read a tag which this node has just written, without
+    /// waiting for its notice.
+    pub(crate) fn note_written(&self, hash: u64) {
+        self.dependents.on_change(hash);
+    }
+
+    /// Runs all live queries again, because they may have missed a change.
+    #[doc(hidden)]
+    pub fn recheck_queries(&self) {
+        self.dependents.recheck();
     }
 
     /// Delivers a notice to this node's subscribers or blocked commands. Returns the number of
@@ -108,7 +132,10 @@ impl PubSub {
     pub fn deliver(&self, notice: &Notice) -> usize {
         let (channel, message) = match notice {
             Notice::Published(channel, message) => (channel, message),
-            Notice::Changed(hash) => return self.waiters.on_change(*hash),
+            Notice::Changed(hash) => {
+                self.dependents.on_change(*hash);
+                return self.waiters.on_change(*hash);
+            }
         };
         let subscribers = self.subscribers.read();
         let (mut receivers, now) = (0, Instant::now());

@@ -15,6 +15,7 @@ pub mod options;
 pub(crate) mod permissions;
 #[doc(hidden)]
 pub mod procedure;
+pub(crate) mod read;
 pub mod remote_coverage;
 pub(crate) mod renumber;
 pub mod reply;

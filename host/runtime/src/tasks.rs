@@ -6,7 +6,8 @@
 //! lease expires, or by the range's next leader.
 //!
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
-//! - `attempt` tries one task, and `http` makes requests.
+//! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
+//! - `workflows` reads and controls workflows for an operator.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
 //! - `cleanup` removes old receipts, and `node_state` connects the replicas to the node.
@@ -21,6 +22,9 @@ mod http;
 mod node_state;
 mod secrets;
 mod slots;
+mod step;
+#[doc(hidden)]
+pub mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +38,7 @@ use vnode::request::Work;
 use vnode::service::Service;
 use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
+use vnode_replica::Watcher;
 pub use vnode_replica::tasks::Kind;
 use vnode_replica::tasks::{Backlog, Listing, digest};
 use vnode_ring::service::{Mode, ServiceEvent, storage_name};
@@ -62,20 +67,22 @@ fn lease_ms(kind: Kind) -> u64 {
 pub async fn dispatch(runtime: Arc<Runtime>) {
     let (mut views, mut started) = (runtime.router.views(), BTreeSet::new());
     let (mut loops, mut cleaned) = (JoinSet::new(), BTreeSet::new());
-    let watch_memory = Arc::default();
+    let (mut announced, watch_memory) = (BTreeSet::new(), Arc::default());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let has_senders = runtime.services().any(|one| uses_tasks(&view, one));
         for service in runtime.services() {
             let of = || (Arc::clone(&runtime), Arc::clone(service));
             node_state::connect(&runtime, service, &watch_memory);
+            if announced.insert(service.index) {
+                loops.spawn(announce_changes(of()));
+            }
             // A service without tasks of its own can still receive messages.
             if has_senders && cleaned.insert(service.index) {
                 loops.spawn(cleanup::run(of()));
             }
             if uses_tasks(&view, service) && started.insert(service.index) {
                 loops.spawn(record_use(of()));
-                loops.spawn(announce_changes(of()));
                 for kind in Kind::ALL {
                     loops.spawn(dispatch_kind(of(), kind));
                 }
@@ -114,11 +121,13 @@ async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     }
 }
 
-/// Broadcasts this service's changed tags to all nodes, to wake the commands blocked on those tags.
+/// Sends this service's changed tags to the nodes that watch them.
 async fn announce_changes((runtime, service): (Arc<Runtime>, Arc<Service>)) {
+    let me = Watcher::of(runtime.view().me());
     loop {
-        let hashes = service.agenda.changed_tags().await;
-        runtime.pubsub.announce_changes(&hashes);
+        for (hash, watcher) in service.agenda.changes().await {
+            runtime.pubsub.announce_change(hash, (watcher, me));
+        }
     }
 }
 

@@ -42,6 +42,7 @@ mod transfers;
 mod transport;
 mod users;
 mod web;
+mod workflows;
 
 /// Resolves a join address to a peer address.
 pub mod join {
@@ -169,6 +170,12 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(quotas::change_quota))
         .routes(routes!(web::show_web))
         .routes(routes!(web::change_web))
+        .routes(routes!(web::describe_service))
+        .routes(routes!(workflows::list_workflows))
+        .routes(routes!(workflows::show_workflow))
+        .routes(routes!(workflows::signal_workflow))
+        .routes(routes!(workflows::cancel_workflow))
+        .routes(routes!(workflows::retry_workflow))
         .routes(routes!(secrets::list_secrets))
         .routes(routes!(secrets::set_secret, secrets::remove_secret).layer(secret_limit))
         .routes(routes!(dead_letters::list_dead_letters))

@@ -29,6 +29,10 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             let verdicts = channels.map(|channel| runtime.pubsub.is_congested_here(channel));
             return encode_ok(Vec::from_iter(verdicts));
         }
+        Some(Extension::MissedChanges) => {
+            runtime.pubsub.recheck_queries();
+            return encode_ok(());
+        }
         None => {}
     }
     let request = match from_bytes(request) {

@@ -13,6 +13,7 @@ import { currentPage, link } from './route.js';
 import { Store } from './store.js';
 import { transfersPage } from './transfers.js';
 import { notice, perform, soft } from './widgets.js';
+import { workflowsPage } from './workflows.js';
 
 /** Counters have no events, so they are polled. */
 const POLL_MS = 1000;
@@ -27,6 +28,7 @@ const PAGES = [
   { id: 'nodes', title: 'Nodes', open: nodesPage },
   { id: 'transfers', title: 'Transfers', open: transfersPage },
   { id: 'commands', title: 'Commands', open: commandsPage },
+  { id: 'workflows', title: 'Workflows', open: workflowsPage },
   { id: 'guests', title: 'Guests', open: guestsPage },
 ];
 const THEMES = ['auto', 'light', 'dark'];

@@ -297,6 +297,39 @@ declare namespace Api {
       example: { key: string; what: string; running: string; shadow: string } | null;
     }[];
   }
+  interface Workflow {
+    id: string;
+    name: string;
+    state: string;
+    started_at_ms: number;
+    finished_at_ms: number | null;
+    step_count: number;
+    error: string | null;
+  }
+  interface Workflows {
+    workflows: Workflow[];
+    counts: Record<string, number>;
+    complete: boolean;
+  }
+  interface WorkflowStep {
+    name: string;
+    kind: string;
+    target: string;
+    state: string;
+    attempts: number;
+    begun_at_ms: number;
+    due_at_ms: number | null;
+    finished_at_ms: number | null;
+    result: unknown;
+    error: string | null;
+  }
+  interface WorkflowDetails extends Workflow {
+    args: unknown[];
+    result: unknown;
+    cancel_requested: boolean;
+    unread_events: string[];
+    steps: WorkflowStep[];
+  }
 }
 
 /** What can be put into an element. Strings and numbers always become text nodes. */

@@ -5,7 +5,7 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 
 use super::output::Session;
 use super::report::Exit;
-use super::{effects, quota, secret};
+use super::{effects, generate, quota, secret, workflow};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
@@ -18,6 +18,12 @@ pub(super) enum AddedCommand {
     /// Set, list and remove the secrets of a service
     #[command(subcommand)]
     Secret(secret::Command),
+    /// List, show, signal, cancel and retry workflows
+    #[command(subcommand)]
+    Workflow(workflow::Command),
+    /// Generate typed clients for a service's public calls
+    #[command(subcommand)]
+    Client(generate::Command),
 }
 
 impl AddedCommand {
@@ -39,6 +45,8 @@ impl AddedCommand {
             AddedCommand::Effects(command) => effects::run(session, command),
             AddedCommand::Quota(command) => quota::run(session, command),
             AddedCommand::Secret(command) => secret::run(session, command),
+            AddedCommand::Workflow(command) => workflow::run(session, command),
+            AddedCommand::Client(command) => generate::run(session, command),
         }
     }
 }

@@ -27,7 +27,8 @@ const TARGET: &str = "wasm32-wasip2";
 pub(super) enum Purpose {
     /// A build for deployment, which uses the project's release profile.
     Release,
-    /// A build for `host dev`. It has line tables, so that traps show source locations.
+    /// A build for `host dev`. In Rust it has line tables, so that traps show source locations. In
+    /// Python and TypeScript it is a prebuilt interpreter with the source appended.
     Dev,
 }
 
@@ -76,8 +77,8 @@ pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathB
             require_target()?;
             run_cargo(&dir.join(Language::Rust.manifest()), purpose)
         }
-        Some(Language::Python) => scripts::python(dir),
-        Some(Language::Typescript) => scripts::typescript(dir),
+        Some(Language::Python) => scripts::python(dir, purpose),
+        Some(Language::Typescript) => scripts::typescript(dir, purpose),
         None => Err(Failure::usage(
             "there is no Cargo.toml, pyproject.toml or package.json to build",
         )

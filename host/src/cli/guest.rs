@@ -19,7 +19,7 @@ use super::table::size;
 use crate::conformance::{self, Finding, Outcome};
 use crate::text::entry;
 
-const COMPILING: &str = "compiling the component";
+pub(super) const COMPILING: &str = "compiling the component";
 
 /// The description of a component that `host inspect` prints.
 #[derive(Clone, Debug, Serialize)]
@@ -83,7 +83,7 @@ impl Inspection {
 }
 
 /// Loads a guest with the default node settings.
-fn load(file: &Path) -> anyhow::Result<Arc<Guest>> {
+pub(super) fn load(file: &Path) -> anyhow::Result<Arc<Guest>> {
     let source = GuestSource::parse(&file.to_string_lossy());
     Ok(node::inspect(&Config::default(), &source)?)
 }

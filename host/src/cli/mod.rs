@@ -20,6 +20,7 @@ mod deploy;
 mod dev;
 mod effects;
 mod export;
+mod generate;
 pub mod guest;
 mod help;
 mod import;
@@ -60,6 +61,7 @@ mod users;
 mod vnode;
 mod wait;
 mod web;
+mod workflow;
 mod writes;
 
 use std::ffi::OsString;

@@ -18,6 +18,8 @@ pub enum Template {
     Empty,
     /// A web application with a page and sign-in.
     Web,
+    /// A page that shows changes live.
+    Live,
 }
 
 /// One file of a project.
@@ -79,6 +81,7 @@ impl Template {
             Self::Ping => files!("ping"),
             Self::Empty => files!("empty"),
             Self::Web => files!("web" + "static/index.html" + "static/app.js"),
+            Self::Live => files!("live" + "static/index.html" + "static/app.js"),
         }
     }
 }

@@ -12,7 +12,7 @@ use vnode_config::Replication;
 use vnode_protocol::app::Policy;
 use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
-use vnode_wasm::Guest;
+use vnode_wasm::{Guest, workflow};
 
 use crate::procedure_pool::ProcedurePool;
 use crate::request::Consistency;
@@ -69,7 +69,9 @@ impl GuestVersion {
             Some(CommandInfo {
                 position: u16::try_from(position).ok()?,
                 consistency: consistency(replication, spec.quorum, within),
-                typed: AtomicBool::new(!guest.has_batch()),
+                typed: AtomicBool::new(
+                    !guest.has_batch() || workflow::serves(guest.manifest(), &spec.name),
+                ),
                 may_wait: guest.may_wait(&spec.name),
                 is_procedure: guest.manifest().procedures.contains(&spec.name),
                 policy: guest.manifest().policy(&spec.name),

@@ -6,12 +6,11 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode_replica::Memo;
-use vnode_replica::tasks::Cause;
 use vnode_ring::Role;
 use vnode_wasm::{CommandRef, CoveragePage, GuestError, Instance, Prepared, Scope};
 
 use crate::guest_version::GuestVersion;
-use crate::origin::Origin;
+use crate::origin::Trigger;
 use crate::request::Request;
 use crate::seeds;
 use crate::transaction::{self, Step};
@@ -56,16 +55,16 @@ pub(crate) struct Job<'a> {
     /// For a command with an idempotency token, the row in which its reply is stored. That row is
     /// committed together with the command's writes.
     pub(crate) memo: Option<&'a Memo>,
-    /// For a timer, message or blocking command: why the command runs, the identity of the task
-    /// that triggered it (if any), and the hash of its first key. `None` for an ordinary command.
-    pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
+    /// Why the host runs the command, and the hash of its first key. `None` for an ordinary
+    /// command.
+    pub(crate) origin: Option<(Trigger, u64)>,
     /// The commands to run, if the job is a transaction. In that case the `command` field was only
     /// used for routing, and is not run.
     pub(crate) steps: Option<&'a [Step]>,
 }
 
 impl<'a> Job<'a> {
-    /// Creates a job for a single command that has no `Origin` and no idempotency token.
+    /// Creates a job for a single command that has no `Trigger` and no idempotency token.
     pub(crate) fn plain(
         number: u16,
         command: CommandRef<'a>,
@@ -109,11 +108,10 @@ impl<'a> Job<'a> {
             }
         };
         let is_final = match self.origin.filter(|_| prepared.is_ok()) {
-            Some((origin, cause, hash)) => origin
+            Some((trigger, hash)) => trigger
                 .conclude(
                     instance.state(),
                     (hash, self.command.scope.now_ms),
-                    cause,
                     &mut items,
                 )
                 .map_err(|error| GuestError::TooBig(format!("cannot store a receipt: {error}")))?,

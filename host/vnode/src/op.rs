@@ -4,7 +4,8 @@
 pub(crate) mod codec;
 
 use bincode::{Decode, Encode};
-use vnode_replica::tasks::{TaskVersion, Ticket};
+use vnode_replica::Watcher;
+use vnode_replica::tasks::{Cause, TaskVersion, Ticket};
 
 use self::codec::{Digests, EncodedOrigin, EncodedTransaction, Rows};
 
@@ -135,6 +136,25 @@ pub enum Origin {
     /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
     /// command may run more than once. The reply is a `Receipt`.
     Message(Option<Ticket>),
+}
+
+/// Any [`Origin`], or one of the triggers that were added after that enum was released. The order
+/// of the variants is part of the wire format.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Trigger {
+    /// Like [`Origin::Waiter`], with the node on which the client waits.
+    Waiter(Watcher),
+    /// See [`Origin::Task`].
+    Task(TaskVersion),
+    /// Like [`Origin::Message`], with the identity from which the command's own tasks derive.
+    Message(Option<Ticket>, Option<Cause>),
+    /// A workflow's call. It is deduplicated like a message, but its receipt has the command's
+    /// reply.
+    Step(Ticket, Cause),
+    /// A read of a live query. The vnode reports the tag's next change to the node, and says
+    /// whether the reply may be shared between users.
+    Query(Watcher),
 }
 
 /// Commands that commit together.

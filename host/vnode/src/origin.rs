@@ -1,76 +1,109 @@
 //! Handles commits and replies for the commands that the host itself starts or reruns: timers,
-//! messages and blocking commands. The handling depends on the command's [`Origin`].
+//! messages, the calls of workflows, blocking commands and the reads of live queries. The handling
+//! depends on the command's [`Trigger`].
 //!
 //! These commands are routed, queued and replicated like a client's command.
 
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
-use vnode_replica::Replica;
-use vnode_replica::tasks::{Cause, Receipt};
+use vnode_replica::tasks::Receipt;
+use vnode_replica::{Replica, ReplicaError};
 use vnode_wasm::{Refusal, VnodeState};
 
 use crate::failure::Failure;
 pub use crate::op::Origin;
+#[doc(hidden)]
+pub use crate::op::Trigger;
+#[doc(hidden)]
+pub use crate::op::codec::strip_shared;
 pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 
-impl Origin {
+impl Trigger {
     /// Checks whether the command must be skipped, because it has already run or its task has
-    /// changed. If so, returns the receipt to report instead. `hash` is the hash of the command's
-    /// first key, and `begun_ms` the time at which the command was sent.
-    pub(crate) fn earlier_receipt(
+    /// changed. If so, returns its reply. `hash` is the hash of the command's first key, and
+    /// `begun_ms` the time at which the command was sent.
+    pub(crate) fn earlier_reply(
         self,
         replica: &mut Replica,
         (hash, begun_ms): (u64, u64),
-    ) -> Result<Option<Receipt>, Failure> {
+    ) -> Result<Option<Vec<u8>>, Failure> {
         Ok(match self {
-            Origin::Waiter | Origin::Message(None) => None,
-            Origin::Task(task) => (!replica.has_task(task)?).then_some(Ok(())),
-            Origin::Message(Some(_)) if replica.is_stale(begun_ms) => {
+            Trigger::Waiter(_) | Trigger::Query(_) | Trigger::Message(None, _) => None,
+            Trigger::Task(task) if replica.must_keep(task.id)? => {
+                return Err(Failure::NotActive("a backup has paused messages".into()));
+            }
+            Trigger::Task(task) => (!replica.has_task(task)?).then(|| encode_receipt(&Ok(()))),
+            Trigger::Message(..) | Trigger::Step(..) if replica.is_stale(begun_ms) => {
                 let why = "the delivery attempt is too old; check the clocks if this continues";
                 return Err(Failure::NotActive(why.into()));
             }
-            Origin::Message(Some(ticket)) => replica.earlier_receipt(hash, &ticket)?,
+            Trigger::Message(Some(ticket), _) => replica
+                .earlier_receipt(hash, &ticket)?
+                .as_ref()
+                .map(encode_receipt),
+            Trigger::Step(ticket, _) => replica.earlier_reply(hash, &ticket)?.map(encode_result),
         })
     }
 
-    /// Finishes a successful command according to its `Origin`. Adds any bookkeeping writes, such
-    /// as a message receipt, to the command's commit, and replaces the command's reply. Returns
-    /// false for a blocking command that must wait.
+    /// Finishes a successful command. Adds any bookkeeping writes, such as a message receipt, to
+    /// the command's commit, and replaces the command's reply. Returns false for a blocking command
+    /// that must wait.
     pub(crate) fn conclude(
         self,
         state: &mut VnodeState,
         (hash, now_ms): (u64, u64),
-        cause: Option<Cause>,
         reply: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
-        if let Some(cause) = cause {
-            state.set_cause(cause);
-        }
         match self {
-            Origin::Waiter => {
-                let timeout_ms = state.begin_wait();
+            Trigger::Query(_) => return Ok(true),
+            Trigger::Waiter(watcher) => {
+                let timeout_ms = state.begin_wait_for(watcher);
                 if let Some(timeout_ms) = timeout_ms {
                     *reply = wait_reply(timeout_ms);
                 }
                 return Ok(timeout_ms.is_none());
             }
-            Origin::Task(task) => state.complete_task(task),
-            Origin::Message(None) => {}
-            Origin::Message(Some(ticket)) => {
-                let replica = state.replica_mut();
-                replica.stage_receipt((hash, &ticket), &Ok(()), now_ms)?;
-            }
+            Trigger::Task(task) => state.complete_task(task),
+            Trigger::Message(_, None) => {}
+            Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => state.set_cause(cause),
         }
-        *reply = encode_receipt(&Ok(()));
+        *reply = self.stage_receipt(
+            state.replica_mut(),
+            (hash, now_ms),
+            Ok(std::mem::take(reply)),
+        )?;
         Ok(true)
+    }
+
+    /// Whether a task runs the command, and so must be told of the guest's failure in a receipt.
+    pub(crate) fn is_of_task(self) -> bool {
+        !matches!(self, Trigger::Waiter(_) | Trigger::Query(_))
+    }
+
+    /// Stages the receipt of a task's command, if a duplicate could arrive. Returns it as a reply.
+    pub(crate) fn stage_receipt(
+        self,
+        replica: &mut Replica,
+        (hash, now_ms): (u64, u64),
+        result: Result<Vec<u8>, String>,
+    ) -> Result<Vec<u8>, ReplicaError> {
+        if let Trigger::Step(ticket, _) = self {
+            replica.stage_reply((hash, &ticket), &result, now_ms)?;
+            return Ok(encode_result(result));
+        }
+        let receipt = result.map(drop);
+        if let Trigger::Message(Some(ticket), _) = self {
+            replica.stage_receipt((hash, &ticket), &receipt, now_ms)?;
+        }
+        Ok(encode_receipt(&receipt))
     }
 }
 
 /// Encodes a receipt as a reply. The reply is never a RESP error, because an error would mean that
 /// the outcome is unknown.
-pub(crate) fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
+fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
     let mut reply = Vec::new();
     match receipt {
         Ok(()) => write::ok(&mut reply),
@@ -87,4 +120,24 @@ pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
         Ok(Value::Bulk(why)) => Ok(Err(String::from_utf8_lossy(&why).into_owned())),
         _ => Err(Failure::of_answer(reply)),
     }
+}
+
+/// The reply to a workflow's call is an array of one element: the command's reply or error.
+const RESULT: &[u8] = b"*1\r\n";
+
+fn encode_result(result: Result<Vec<u8>, String>) -> Vec<u8> {
+    let mut reply = RESULT.to_vec();
+    match result {
+        Ok(value) => reply.extend(value),
+        Err(error) => write::error(&mut reply, &error, ""),
+    }
+    reply
+}
+
+/// Like [`receipt_of`], for a workflow's call. The result is one RESP value, which may be an error.
+#[doc(hidden)]
+pub fn result_of(reply: &[u8]) -> Result<&[u8], Failure> {
+    reply
+        .strip_prefix(RESULT)
+        .ok_or_else(|| Failure::of_answer(reply))
 }

@@ -148,15 +148,19 @@ impl Execution {
         let mut instance = match self.leave() {
             Some(instance) => instance,
             None => {
+                let guest = &self.version.guest;
                 let mut instance =
-                    Box::new(ProcedureInstance::new(&self.version.guest, 0, budget)?);
+                    Box::new(ProcedureInstance::new(guest, 0, guest.start_budget())?);
                 log.replay(&mut instance, budget)?;
                 instance
             }
         };
         instance.enter(&log.context, budget);
         let step = log.run(&mut instance, log.rounds.len(), self.is_quiet)?;
-        self.place = Place::Private(instance);
+        match matches!(step, Step::Waiting(_)) {
+            true => self.place = Place::Private(instance),
+            false => self.version.procedures.offer(instance),
+        }
         Ok(step)
     }
 

@@ -59,6 +59,16 @@ impl ProcedurePool {
         self.slots.get(executor).map(Mutex::lock)
     }
 
+    /// Gives an idle instance to an executor that has none. Starting one may take longer than an
+    /// executor can wait.
+    pub(crate) fn offer(&self, instance: Box<ProcedureInstance>) {
+        let mut slots = self.slots.iter().filter_map(Mutex::try_lock);
+        if let Some(mut slot) = slots.find(|slot| slot.instance.is_none()) {
+            slot.generation += 1;
+            slot.instance = Some(instance);
+        }
+    }
+
     /// Waits until a procedure may have an instance of its own. Clients take turns.
     pub async fn private_permit(&self, client: &str) -> Option<OwnedSemaphorePermit> {
         let _lane = self.clients.enter(client).await;

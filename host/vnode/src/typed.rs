@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_store::{Commit, StoreError};
+use vnode_wasm::app::watch_identity;
 use vnode_wasm::{CommandRef, CoveragePage, Done, TypedCommand};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
 use crate::op::codec::{self, memo_of};
-use crate::op::{Body, Invocation, Origin};
-use crate::origin::encode_receipt;
+use crate::op::{Body, Invocation, Trigger};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 use crate::stats::Ended;
@@ -44,15 +44,18 @@ pub(crate) fn invoke(
     if let Some(first) = serial::recall(runner, memo.as_ref()).transpose() {
         return Ok((first.map(|reply| (reply, None)), None));
     }
-    let origin = invocation.origin.and_then(|origin| origin.decode());
+    let trigger = invocation.origin.and_then(|origin| origin.decode());
     let version = Arc::clone(runner.version());
     let args: Args<'_> = request.words.args().collect();
-    let mut run = || {
-        if let (Some((origin, _)), Some(replica)) = (origin, runner.replica())
-            && let Some(receipt) =
-                origin.earlier_receipt(replica, (request.hash, request.now_ms))?
+    let run = || {
+        if let (Some(trigger), Some(replica)) = (trigger, runner.replica())
+            && let Some(reply) = trigger.earlier_reply(replica, (request.hash, request.now_ms))?
         {
-            return Ok(Ok((encode_receipt(&receipt), None)));
+            return Ok(Ok((reply, None)));
+        }
+        if let Some(Trigger::Query(watcher)) = trigger {
+            let watched = runner.service().placement.watched(request.hash);
+            runner.try_replica()?.watch_for(watched, watcher);
         }
         let steps = match invocation.body {
             Body::Command => None,
@@ -67,7 +70,7 @@ pub(crate) fn invoke(
             command_of(&version, request, &args).ok_or_else(|| runner.missing_command())?;
         let job = Job {
             memo: memo.as_ref(),
-            origin: origin.map(|(origin, cause)| (origin, cause, request.hash)),
+            origin: trigger.map(|trigger| (trigger, request.hash)),
             steps: steps.as_deref(),
             ..Job::plain(request.command, command, request.words.caller())
         };
@@ -92,14 +95,31 @@ pub(crate) fn invoke(
             }
         }
     };
-    Ok(match run() {
-        Ok(done) => (Ok(done?), Some(Ended::Ok)),
+    let (done, is_personal) = watch_identity(run);
+    let (reply, ended) = match done {
+        Ok(done) => (Ok(done?), Ended::Ok),
         Err(failure) => {
-            let ended = Some(failure.ended());
-            let origin = origin.map(|(origin, _)| origin);
-            (reject(runner, request, origin, failure), ended)
+            let ended = failure.ended();
+            (reject(runner, request, trigger, failure), ended)
         }
+    };
+    Ok(match trigger {
+        Some(Trigger::Query(_)) if !is_personal => (share(reply), Some(ended)),
+        _ => (reply, Some(ended)),
     })
+}
+
+/// Marks the guest's reply or error as the same for every user.
+fn share(reply: Reply) -> Reply {
+    match reply {
+        Ok((reply, commit)) => Ok((codec::shared_reply(&reply), commit)),
+        Err(failure) if failure.is_of_guest() => {
+            let mut error = Vec::new();
+            failure.write(&mut error);
+            Ok((codec::shared_reply(&error), None))
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Stops the instance after a guest call that returned no result. Returns the command's failure,
@@ -143,21 +163,19 @@ pub(crate) fn recover(
 fn reject(
     runner: &mut GuestRunner,
     request: &Request,
-    origin: Option<Origin>,
+    trigger: Option<Trigger>,
     failure: Failure,
 ) -> Reply {
-    let ticket = match origin.filter(|_| failure.is_of_guest()) {
-        None | Some(Origin::Waiter) => return Err(failure),
-        Some(Origin::Task(_)) => None,
-        Some(Origin::Message(ticket)) => ticket,
+    let Some(trigger) = trigger.filter(|one| one.is_of_task() && failure.is_of_guest()) else {
+        return Err(failure);
     };
-    let receipt = Err(format!("{} {failure}", failure.code()));
-    if let Some(ticket) = &ticket {
-        let of = (request.hash, ticket);
-        runner
-            .commit_staged(|replica| Ok(replica.stage_receipt(of, &receipt, request.now_ms)?))?;
-    }
-    Ok((encode_receipt(&receipt), None))
+    let (error, of) = (
+        format!("{} {failure}", failure.code()),
+        (request.hash, request.now_ms),
+    );
+    let staged =
+        runner.commit_staged(|replica| Ok(trigger.stage_receipt(replica, of, Err(error))?));
+    Ok((staged?.0, None))
 }
 
 /// Runs one page of a coverage command and commits its writes. Also returns the command's number.

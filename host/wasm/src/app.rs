@@ -9,52 +9,86 @@ use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor
 use vnode_protocol::resp::wire::{self, ReplyLimits};
 use wasmtime::Store;
 
-use crate::guest::types;
+use crate::guest::{interface, types};
 use crate::imports::Scratch;
 pub use crate::imports::procedure::Context;
+pub use crate::imports::request::watch_identity;
 pub use crate::optional_exports::app_types::{
     Call, HttpRequest, HttpResponse, Input, Invocation, Step, Token,
 };
-use crate::optional_exports::{AppExport, AppExportIndices, app_types as wit};
-use crate::{Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal};
+use crate::optional_exports::{
+    AppExport, AppExportIndices, SignaturesExportIndices, WorkflowsExportIndices, app_types as wit,
+};
+use crate::{
+    Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal, signatures, workflow,
+};
 
 /// The header `vnode-secret-authorization: KEY Bearer ` of a guest's HTTP request is sent as
 /// `authorization: Bearer VALUE`, where `VALUE` is that of the secret `KEY`.
 pub const SECRET_HEADER: &str = "vnode-secret-";
 
-/// A guest's manifest, and its exports if it has procedures.
+/// A guest's manifest, and its exports if it has procedures or workflows.
 #[derive(Default)]
 pub(crate) struct App {
     pub(crate) manifest: Manifest,
     exports: Option<AppExportIndices>,
+    pub(crate) workflows: Option<WorkflowsExportIndices>,
 }
 
 impl App {
-    /// Reads the manifest if the guest `has_export`, and adds its procedures to `descriptor`.
+    /// Reads the manifest of a guest, and adds its procedures and workflows to `descriptor`.
     pub(crate) fn read(
         engine: &Engine,
-        (pre, has_export): (&bindings::GuestEffectsPre<Scratch>, bool),
+        (pre, has_export): (&bindings::GuestEffectsPre<Scratch>, impl Fn(&str) -> bool),
         component: &[u8],
         descriptor: &mut Descriptor,
     ) -> Result<App, LoadError> {
-        let (pre, mut manifest) = (pre.instance_pre(), Manifest::default());
-        let exports = has_export.then(|| AppExportIndices::new(pre));
-        let exports = exports.transpose().map_err(types)?;
-        if let Some(exports) = &exports {
+        let (pre, mut app) = (pre.instance_pre(), App::default());
+        if has_export(interface::APP) {
+            let exports = app
+                .exports
+                .insert(AppExportIndices::new(pre).map_err(types)?);
+            let workflows =
+                has_export(interface::WORKFLOWS).then(|| WorkflowsExportIndices::new(pre));
+            app.workflows = workflows.transpose().map_err(types)?;
+            let typed =
+                has_export(interface::SIGNATURES).then(|| SignaturesExportIndices::new(pre));
+            let typed = typed.transpose().map_err(types)?;
             let mut store = Scratch::store(engine, engine.load_budget());
             let described = pre.instantiate(&mut store).and_then(|instance| {
                 let exports = exports.load(&mut store, &instance)?;
-                exports.vnode_host_app().call_describe_app(&mut store)
+                let manifest = exports.vnode_host_app().call_describe_app(&mut store)?;
+                let workflows = app.workflows.as_ref().map(|indices| {
+                    let exports = indices.load(&mut store, &instance)?;
+                    exports
+                        .vnode_host_workflows()
+                        .call_describe_workflows(&mut store)
+                });
+                let types = typed.map(|indices| {
+                    let exports = indices.load(&mut store, &instance)?;
+                    exports
+                        .vnode_host_signatures()
+                        .call_describe_types(&mut store)
+                });
+                Ok((manifest, workflows.transpose()?, types.transpose()?))
             });
-            let described = described.map_err(|error| {
+            let (manifest, workflows, types) = described.map_err(|error| {
                 let stderr = store.into_data().into_stderr();
                 LoadError::Describe(GuestError::from_wasmtime(&error, stderr))
             })?;
-            manifest = convert(described, descriptor).map_err(LoadError::Invalid)?;
+            let converted = convert(manifest, descriptor).and_then(|mut manifest| {
+                workflow::declare(workflows.unwrap_or_default(), descriptor, &mut manifest)?;
+                types.map_or(Ok(()), |types| signatures::declare(types, &mut manifest))?;
+                Ok(manifest)
+            });
+            app.manifest = converted.map_err(LoadError::Invalid)?;
         }
-        (manifest.files.insert_appended(component)).map_err(LoadError::Invalid)?;
-        let manifest = manifest.finish(descriptor).map_err(LoadError::Invalid)?;
-        Ok(App { manifest, exports })
+        (app.manifest.files.insert_appended(component)).map_err(LoadError::Invalid)?;
+        app.manifest = app
+            .manifest
+            .finish(descriptor)
+            .map_err(LoadError::Invalid)?;
+        Ok(app)
     }
 }
 
@@ -123,7 +157,14 @@ impl ProcedureInstance {
         let exports = exports.ok_or_else(|| GuestError::Contract("no procedures".into()))?;
         let mut store = Scratch::for_procedures(guest, hash_seed, budget);
         let instance = guest.scratch().instance_pre().instantiate(&mut store);
-        let exports = instance.and_then(|instance| exports.load(&mut store, &instance));
+        let exports = instance.and_then(|instance| {
+            let exports = exports.load(&mut store, &instance)?;
+            if guest.has_source() {
+                // An interpreter loads its source in its first call.
+                exports.vnode_host_app().call_describe_app(&mut store)?;
+            }
+            Ok(exports)
+        });
         Ok(ProcedureInstance {
             exports: exports.map_err(|error| failure(&mut store, &error))?,
             store,
@@ -167,7 +208,7 @@ impl ProcedureInstance {
         results: &[Vec<u8>],
         is_quiet: bool,
     ) -> Result<Step, GuestError> {
-        self.store.data_mut().begin_round(round, is_quiet);
+        self.store.data_mut().begin_round(round as u64, is_quiet);
         let step = (self.exports.vnode_host_app()).call_resume(&mut self.store, id, results);
         self.checked(step)
     }
@@ -177,7 +218,7 @@ impl ProcedureInstance {
     /// # Errors
     /// If the guest fails.
     pub fn cancel(&mut self, id: u64) -> Result<(), GuestError> {
-        self.store.data_mut().begin_round(usize::MAX, true);
+        self.store.data_mut().begin_round(u64::MAX, true);
         let cancelled = self
             .exports
             .vnode_host_app()
@@ -211,17 +252,19 @@ impl ProcedureInstance {
 }
 
 /// Makes an error of the guest a valid error reply.
-fn sanitized(error: &[u8]) -> Vec<u8> {
+pub(crate) fn sanitized(error: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
     let (code, message) = text.split_once(' ').unwrap_or((text.trim_end(), ""));
     let (code, message) = sanitize_refusal(code, message);
     format!("-{code} {message}\r\n").into_bytes()
 }
 
-fn failure(store: &mut Store<Scratch>, error: &wasmtime::Error) -> GuestError {
+pub(crate) fn failure(store: &mut Store<Scratch>, error: &wasmtime::Error) -> GuestError {
     match GuestError::from_wasmtime(error, store.data_mut().take_stderr()) {
         GuestError::Trap { why, frames } if why.starts_with("unknown import") => GuestError::Trap {
-            why: format!("a procedure has no store or effects; do this in a command ({why})"),
+            why: format!(
+                "a procedure has no store or effects, nor has a workflow; do this in a command ({why})"
+            ),
             frames,
         },
         other => other,

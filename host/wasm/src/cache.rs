@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
+use wasmtime::Module;
 use wasmtime::component::Component;
 
 use super::engine::Engine;
@@ -54,31 +55,67 @@ impl CompileCache {
 
     /// Loads the compiled form of `bytes`, whose SHA-256 is `digest`, from the cache, or compiles
     /// and caches it.
-    pub(super) fn component(
+    #[allow(
+        unsafe_code,
+        reason = "the HMAC of the code proves that this node compiled it"
+    )]
+    pub(crate) fn component(
         &self,
         engine: &Engine,
         digest: &str,
         bytes: &[u8],
     ) -> wasmtime::Result<Component> {
-        let path = self.path(engine, digest);
-        if let Some(component) = self.load(engine, &path) {
-            return Ok(component);
-        }
-        let component = Component::from_binary(engine.wasmtime(), bytes)?;
-        self.write(&path, &component);
-        Ok(component)
+        let (path, engine) = (self.path(engine, digest), engine.wasmtime());
+        // SAFETY: see `load`.
+        let cached = self.load(&path, |code| unsafe {
+            Component::deserialize(engine, code)
+        });
+        let compile = || Component::from_binary(engine, bytes);
+        cached.map_or_else(
+            || compile().inspect(|new| self.write(&path, new.serialize())),
+            Ok,
+        )
+    }
+
+    /// Like [`component`](Self::component), for a core module.
+    #[allow(
+        unsafe_code,
+        reason = "the HMAC of the code proves that this node compiled it"
+    )]
+    pub(crate) fn module(
+        &self,
+        engine: &Engine,
+        digest: &str,
+        bytes: &[u8],
+    ) -> wasmtime::Result<Module> {
+        let (path, engine) = (self.path(engine, digest), engine.wasmtime());
+        // SAFETY: see `load`.
+        let cached = self.load(&path, |code| unsafe { Module::deserialize(engine, code) });
+        let compile = || Module::from_binary(engine, bytes);
+        cached.map_or_else(
+            || compile().inspect(|new| self.write(&path, new.serialize())),
+            Ok,
+        )
     }
 
     /// Adds an already compiled guest to the cache.
     pub fn keep(&self, guest: &Guest) {
-        let path = self.path(guest.engine(), guest.digest());
-        self.write(&path, guest.pre().component());
+        let missing =
+            |digest| Some(self.path(guest.engine(), digest)).filter(|path| !path.exists());
+        let (component, libraries) = guest.compiled().parts();
+        if let Some(path) = missing(&component.digest) {
+            self.write(&path, component.code.serialize());
+        }
+        for library in libraries {
+            if let Some(path) = missing(&library.digest) {
+                self.write(&path, library.code.serialize());
+            }
+        }
     }
 
     /// Writes a cache entry. A failure is only logged, since it merely slows the next start.
-    fn write(&self, path: &Path, component: &Component) {
-        let written = component
-            .serialize()
+    fn write(&self, path: &Path, code: wasmtime::Result<Vec<u8>>) {
+        let written = code
             .map_err(|error| std::io::Error::other(format!("{error:#}")))
             .and_then(|code| write_private(path, &[&self.tag(path, &code), &code]));
         if let Err(error) = written {
@@ -97,14 +134,21 @@ impl CompileCache {
             .join(format!("{digest}-{:016x}.cwasm", hasher.finish()))
     }
 
-    fn load(&self, engine: &Engine, path: &Path) -> Option<Component> {
+    /// Calls `deserialize` only with what `serialize` has returned in this node, as the HMAC under
+    /// the key of this data directory proves. wasmtime itself refuses code of another version, kind
+    /// or configuration.
+    fn load<T>(
+        &self,
+        path: &Path,
+        deserialize: impl FnOnce(&[u8]) -> wasmtime::Result<T>,
+    ) -> Option<T> {
         let file = std::fs::read(path).ok()?;
         let (tag, code) = file.split_at_checked(TAG_BYTES)?;
         if self.mac(path, code)?.verify_slice(tag).is_err() {
             tracing::warn!(path = %path.display(), "compiled guest is damaged; compiling it again");
             return None;
         }
-        deserialize(engine, code)
+        deserialize(code).ok()
     }
 
     /// The HMAC covers the file name, so that one compiled guest cannot be substituted for another.
@@ -120,17 +164,6 @@ impl CompileCache {
             .map(|mac| mac.finalize().into_bytes().to_vec())
             .unwrap_or_default()
     }
-}
-
-#[allow(
-    unsafe_code,
-    reason = "loading machine code is unsafe, but its HMAC proves that this node compiled it"
-)]
-fn deserialize(engine: &Engine, code: &[u8]) -> Option<Component> {
-    // SAFETY: `code` came out of `Component::serialize` in this node: its HMAC under the key of
-    // this data directory was verified. wasmtime itself refuses code of another version or with
-    // other settings.
-    unsafe { Component::deserialize(engine.wasmtime(), code) }.ok()
 }
 
 /// Atomically writes a file that only this user can read.

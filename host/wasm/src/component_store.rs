@@ -8,6 +8,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use crate::compiled::Compiled;
 use crate::{CompileCache, Engine, Guest, LoadError, digest_of};
 
 /// The number of hexadecimal digits in a digest.
@@ -174,11 +175,24 @@ impl ComponentStore {
         let components = digests.iter().filter_map(|digest| self.path(digest).ok());
         retain(&self.folder, "wasm", &components.collect());
         if let Some(cache) = &self.cache {
-            let compiled = digests
-                .iter()
-                .map(|digest| cache.path(&self.engine, digest));
+            let parts = digests.iter().flat_map(|digest| self.parts_of(digest));
+            let compiled = parts.map(|part| cache.path(&self.engine, &part));
             retain(cache.folder(), "cwasm", &compiled.collect());
         }
+    }
+
+    /// The digests under which the compiled code of a component is cached.
+    fn parts_of(&self, digest: &str) -> Vec<String> {
+        let loaded = self.loaded().get(digest).and_then(Weak::upgrade);
+        let stored = || {
+            Some(Compiled::digests_of(
+                &std::fs::read(self.path(digest).ok()?).ok()?,
+            ))
+        };
+        let parts = loaded
+            .map(|guest| guest.compiled().digests())
+            .or_else(stored);
+        parts.unwrap_or_else(|| vec![digest.to_owned()])
     }
 
     /// The path of a component. Digests come from other nodes, so they are validated to prevent

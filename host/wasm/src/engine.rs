@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::compiled::Parts;
+
 /// How often a running guest checks its [budget](crate::Budget). A call may exceed its budget by up
 /// to two ticks.
 const TICK: Duration = Duration::from_millis(5);
@@ -57,6 +59,7 @@ pub struct Engine {
     wasmtime: wasmtime::Engine,
     limits: Arc<Limits>,
     gc: bool,
+    parts: Arc<Parts>,
     _ticker: Arc<Ticker>,
 }
 
@@ -98,6 +101,7 @@ impl Engine {
             wasmtime,
             limits: Arc::new(limits),
             gc,
+            parts: Arc::default(),
             _ticker: Arc::new(ticker),
         })
     }
@@ -123,6 +127,10 @@ impl Engine {
             ),
             false => why,
         }
+    }
+
+    pub(crate) fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     pub(super) fn wasmtime(&self) -> &wasmtime::Engine {

@@ -9,16 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use vnode_protocol::app::{Manifest, Visibility};
+use vnode_protocol::app::{Manifest, Visibility, sections};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, Details, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::Release;
 use vnode_ring::service::{Endpoints, Settings};
+use vnode_workflow::commands::Command;
 use wasmtime::Store;
-use wasmtime::component::{Component, Instance, InstancePre, Linker};
+use wasmtime::component::{Instance, InstancePre, Linker};
 
 use super::app::App;
 use super::cache::CompileCache;
+use super::compiled::Compiled;
 use super::declared::Declared;
 use super::engine::{Engine, Limits};
 use super::imports::{self, Scratch};
@@ -32,7 +34,11 @@ pub mod interface {
     /// The package name and version, for display.
     pub const NAME: &str = "vnode:host@0.1.0";
     pub(super) const VNODE: &str = "vnode:host/vnode@0.1.0";
-    pub(super) const APP: &str = "vnode:host/app@0.1.0";
+    pub(crate) const APP: &str = "vnode:host/app@0.1.0";
+    pub(crate) const WORKFLOWS: &str = "vnode:host/workflows@0.1.0";
+    pub(crate) const SIGNATURES: &str = "vnode:host/signatures@0.1.0";
+    pub(super) const SOURCE: &str = "vnode:host/source@0.1.0";
+    pub(super) const OUTBOUND: &str = "vnode:host/outbound@0.1.";
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
@@ -40,7 +46,9 @@ pub mod interface {
     pub(crate) const COMMANDS: &str = "vnode:host/commands@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
-    pub(super) const OFFERED: [&str; 8] = [
+    pub(super) const OFFERED: [&str; 10] = [
+        SOURCE,
+        OUTBOUND,
         EFFECTS,
         EXPIRY,
         "vnode:host/caller@0.1.",
@@ -79,8 +87,8 @@ pub enum LoadError {
     #[error(
         "the guest imports {import:?}, which this host does not offer; a guest may import \
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
-         vnode:host/effects, vnode:host/caller, vnode:host/request, wasi:config/store and what \
-         the standard library needs"
+         vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
+         vnode:host/source, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The name of the import.
@@ -137,6 +145,7 @@ pub struct Guest {
     config: Arc<BTreeMap<String, String>>,
     endpoints: Arc<Endpoints>,
     engine: Engine,
+    compiled: Compiled,
     pre: InstancePre<VnodeState>,
     indices: bindings::GuestEffectsIndices,
     scratch: bindings::GuestEffectsPre<Scratch>,
@@ -160,15 +169,13 @@ impl Guest {
         bytes: &[u8],
     ) -> Result<Guest, LoadError> {
         let digest = check_file(bytes, engine.limits())?;
-        let component = match cache {
-            Some(cache) => cache.component(engine, &digest, bytes),
-            None => Component::from_binary(engine.wasmtime(), bytes),
-        };
-        let component = component.map_err(|error| LoadError::Invalid(engine.explain(&error)))?;
+        let compiled = Compiled::new(engine, cache, bytes);
+        let compiled = compiled.map_err(|error| LoadError::Invalid(engine.explain(&error)))?;
         let wasmtime = engine.wasmtime();
-        let component_type = component.component_type();
+        let component_type = compiled.component().component_type();
         let imports: Vec<String> = component_type
             .imports(wasmtime)
+            .filter(|(name, _)| !compiled.provides(name))
             .map(|(name, _)| name.to_owned())
             .collect();
         let exports: Vec<String> = component_type
@@ -178,18 +185,15 @@ impl Guest {
         check_imports(&imports)?;
         check_exports(&exports)?;
 
-        let pre = link::<VnodeState>(engine, &component, imports::add_to_linker)?;
+        let source: Arc<[u8]> = sections::source_of(bytes).unwrap_or_default().into();
+        let pre = link::<VnodeState>(engine, (&compiled, &source), imports::add_to_linker)?;
         let indices = bindings::GuestEffectsIndices::new(&pre).map_err(types)?;
-        let scratch = link::<Scratch>(engine, &component, imports::add_scratch_to_linker)?;
+        let scratch =
+            link::<Scratch>(engine, (&compiled, &source), imports::add_scratch_to_linker)?;
         let scratch = bindings::GuestEffectsPre::new(scratch).map_err(types)?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
         let mut descriptor = describe(engine, &scratch)?;
-        let app = App::read(
-            engine,
-            (&scratch, has(interface::APP)),
-            bytes,
-            &mut descriptor,
-        )?;
+        let app = App::read(engine, (&scratch, has), bytes, &mut descriptor)?;
         descriptor.check()?;
         let batch = has(interface::BATCH)
             .then(|| optional_exports::BatchExportIndices::new(&pre))
@@ -211,6 +215,7 @@ impl Guest {
             config: Arc::default(),
             endpoints: Arc::default(),
             engine: engine.clone(),
+            compiled,
             pre,
             indices,
             scratch,
@@ -324,6 +329,7 @@ impl Guest {
     /// name.
     pub fn yields(&self, command: &str) -> bool {
         self.declared.yielding.contains(command)
+            || Command::named(command).is_some() && !self.manifest().workflows.is_empty()
             || self.manifest().policy(command).visibility == Visibility::Internal
     }
 
@@ -355,7 +361,25 @@ impl Guest {
     /// Whether the guest can set timers and send messages.
     pub fn uses_effects(&self) -> bool {
         let mut imports = self.imports.iter();
-        imports.any(|name| name.starts_with(interface::EFFECTS))
+        !self.manifest().workflows.is_empty()
+            || imports.any(|name| {
+                name.starts_with(interface::EFFECTS) || name.starts_with(interface::OUTBOUND)
+            })
+    }
+
+    /// Whether the guest is an interpreter that loads its source when it is first called.
+    #[doc(hidden)]
+    pub fn has_source(&self) -> bool {
+        self.imports.iter().any(|name| name == interface::SOURCE)
+    }
+
+    /// The time in which an instance must start.
+    #[doc(hidden)]
+    pub fn start_budget(&self) -> Duration {
+        match self.has_source() {
+            true => self.engine.load_budget(),
+            false => self.limits.command_budget,
+        }
     }
 
     /// Whether the guest can set expiry times on rows.
@@ -409,6 +433,10 @@ impl Guest {
     /// The engine that compiled the guest and runs it.
     pub fn engine(&self) -> &Engine {
         &self.engine
+    }
+
+    pub(super) fn compiled(&self) -> &Compiled {
+        &self.compiled
     }
 
     pub(super) fn pre(&self) -> &InstancePre<VnodeState> {
@@ -537,10 +565,15 @@ pub(super) fn types(error: wasmtime::Error) -> LoadError {
 
 fn link<T: wasi::WasiState>(
     engine: &Engine,
-    component: &Component,
+    (compiled, source): (&Compiled, &Arc<[u8]>),
     add: fn(&mut Linker<T>) -> wasmtime::Result<()>,
 ) -> Result<InstancePre<T>, LoadError> {
-    let mut linker = Linker::new(engine.wasmtime());
+    let (mut linker, component) = (Linker::new(engine.wasmtime()), compiled.component());
+    compiled.add_to_linker(&mut linker).map_err(types)?;
+    let (source, interface) = (Arc::clone(source), linker.instance(interface::SOURCE));
+    let read =
+        interface.and_then(|mut one| one.func_wrap("read", move |_, ()| Ok((source.to_vec(),))));
+    read.map_err(types)?;
     add(&mut linker).map_err(types)?;
     wasi::add_to_linker(&mut linker, component).map_err(types)?;
     // The remaining imports belong to allowed interfaces but are not implemented, so they trap when

@@ -6,7 +6,7 @@ mod expiry;
 mod output;
 pub(crate) mod procedure;
 mod ranges;
-mod request;
+pub(crate) mod request;
 mod scratch;
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::engine::Limits;
-use super::optional_exports;
+use super::optional_exports::{self, outbound_import};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
@@ -38,6 +38,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
     contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    outbound_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)
 }

@@ -15,6 +15,7 @@ use super::bindings::vnode::host::types as contract;
 use super::budget;
 use super::command::{CommandRef, Handlers, Lowered, TypedCommand};
 use super::state::{Scope, VnodeState};
+use super::workflow::{self, Workflows};
 use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
 
 /// The result of a command that did not trap.
@@ -73,6 +74,8 @@ pub struct Instance {
     /// also borrow the name from that store.
     node: String,
     uses_effects: bool,
+    /// `None` if the guest has no workflows.
+    workflows: Option<Box<Workflows>>,
 }
 
 /// The exports of one instance.
@@ -89,7 +92,7 @@ impl Instance {
     /// Instantiates the guest and runs its `init`, within the budget of one command. Returns the
     /// state with the error on failure.
     pub fn start(state: VnodeState) -> Result<Instance, Box<(VnodeState, GuestError)>> {
-        let budget = state.limits().command_budget;
+        let budget = state.guest().start_budget();
         Instance::start_within(state, budget)
     }
 
@@ -143,6 +146,8 @@ impl Instance {
                 handlers,
                 node: identity.node,
                 uses_effects: guest.uses_effects(),
+                workflows: (!guest.manifest().workflows.is_empty())
+                    .then(|| Box::new(Workflows::of(Arc::clone(&guest)))),
             }),
             Ok(Err(refused)) => {
                 let error = GuestError::Trap {
@@ -328,6 +333,11 @@ impl Instance {
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
         self.begin(command, budget);
+        if let Some(workflows) = &mut self.workflows
+            && workflow::serves(self.store.data().guest().manifest(), command.name)
+        {
+            return workflows.serve((self.store.data_mut(), command), budget, out);
+        }
         let command = Lowered::new(command, self.store.data(), &self.node);
         let (answer,) = call(&mut self.store, budget, 1, |store| {
             self.handlers.command.call(store, (command,))
@@ -360,6 +370,9 @@ impl Instance {
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.state().roll_back();
         self.begin(command, budget);
+        if workflow::serves(self.store.data().guest().manifest(), command.name) {
+            return Workflows::list((self.store.data_mut(), command), cursor);
+        }
         self.store.data_mut().random.begin_page(cursor);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let (answer,) = call(&mut self.store, budget, 1, |store| {

@@ -15,6 +15,7 @@ mod budget;
 mod cache;
 mod command;
 mod compat;
+mod compiled;
 pub mod component_store;
 mod declared;
 mod engine;
@@ -31,9 +32,12 @@ mod refusal;
 mod reply;
 mod scan;
 mod siblings;
+mod signatures;
 mod state;
 mod values;
 mod wasi;
+#[doc(hidden)]
+pub mod workflow;
 
 pub use backtrace::GuestBacktrace;
 pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};

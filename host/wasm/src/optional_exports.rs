@@ -14,6 +14,32 @@ mod app {
     });
 }
 
+mod workflows {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world workflows-export { export vnode:host/workflows@0.1.0; }",
+    });
+}
+
+mod signatures {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world signatures-export { export vnode:host/signatures@0.1.0; }",
+    });
+}
+
+mod outbound {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world outbound-import { import vnode:host/outbound@0.1.0; }",
+        imports: { default: trappable },
+        with: {
+            "vnode:host/effects": crate::bindings::vnode::host::effects,
+            "vnode:host/types": crate::bindings::vnode::host::types,
+        },
+    });
+}
+
 mod batch {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -57,5 +83,10 @@ pub(super) use commands::CommandsExportIndices;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;
 pub(super) use migration::{MigrationExport, MigrationExportIndices};
+pub(super) use outbound::vnode::host::outbound as outbound_import;
 pub(super) use service::ServiceExportIndices;
 pub(super) use service::exports::vnode::host::service::Consistency;
+pub(super) use signatures::SignaturesExportIndices;
+pub(super) use signatures::exports::vnode::host::signatures as signature_types;
+pub(super) use workflows::exports::vnode::host::workflows as workflow_types;
+pub(super) use workflows::{WorkflowsExport, WorkflowsExportIndices};

@@ -9,21 +9,23 @@
 //! - [`expiry`] implements deadlines.
 //! - [`range`] implements ordered reads within a tag.
 //! - [`deferred`] collects timers, messages and publications.
+//! - [`workflow_rows`] reads and writes the logs of workflows.
 //! - [`savepoint`] lets several commands share one commit.
 
-mod deferred;
+pub(crate) mod deferred;
 mod dry_run;
 mod expiry;
 mod range;
 mod savepoint;
 mod tag_hash;
 mod transaction;
+mod workflow_rows;
 mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_replica::{Replica, Update, cursor};
+use vnode_replica::{ALL_TAGS, Replica, Update, cursor};
 use vnode_ring::{HashId, PartitionId, RingSize, is_private, private_hash};
 use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 
@@ -70,6 +72,17 @@ impl Placement {
     #[inline]
     pub fn atomic_group(&self, hash: u64) -> u64 {
         if self.hash == HashId::Single { 0 } else { hash }
+    }
+
+    /// What must be watched to hear of each change that a command on the tag with this hash can
+    /// read.
+    #[doc(hidden)]
+    pub fn watched(&self, hash: u64) -> u64 {
+        if self.hash == HashId::Single {
+            ALL_TAGS
+        } else {
+            hash
+        }
     }
 
     /// Whether `prefix` contains a whole tag, so that all keys that start with it have the same

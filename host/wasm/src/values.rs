@@ -25,6 +25,8 @@ use super::refusal::Refusal;
 
 /// The number of rows in one migration chunk. Each chunk gets the time budget of one command.
 const ROWS_AT_ONCE: usize = 64;
+/// A vnode checks this many of its first writes for dropped fields, and then one in as many.
+const CHECKED_FIRST: u64 = 32;
 
 /// The schema constraints that all vnodes of a service share.
 #[derive(Debug)]
@@ -96,6 +98,8 @@ pub struct Values {
     /// The time that the running call has spent waiting for migrations and the store.
     waited: Duration,
     migrator: Option<Migrator>,
+    /// How many values this guest version has stored in an older schema.
+    downgrades: u64,
 }
 
 impl Values {
@@ -107,6 +111,7 @@ impl Values {
             budget: Budget::default(),
             waited: Duration::ZERO,
             migrator: None,
+            downgrades: 0,
         }
     }
 
@@ -126,8 +131,7 @@ impl Values {
 
     /// Switches to another guest version.
     pub(super) fn set_guest(&mut self, guest: Arc<Guest>) {
-        self.guest = guest;
-        self.migrator = None;
+        (self.guest, self.migrator, self.downgrades) = (guest, None, 0);
     }
 
     /// Drops the instance that runs the guest's `migrate`. It is recreated on demand.
@@ -291,10 +295,24 @@ impl Values {
             let bytes = migrated.len();
             return Err(Refusal::ValueTooBig { bytes, max });
         }
-        if !self.schemas.drops_fields() && self.migrate(ceiling, own, key, &migrated)? != value {
-            self.schemas.drops_fields.store(true, Ordering::Relaxed);
-        }
+        self.check_round_trip((key, value), (ceiling, &migrated));
         Ok((ceiling, Some(Cow::Owned(migrated))))
+    }
+
+    /// Notes whether a value has lost fields by being stored in an older schema. It checks a sample
+    /// of the writes, and never fails one.
+    fn check_round_trip(&mut self, (key, value): (&[u8], &[u8]), (schema, stored): (u32, &[u8])) {
+        self.downgrades = self.downgrades.wrapping_add(1);
+        let is_sampled =
+            self.downgrades <= CHECKED_FIRST || self.downgrades.is_multiple_of(CHECKED_FIRST);
+        if !is_sampled || self.schemas.drops_fields() {
+            return;
+        }
+        match self.migrate(schema, self.guest.descriptor().schema_writes, key, stored) {
+            Ok(back) if back == value => {}
+            Err(refusal) if refusal.is_overrun() => {}
+            _ => self.schemas.drops_fields.store(true, Ordering::Relaxed),
+        }
     }
 
     /// Records whether another replica has sent a value that background migration must upgrade.

@@ -1,5 +1,5 @@
-//! The limits on each client: its connections, its requests and their rate, and the memory that
-//! their bodies and responses hold.
+//! The limits on each client: its connections, its watches, its requests and their rate, and the
+//! memory that their bodies and responses hold.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -22,6 +22,8 @@ const BODIES_BYTES_MAX: usize = 256 << 20;
 const CLIENT_SHARE: usize = 8;
 /// What a request may always hold, so that large ones cannot crowd out the rest.
 const SMALL_BYTES: usize = 16 << 10;
+/// The watches that an address may have for each connection that it may have.
+const WATCHES_PER_CONNECTION: usize = 16;
 /// The table is first swept at this size.
 const SWEEP_MIN: usize = 1024;
 
@@ -41,6 +43,7 @@ struct State {
     usage: BTreeMap<Client, Usage>,
     sweep_at: usize,
     connections: usize,
+    watches: usize,
     body_bytes: usize,
 }
 
@@ -53,6 +56,7 @@ enum Client {
 #[derive(Default)]
 struct Usage {
     connections: usize,
+    watches: usize,
     requests: usize,
     body_bytes: usize,
     /// When the client's requests so far are paid for at its rate.
@@ -61,6 +65,12 @@ struct Usage {
 
 /// An open connection.
 pub(crate) struct Connection {
+    clients: Arc<Clients>,
+    client: Option<Client>,
+}
+
+/// An open watch.
+pub(crate) struct Counted {
     clients: Arc<Clients>,
     client: Option<Client>,
 }
@@ -90,6 +100,10 @@ impl Clients {
 
     pub(crate) fn connections(&self) -> usize {
         self.state.lock().connections
+    }
+
+    pub(crate) fn watches(&self) -> usize {
+        self.state.lock().watches
     }
 
     /// The client whose limits an address counts against; `None` if it has none.
@@ -139,8 +153,9 @@ impl State {
     fn usage_of(&mut self, client: &Client) -> &mut Usage {
         if self.usage.len() >= self.sweep_at {
             let now = Instant::now();
-            (self.usage)
-                .retain(|_, one| one.connections + one.requests > 0 || one.paid_at > Some(now));
+            (self.usage).retain(|_, one| {
+                one.connections + one.watches + one.requests > 0 || one.paid_at > Some(now)
+            });
             self.sweep_at = SWEEP_MIN.max(2 * self.usage.len());
         }
         self.usage.entry(client.clone()).or_default()
@@ -169,18 +184,40 @@ impl Ticket {
         }
     }
 
+    /// Admits a watch, unless the request's address has too many.
+    pub(crate) fn count_watch(&self) -> Option<Counted> {
+        let mut state = self.clients.state.lock();
+        if let Some(client) = &self.client {
+            let usage = state.usage_of(client);
+            if usage.watches
+                >= self
+                    .clients
+                    .client_connections_max
+                    .saturating_mul(WATCHES_PER_CONNECTION)
+            {
+                return None;
+            }
+            usage.watches += 1;
+        }
+        state.watches += 1;
+        Some(Counted {
+            clients: Arc::clone(&self.clients),
+            client: self.client.clone(),
+        })
+    }
+
     /// Keeps the request in progress until the last reference to `body` is dropped.
     pub(crate) fn attach(self, body: Bytes) -> Bytes {
-        struct Counted(
+        struct Attached(
             Bytes,
             #[expect(dead_code, reason = "it acts when dropped")] Ticket,
         );
-        impl AsRef<[u8]> for Counted {
+        impl AsRef<[u8]> for Attached {
             fn as_ref(&self) -> &[u8] {
                 &self.0
             }
         }
-        Bytes::from_owner(Counted(body, self))
+        Bytes::from_owner(Attached(body, self))
     }
 
     /// Reserves memory for a body's bytes. Returns false if there is none.
@@ -220,6 +257,20 @@ impl Drop for Ticket {
         {
             usage.requests -= 1;
             usage.body_bytes -= self.body_bytes;
+        }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let mut state = self.clients.state.lock();
+        state.watches -= 1;
+        if let Some(usage) = self
+            .client
+            .as_ref()
+            .and_then(|one| state.usage.get_mut(one))
+        {
+            usage.watches -= 1;
         }
     }
 }

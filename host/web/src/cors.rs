@@ -108,6 +108,22 @@ impl Grant {
     }
 }
 
+/// The origin of a request, if it is a page of another origin.
+pub(crate) fn foreign_origin(request: &Parts) -> Option<HeaderValue> {
+    let origin = request.headers.get(header::ORIGIN).cloned();
+    is_foreign(request).then(|| origin.unwrap_or(HeaderValue::from_static("null")))
+}
+
+/// Refuses a page's use of a socket, to which browsers do not apply CORS themselves.
+pub(crate) fn check_origin(
+    allowed: &BTreeSet<String>,
+    origin: &HeaderValue,
+) -> Result<(), Refusal> {
+    let is_allowed =
+        allowed.contains(ANY) || origin.to_str().is_ok_and(|one| allowed.contains(one));
+    is_allowed.then_some(()).ok_or_else(forbidden)
+}
+
 /// Whether a page of another origin has sent the request. Browsers send `Sec-Fetch-Site` only over
 /// HTTPS and to localhost.
 fn is_foreign(request: &Parts) -> bool {

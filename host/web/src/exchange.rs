@@ -7,9 +7,9 @@ use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
 use vnode_protocol::app::Manifest;
+use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_runtime::router::once::Token;
@@ -17,7 +17,7 @@ use vnode_runtime::router::procedure::{HttpResponse, Outcome};
 
 use crate::clients::Ticket;
 use crate::refusal::{Refusal, json_response};
-use crate::{Response, Settings};
+use crate::{Response, Settings, Sites, Web};
 
 /// The headers that frame a message or manage its connection, which only the host may set.
 const HOST_HEADERS: [&str; 8] = [
@@ -40,10 +40,7 @@ pub(crate) async fn read_body(
     ticket: &mut Ticket,
 ) -> Result<Vec<u8>, Refusal> {
     let (max, mut bytes) = (settings.body_bytes_max, Vec::new());
-    let too_large = || {
-        let message = format!("the body is longer than {max} bytes");
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "TOOBIG", message)
-    };
+    let too_large = || Refusal::too_big(format!("the body is longer than {max} bytes"));
     if body.is_end_stream() {
         return Ok(bytes);
     }
@@ -75,8 +72,7 @@ pub(crate) async fn read_body(
     (tokio::time::timeout(settings.read_timeout, read).await).map_err(too_slow)?
 }
 
-/// Decodes `{"args": […]}`. A string is passed as its text, `{"base64": …}` as its bytes, and any
-/// other value as JSON.
+/// Decodes `{"args": […]}`.
 pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -84,17 +80,22 @@ pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
         #[serde(borrow, default)]
         args: Vec<&'a RawValue>,
     }
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Binary {
-        base64: String,
-    }
     let invalid = || Refusal::invalid(r#"the body must be JSON like {"args": ["text", 1]}"#);
     let call: Call<'_> = match body.trim_ascii() {
         [] => return Ok(Vec::new()),
         json @ [b'{', ..] => serde_json::from_slice(json).map_err(|_| invalid())?,
         _ => return Err(invalid()),
     };
+    decode_arguments(&call.args)
+}
+
+/// A string is passed as its text, `{"base64": …}` as its bytes, and any other value as JSON.
+pub(crate) fn decode_arguments(args: &[&RawValue]) -> Result<Vec<Vec<u8>>, Refusal> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Binary {
+        base64: String,
+    }
     let decode = |arg: &RawValue| match arg.get() {
         text if text.starts_with('"') => serde_json::from_str(text).ok().map(String::into_bytes),
         text => match text.starts_with('{').then(|| serde_json::from_str(text)) {
@@ -102,10 +103,27 @@ pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
             _ => Some(text.into()),
         },
     };
-    call.args
-        .into_iter()
+    let invalid = || Refusal::invalid("an argument is not valid text or base64");
+    args.iter()
         .map(|arg| decode(arg).ok_or_else(invalid))
         .collect()
+}
+
+/// Refuses a call with the wrong number of arguments.
+pub(crate) fn check_arity(
+    web: &Web,
+    sites: &Sites,
+    target: GuestCommand,
+    args: usize,
+) -> Result<(), Refusal> {
+    let spec = sites.table.spec(target).ok_or_else(Refusal::not_found)?;
+    match args < web.runtime.limits.requests.args_max && spec.takes(args + 1) {
+        true => Ok(()),
+        false => Err(Refusal::invalid(format!(
+            "wrong number of arguments: {} {}",
+            spec.name, spec.syntax
+        ))),
+    }
 }
 
 /// The request's `Idempotency-Key`. A request that only reads needs none.
@@ -143,17 +161,26 @@ pub(crate) fn headers_of(request: &Parts) -> Vec<(String, String)> {
 pub(crate) fn respond(outcome: Outcome, manifest: &Manifest) -> Result<Response, Refusal> {
     match outcome {
         Outcome::Response(response) => checked(response).map_err(Refusal::internal),
+        reply => Ok(json_response(
+            StatusCode::OK,
+            format!(r#"{{"value":{}}}"#, value(reply, manifest)?),
+        )),
+    }
+}
+
+/// The reply of a procedure or a command, as JSON.
+pub(crate) fn value(outcome: Outcome, manifest: &Manifest) -> Result<String, Refusal> {
+    match outcome {
+        Outcome::Response(_) => Err(Refusal::internal(
+            "the procedure answered like a route".into(),
+        )),
         Outcome::Reply(error) if error.starts_with(b"-") => {
             Err(Refusal::of_reply(&error, manifest))
         }
-        Outcome::Reply(reply) => {
-            let value = Value::parse(&reply, &ReplyLimits::default());
-            let value = value.map_err(|error| Refusal::internal(error.to_string()))?;
-            Ok(json_response(
-                StatusCode::OK,
-                &json!({"value": value.to_json()}),
-            ))
-        }
+        Outcome::Reply(reply) => match Value::parse(&reply, &ReplyLimits::default()) {
+            Ok(value) => Ok(value.to_json().to_string()),
+            Err(error) => Err(Refusal::internal(error.to_string())),
+        },
     }
 }
 

@@ -15,12 +15,15 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use vnode_access::app::tokens::{self, Expected};
 use vnode_protocol::app::files::{Files, append};
 use vnode_protocol::app::pattern::Pattern;
+use vnode_protocol::app::sections;
 
-use crate::{Mount, clients, exchange, files, identity, parse_origin, path};
+use crate::{Mount, clients, events, exchange, files, identity, parse_origin, path, socket};
 
 /// Gives the input to every parser, and panics if an invariant is violated.
 pub fn check(input: &[u8]) {
     drop(exchange::arguments(input));
+    drop(socket::message::parse(input));
+    assert!(input.starts_with(sections::code_of(input)));
     drop(Files::default().insert_appended(input));
     if let Ok(text) = str::from_utf8(input) {
         check_text(text);
@@ -31,6 +34,7 @@ pub fn check(input: &[u8]) {
 }
 
 fn check_text(text: &str) {
+    drop(events::arguments(text));
     let segments = path::segments(text);
     let joined = segments.as_deref().unwrap_or_default().join("/");
     assert!(

@@ -8,21 +8,22 @@ use http::header::{self, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
-use vnode_protocol::app::end_user::identity as identity_of;
 use vnode_protocol::app::pattern::RESERVED;
 use vnode_protocol::app::{Route, Visibility};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_runtime::router::procedure::{self, HttpRequest, Input, Invoke};
+use vnode_runtime::router::procedure::{self, HttpRequest, Input, Invoke, Liveness};
 
 use crate::clients::{self, Ticket};
 use crate::cors::{self, Grant};
-use crate::refusal::Refusal;
+use crate::live::Question;
+use crate::refusal::{Refusal, json_response};
 use crate::sites::{Found, Lookup};
-use crate::{Response, Site, Sites, Web, exchange, files, identity, path};
+use crate::watch::{Client, Watch};
+use crate::{Response, Site, Sites, Web, events, exchange, files, identity, path, socket};
 
 /// One request on its way to a response.
 struct Handler<'a> {
-    web: &'a Web,
+    web: &'a Arc<Web>,
     sites: &'a Sites,
     request: &'a Parts,
     client: IpAddr,
@@ -32,20 +33,34 @@ struct Handler<'a> {
     grant: Grant,
     /// Whether the response is a static file, whose memory all clients share.
     is_file: bool,
+    sequel: Sequel,
+}
+
+/// What follows the head of a response.
+pub(crate) enum Sequel {
+    /// Its body.
+    Body,
+    /// A WebSocket.
+    Socket(Box<Client>),
+    /// The events of a live query.
+    Events(Box<(Client, Watch<()>)>),
 }
 
 /// What a request asks of its site.
 enum Target<'a> {
     Mounted(Found<'a>),
     Public(GuestCommand, Visibility),
+    /// The name of a live query.
+    Events(String),
+    Description,
 }
 
 /// Answers a request that came from `peer` to `executor`.
 pub(crate) async fn handle(
-    web: &Web,
+    web: &Arc<Web>,
     (peer, executor): (IpAddr, usize),
     request: Request<Incoming>,
-) -> Response {
+) -> (Response, Sequel) {
     let ((request, body), sites) = (request.into_parts(), web.sites());
     let mut handler = Handler {
         web,
@@ -56,6 +71,7 @@ pub(crate) async fn handle(
         site: None,
         grant: Grant::default(),
         is_file: false,
+        sequel: Sequel::Body,
     };
     let mut response = match web.clients.begin(handler.client) {
         Some(ticket) => handler.respond(body, ticket).await,
@@ -77,7 +93,7 @@ pub(crate) async fn handle(
     if let Some(count) = web.responses.get(class) {
         count.fetch_add(1, Relaxed);
     }
-    response
+    (response, handler.sequel)
 }
 
 impl<'a> Handler<'a> {
@@ -85,6 +101,9 @@ impl<'a> Handler<'a> {
     async fn respond(&mut self, body: Incoming, mut ticket: Ticket) -> Response {
         let answered = self.answer(body, &mut ticket).await;
         let response = answered.unwrap_or_else(|refusal| self.refuse(refusal));
+        if !matches!(self.sequel, Sequel::Body) {
+            return response;
+        }
         if self.is_file || ticket.hold(response.body().len()) {
             return response.map(|body| ticket.attach(body));
         }
@@ -96,6 +115,15 @@ impl<'a> Handler<'a> {
 
     async fn answer(&mut self, body: Incoming, ticket: &mut Ticket) -> Result<Response, Refusal> {
         let (request, preflight) = (self.request, cors::preflight_method(self.request));
+        if request
+            .uri
+            .path()
+            .strip_prefix('/')
+            .and_then(|path| path.strip_prefix(RESERVED))
+            == Some("/socket")
+        {
+            return self.open_socket();
+        }
         let method = match preflight.map_or(Ok(request.method.as_str()), HeaderValue::to_str) {
             Ok("HEAD") => "GET",
             method => method.unwrap_or_default(),
@@ -119,6 +147,11 @@ impl<'a> Handler<'a> {
             Target::Mounted(Found::Route(route, params)) => {
                 self.run_route(site, (route, params), (body, ticket)).await
             }
+            Target::Events(_) | Target::Description if request.method != Method::GET => {
+                Err(other_methods("GET"))
+            }
+            Target::Events(name) => self.open_events((site, name), ticket).await,
+            Target::Description => Ok(json_response(StatusCode::OK, site.describe().to_string())),
             Target::Public(..) if method != "POST" => Err(other_methods("POST")),
             Target::Public(command, visibility) => {
                 self.run_public(site, (command, visibility), (body, ticket))
@@ -133,8 +166,17 @@ impl<'a> Handler<'a> {
             path::segments(uri.path()).ok_or_else(|| Refusal::invalid("the path is invalid"))?;
         let found = match path.as_slice() {
             [first, call, service, name] if first == RESERVED && call == "call" => {
-                self.find_public(service, name)
+                let found = self.sites.public(service, name);
+                found.map(|(site, command, visibility)| (site, Target::Public(command, visibility)))
             }
+            [first, watch, service, name] if first == RESERVED && watch == "watch" => {
+                let found = self.sites.public(service, name);
+                found.map(|(site, ..)| (site, Target::Events(name.to_string())))
+            }
+            [first, openapi, service] if first == RESERVED && openapi == "openapi" => self
+                .sites
+                .named(service)
+                .map(|site| (site, Target::Description)),
             [first, ..] if first == RESERVED => None,
             path => {
                 let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -152,11 +194,48 @@ impl<'a> Handler<'a> {
         found.ok_or_else(Refusal::not_found)
     }
 
-    fn find_public(&self, service: &str, name: &str) -> Option<(&'a Site, Target<'a>)> {
-        let (site, table) = (self.sites.named(service)?, &self.sites.table);
-        let command = site.command(table, name)?;
-        let visibility = table.policy(command).visibility;
-        (visibility >= Visibility::Public).then_some((site, Target::Public(command, visibility)))
+    fn client(&self, foreign_origin: Option<HeaderValue>) -> Result<Client, Refusal> {
+        Ok(Client {
+            web: Arc::clone(self.web),
+            address: self.client,
+            executor: self.executor,
+            token: identity::token_of(&self.request.headers)?.map(str::to_owned),
+            foreign_origin,
+            wake: Arc::default(),
+        })
+    }
+
+    /// A socket serves all services, so each of its messages is checked against its origin too.
+    fn open_socket(&mut self) -> Result<Response, Refusal> {
+        let (response, origin) = (
+            socket::accept(self.request)?,
+            cors::foreign_origin(self.request),
+        );
+        if let Some(origin) = &origin {
+            let allowed = self
+                .sites
+                .iter()
+                .flat_map(|site| site.settings.cors.iter().cloned());
+            cors::check_origin(&allowed.collect(), origin)?;
+        }
+        self.sequel = Sequel::Socket(Box::new(self.client(origin)?));
+        Ok(response)
+    }
+
+    async fn open_events(
+        &mut self,
+        (site, name): (&Site, String),
+        ticket: &Ticket,
+    ) -> Result<Response, Refusal> {
+        let question = Question {
+            service: site.service.name().to_owned(),
+            name,
+            args: events::arguments(self.request.uri.query().unwrap_or_default())?,
+        };
+        let client = self.client(None)?;
+        let watch = Box::pin(Watch::open(&client, question, ticket)).await?;
+        self.sequel = Sequel::Events(Box::new((client, watch)));
+        Ok(events::response())
     }
 
     async fn run_route(
@@ -193,33 +272,19 @@ impl<'a> Handler<'a> {
             .await?;
         let args =
             exchange::arguments(&exchange::read_body(body, &self.web.settings, ticket).await?)?;
-        let spec = self
-            .sites
-            .table
-            .spec(target)
-            .ok_or_else(Refusal::not_found)?;
-        if args.len() >= self.web.runtime.limits.requests.args_max || !spec.takes(args.len() + 1) {
-            let usage = format!("wrong number of arguments: {} {}", spec.name, spec.syntax);
-            return Err(Refusal::invalid(usage));
-        }
+        exchange::check_arity(self.web, self.sites, target, args.len())?;
         self.invoke(site, target, Input::Args(args), caller).await
     }
 
-    /// Verifies the request's token. One that is invalid is refused even where none is needed.
     async fn authenticate(
         &self,
         site: &Site,
         is_optional: bool,
         ticket: &Ticket,
     ) -> Result<Option<Arc<str>>, Refusal> {
-        match identity::verify(self.web, site, &self.request.headers).await? {
-            None if is_optional => Ok(None),
-            None => Err(Refusal::unauthorized(
-                "sign in, and send the token as `Authorization: Bearer TOKEN`",
-            )),
-            Some(caller) if ticket.admit_user(identity_of(&caller)) => Ok(Some(caller)),
-            Some(_) => Err(Refusal::too_many()),
-        }
+        let token = identity::token_of(&self.request.headers)?;
+        let user = identity::authenticate(self.web, site, token, is_optional).await?;
+        identity::admit(user.as_ref(), ticket)
     }
 
     async fn invoke(
@@ -236,6 +301,7 @@ impl<'a> Handler<'a> {
             address: Some(clients::network(self.client)),
             token: exchange::idempotency_token(self.request)?,
             executor: Some(self.executor),
+            liveness: Liveness::None,
         };
         exchange::respond(
             procedure::serve(&self.web.runtime, invoke).await,
@@ -258,23 +324,9 @@ impl<'a> Handler<'a> {
         Ok(response)
     }
 
-    /// Logs what the client is not told, under the id that it is told.
     fn refuse(&self, refusal: Refusal) -> Response {
-        let id = format!("{:016x}", vnode::seed(self.web.runtime.router.next_id()));
-        if let Some(((cause, is_fault), site)) = refusal.hidden_cause().zip(self.site) {
-            let service = site.service.name();
-            if is_fault {
-                tracing::error!(service, request_id = id, cause, "a web request failed");
-                (site.service.log).line(
-                    None,
-                    tracing::Level::ERROR,
-                    &format!("request {id} failed: {cause}"),
-                );
-            } else {
-                tracing::debug!(service, request_id = id, cause, "a web request was refused");
-            }
-        }
-        refusal.into_response(&id)
+        let shown = refusal.show(self.web, self.site.map(|site| site.service.name()));
+        refusal.into_response(&shown)
     }
 }
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, HeaderMap};
 use vnode_access::app::tokens::{self, Expected, TokenError};
-use vnode_protocol::app::end_user::{EndUser, own_issuer};
+use vnode_protocol::app::end_user::{EndUser, identity, own_issuer};
 
+use crate::clients::Ticket;
 use crate::refusal::Refusal;
 use crate::{Site, Web};
 
@@ -36,14 +37,23 @@ pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<&str>, Refusal> {
     Ok(token.filter(|token| token.split('.').count() == 3))
 }
 
-/// The request's end user, encoded as a caller; `None` if the request has no token.
-pub(crate) async fn verify(
+/// A signed-in user.
+pub(crate) struct User {
+    /// The user, encoded as a caller.
+    pub(crate) caller: Arc<str>,
+    /// When the token expires.
+    pub(crate) expires_ms: u64,
+}
+
+/// Verifies a client's token. One that is invalid is refused even if a token `is_optional`.
+pub(crate) async fn authenticate(
     web: &Web,
     site: &Site,
-    headers: &HeaderMap,
-) -> Result<Option<Arc<str>>, Refusal> {
-    let Some(token) = token_of(headers)? else {
-        return Ok(None);
+    token: Option<&str>,
+    is_optional: bool,
+) -> Result<Option<User>, Refusal> {
+    let Some(token) = token else {
+        return is_optional.then_some(None).ok_or_else(Refusal::signed_out);
     };
     let (issuer, service) = (tokens::claimed_issuer(token)?, site.service.name());
     let expect = |audience| Expected {
@@ -67,7 +77,18 @@ pub(crate) async fn verify(
         subject: &verified.subject,
         claims: &verified.claims,
     };
-    Ok(Some(user.encode().into()))
+    Ok(Some(User {
+        caller: user.encode().into(),
+        expires_ms: verified.expires_ms,
+    }))
+}
+
+/// Counts a request against the rate of its user, and returns the user as a caller.
+pub(crate) fn admit(user: Option<&User>, ticket: &Ticket) -> Result<Option<Arc<str>>, Refusal> {
+    match user {
+        Some(user) if !ticket.admit_user(identity(&user.caller)) => Err(Refusal::too_many()),
+        user => Ok(user.map(|user| Arc::clone(&user.caller))),
+    }
 }
 
 /// The service's key. Another node may have just created it, so a missing key is awaited briefly.

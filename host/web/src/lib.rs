@@ -9,10 +9,14 @@
 //! 4. answers with a static file (`files`), or reads the body and runs a procedure or a command
 //!    (`exchange`).
 //!
+//! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
+//! one of the node's `live` queries. `openapi` describes a service to its clients.
+//!
 //! `refusal` turns every failure into a response that reveals no internals.
 
 mod clients;
 mod cors;
+mod events;
 mod exchange;
 mod files;
 #[cfg(any(test, feature = "fuzz"))]
@@ -21,10 +25,14 @@ mod handler;
 mod identity;
 mod issuers;
 mod listener;
+mod live;
 mod mount;
+pub mod openapi;
 mod path;
 mod refusal;
 mod sites;
+mod socket;
+mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -42,6 +50,7 @@ pub use self::cors::parse_origin;
 use self::issuers::Issuers;
 pub use self::issuers::check_issuer;
 pub use self::listener::serve;
+use self::live::Live;
 pub use self::mount::Mount;
 pub use self::sites::{Site, Sites};
 
@@ -76,6 +85,7 @@ pub struct Web {
     sites: RwLock<Arc<Sites>>,
     clients: Arc<Clients>,
     issuers: Issuers,
+    live: Live,
     /// The number of responses by the first digit of their status, from 2 to 5.
     responses: [AtomicU64; 4],
 }
@@ -87,6 +97,7 @@ impl Web {
             sites: RwLock::new(Arc::new(Sites::of(&runtime))),
             clients: Arc::new(Clients::new(&settings)),
             issuers: Issuers::default(),
+            live: Live::default(),
             responses: Default::default(),
             runtime,
             control,
@@ -113,6 +124,13 @@ impl Web {
     /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.clients.connections()
+    }
+
+    /// The number of watches, of the distinct live queries that they follow, and of their runs so
+    /// far.
+    pub fn live_figures(&self) -> (usize, usize, u64) {
+        let (queries, runs) = self.live.figures();
+        (self.clients.watches(), queries, runs)
     }
 
     /// The number of responses in each class of statuses.

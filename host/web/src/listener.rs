@@ -1,27 +1,35 @@
 //! Accepts connections, and serves each on an executor.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::{GracefulConnection, GracefulShutdown, Watcher};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::scheduler::load::first_with_time;
 
-use crate::{Web, clients, handler};
+use crate::handler::{self, Sequel};
+use crate::watch::Client;
+use crate::{Web, clients, events, socket};
 
 /// The delay after `accept` fails, usually because file descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -37,17 +45,29 @@ const READ_RATE_MIN: u64 = 16 << 10;
 /// The number of consecutive connections that go to one executor, where they share its passes. It
 /// is small because a route's own work usually outweighs what sharing saves.
 const GROUP_SIZE: usize = 4;
+/// The kernel probes a connection that is silent for this long, which finds vanished clients.
+const PROBE_AFTER: Duration = Duration::from_secs(60);
+
+/// Becomes true when the listener stops. Each connection holds one until it has closed.
+type Stop = watch::Receiver<bool>;
+type Events = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, Infallible>>>>;
+type Body = Either<Full<Bytes>, StreamBody<Events>>;
+
+/// How long a client may take to read this many bytes.
+pub(crate) fn time_to_read(bytes: usize) -> Duration {
+    IDLE_FOR + Duration::from_secs(bytes as u64 / READ_RATE_MIN)
+}
 
 /// Serves connections until `stop` completes, and then waits for their requests in progress.
 pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Output = ()>) {
-    let (open, mut stop) = (GracefulShutdown::new(), pin!(stop));
+    let (open, mut stop) = (watch::Sender::new(false), pin!(stop));
     loop {
         let accepted = tokio::select! {
             () = &mut stop => break,
             accepted = listener.accept() => accepted,
         };
         let handed = accepted.and_then(|(socket, peer)| {
-            hand_over(&web, socket, peer.ip().to_canonical(), open.watcher())
+            hand_over(&web, socket, peer.ip().to_canonical(), open.subscribe())
         });
         if let Err(error) = handed {
             tracing::warn!(%error, "cannot accept a web connection");
@@ -55,11 +75,12 @@ pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Outpu
         }
     }
     drop(listener);
-    open.shutdown().await;
+    open.send_replace(true);
+    open.closed().await;
 }
 
 /// Moves a connection to an executor, or closes it if it exceeds a limit.
-fn hand_over(web: &Arc<Web>, socket: TcpStream, peer: IpAddr, shutdown: Watcher) -> io::Result<()> {
+fn hand_over(web: &Arc<Web>, socket: TcpStream, peer: IpAddr, stop: Stop) -> io::Result<()> {
     let is_proxy = clients::is_proxy(&web.settings.proxies, peer);
     let Some(counted) = web.clients.connect((!is_proxy).then_some(peer)) else {
         return Ok(());
@@ -73,8 +94,9 @@ fn hand_over(web: &Arc<Web>, socket: TcpStream, peer: IpAddr, shutdown: Watcher)
         web,
         peer,
         executor,
+        stop,
     }
-    .serve(socket, shutdown, counted);
+    .serve(socket, counted);
     if let Some(inbox) = inboxes.get(executor) {
         inbox.send(Message::Inspect(Box::new(move |_| {
             drop(spawn_local(task()))
@@ -88,6 +110,7 @@ struct Connection {
     web: Arc<Web>,
     peer: IpAddr,
     executor: usize,
+    stop: Stop,
 }
 
 impl Connection {
@@ -95,51 +118,57 @@ impl Connection {
     fn serve(
         self,
         socket: std::net::TcpStream,
-        shutdown: Watcher,
         counted: clients::Connection,
-    ) -> impl FnOnce() -> std::pin::Pin<Box<dyn Future<Output = ()>>> + Send {
+    ) -> impl FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send {
         move || {
             Box::pin(async move {
-                if let Err(error) = self.negotiate(socket, shutdown).await {
-                    tracing::debug!(%error, "a web connection failed");
+                let stop = self.stop.clone();
+                // Boxing frees the state of HTTP once the connection has become a socket.
+                let upgraded = match Box::pin(self.negotiate(socket)).await {
+                    Ok(Some((client, upgrade))) => upgrade
+                        .await
+                        .map(|stream| Some((client, stream)))
+                        .map_err(io::Error::other),
+                    other => other.map(|_| None),
+                };
+                match upgraded {
+                    Ok(Some((client, stream))) => {
+                        Box::pin(socket::serve(*client, TokioIo::new(stream), stop)).await
+                    }
+                    Ok(None) => {}
+                    Err(error) => tracing::debug!(%error, "a web connection failed"),
                 }
                 drop(counted);
             })
         }
     }
 
-    async fn negotiate(self, socket: std::net::TcpStream, shutdown: Watcher) -> io::Result<()> {
+    async fn negotiate(self, socket: std::net::TcpStream) -> io::Result<Option<Upgrade>> {
         let socket = TcpStream::from_std(socket)?;
         socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER))?;
         let Some(tls) = &self.web.settings.tls else {
-            return self.speak(socket, false, shutdown).await;
+            return self.speak(socket, false).await;
         };
         let mut config = rustls::ServerConfig::clone(&tls.config());
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let handshake = Box::pin(TlsAcceptor::from(Arc::new(config)).accept(socket));
         let stream = Box::new(timeout(self.web.settings.read_timeout, handshake).await??);
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        self.speak(stream, is_http2, shutdown).await
+        self.speak(stream, is_http2).await
     }
 
-    async fn speak<S>(self, stream: S, is_http2: bool, shutdown: Watcher) -> io::Result<()>
+    /// Serves requests until the connection closes, or one of them upgrades it.
+    async fn speak<S>(self, stream: S, is_http2: bool) -> io::Result<Option<Upgrade>>
     where
-        S: AsyncRead + AsyncWrite + Unpin + 'static,
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let read_timeout = self.web.settings.read_timeout;
+        let (read_timeout, stop) = (self.web.settings.read_timeout, self.stop.clone());
         let activity = Rc::new(Activity::new(read_timeout));
         let seen = Rc::clone(&activity);
-        let service = service_fn(move |request| {
-            let (this, activity) = (self.clone(), Rc::clone(&seen));
-            activity.begin();
-            // A task of its own lets a procedure finish even if its client leaves.
-            spawn_local(async move {
-                let response =
-                    handler::handle(&this.web, (this.peer, this.executor), request).await;
-                activity.end(response.body().len() as u64);
-                response.map(Full::new)
-            })
-        });
+        // A task of its own lets a procedure finish even if its client leaves.
+        let service =
+            service_fn(move |request| spawn_local(self.clone().respond(request, seen.begin())));
         let stream = TokioIo::new(stream);
         if is_http2 {
             let mut builder = http2::Builder::new(LocalExecutor);
@@ -149,8 +178,9 @@ impl Connection {
                 .max_concurrent_streams(STREAMS_MAX)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES);
+            let connection = builder.serve_connection(stream, service);
             return activity
-                .watch(builder.serve_connection(stream, service), shutdown)
+                .watch(connection, |open| open.graceful_shutdown(), stop)
                 .await;
         }
         let mut builder = http1::Builder::new();
@@ -159,46 +189,86 @@ impl Connection {
             .header_read_timeout(read_timeout)
             .max_header_size(HEAD_BYTES_MAX as usize)
             .max_buf_size(HEAD_BYTES_MAX as usize);
+        let connection = builder.serve_connection(stream, service).with_upgrades();
         activity
-            .watch(builder.serve_connection(stream, service), shutdown)
+            .watch(connection, |open| open.graceful_shutdown(), stop)
             .await
     }
+
+    async fn respond(
+        self,
+        mut request: http::Request<Incoming>,
+        busy: Busy,
+    ) -> http::Response<Body> {
+        let upgrade = request.extensions_mut().remove::<OnUpgrade>();
+        let (response, sequel) =
+            handler::handle(&self.web, (self.peer, self.executor), request).await;
+        busy.0.expect_to_send(response.body().len());
+        match sequel {
+            Sequel::Body => {}
+            Sequel::Socket(client) => busy.0.upgrade.set(upgrade.map(|upgrade| (client, upgrade))),
+            Sequel::Events(watched) => {
+                let events = events::stream(watched.0, watched.1, self.stop).map(move |event| {
+                    busy.0.expect_to_send(event.len());
+                    Ok(Frame::data(event))
+                });
+                return response
+                    .map(|_| Either::Right(StreamBody::new(Box::pin(events) as Events)));
+            }
+        }
+        response.map(|body| Either::Left(Full::new(body)))
+    }
 }
+
+/// A connection that is becoming a socket.
+type Upgrade = (Box<Client>, OnUpgrade);
 
 /// Decides when a connection that is idle, or reads too slowly, is closed.
 struct Activity {
     requests: Cell<usize>,
-    /// When the responses so far must have been read.
-    read_by: Cell<Instant>,
     closes_at: Cell<Instant>,
+    upgrade: Cell<Option<Upgrade>>,
+}
+
+/// A request in progress, which keeps its connection open.
+struct Busy(Rc<Activity>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.requests.update(|requests| requests - 1);
+    }
 }
 
 impl Activity {
     fn new(first_request_within: Duration) -> Activity {
         Activity {
             requests: Cell::new(0),
-            read_by: Cell::new(Instant::now()),
             closes_at: Cell::new(Instant::now() + first_request_within),
+            upgrade: Cell::new(None),
         }
     }
 
-    fn begin(&self) {
+    fn begin(self: &Rc<Self>) -> Busy {
         self.requests.update(|requests| requests + 1);
+        Busy(Rc::clone(self))
     }
 
-    fn end(&self, response_bytes: u64) {
-        let time_to_read = Duration::from_secs(response_bytes / READ_RATE_MIN);
-        self.requests.update(|requests| requests - 1);
-        self.read_by
-            .update(|by| by.max(Instant::now() + time_to_read));
-        self.closes_at.set(self.read_by.get() + IDLE_FOR);
+    fn expect_to_send(&self, bytes: usize) {
+        self.closes_at
+            .update(|at| at.max(Instant::now() + time_to_read(bytes)));
     }
 
-    async fn watch<C>(&self, connection: C, shutdown: Watcher) -> io::Result<()>
+    async fn watch<C>(
+        &self,
+        connection: C,
+        shut_down: fn(Pin<&mut C>),
+        mut stop: Stop,
+    ) -> io::Result<Option<Upgrade>>
     where
-        C: GracefulConnection<Error = hyper::Error>,
+        C: Future<Output = hyper::Result<()>>,
     {
-        let expires = async {
+        let mut connection = Box::pin(connection);
+        let mut expires = pin!(async {
             while self.requests.get() > 0 || Instant::now() < self.closes_at.get() {
                 sleep_until(
                     self.closes_at
@@ -207,11 +277,18 @@ impl Activity {
                 )
                 .await;
             }
-        };
-        tokio::select! {
-            biased;
-            ended = Box::pin(shutdown.watch(connection)) => ended.map_err(io::Error::other),
-            () = expires => Ok(()),
+        });
+        let mut is_stopping = false;
+        loop {
+            tokio::select! {
+                biased;
+                ended = &mut connection => return ended.map(|()| self.upgrade.take()).map_err(io::Error::other),
+                () = &mut expires => return Ok(None),
+                _ = stop.changed(), if !is_stopping => {
+                    is_stopping = true;
+                    shut_down(connection.as_mut());
+                }
+            }
         }
     }
 }

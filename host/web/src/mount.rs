@@ -54,6 +54,14 @@ impl Mount {
         (is_host && prefix.iter().map(AsRef::as_ref).eq(&self.prefix)).then_some(rest)
     }
 
+    /// The path prefix, which is empty or starts with a slash.
+    pub(crate) fn prefix(&self) -> String {
+        self.prefix
+            .iter()
+            .flat_map(|segment| ["/", segment])
+            .collect()
+    }
+
     /// Whether the mount has a path prefix.
     pub(crate) fn has_prefix(&self) -> bool {
         !self.prefix.is_empty()

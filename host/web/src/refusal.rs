@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 use http::StatusCode;
 use http::header::{self, HeaderName, HeaderValue};
-use serde_json::json;
+use serde_json::{Value, json};
 use vnode_protocol::app::Manifest;
 
-use crate::Response;
+use crate::{Response, Web};
 
 /// How the host's own errors appear: their codes, status and message.
 #[rustfmt::skip]
@@ -36,6 +36,20 @@ struct Inner {
     header: Option<(HeaderName, HeaderValue)>,
     /// The cause, for the log only.
     detail: Option<String>,
+}
+
+/// What a client sees of a refusal.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Shown {
+    code: Cow<'static, str>,
+    message: Cow<'static, str>,
+    request_id: String,
+}
+
+impl Shown {
+    pub(crate) fn to_json(&self) -> Value {
+        json!({"code": self.code, "message": self.message, "request_id": self.request_id})
+    }
 }
 
 impl Refusal {
@@ -67,6 +81,27 @@ impl Refusal {
             "BUSY",
             "too many requests; slow down",
         )
+    }
+
+    pub(crate) fn busy() -> Refusal {
+        let message = "this node has too many live queries; retry with backoff";
+        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", message)
+    }
+
+    pub(crate) fn unavailable() -> Refusal {
+        Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "CLUSTERDOWN",
+            "the service is not available now",
+        )
+    }
+
+    pub(crate) fn too_big(message: String) -> Refusal {
+        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "TOOBIG", message)
+    }
+
+    pub(crate) fn signed_out() -> Refusal {
+        Refusal::unauthorized("sign in, and send the token as `Authorization: Bearer TOKEN`")
     }
 
     pub(crate) fn response_dropped() -> Refusal {
@@ -114,21 +149,58 @@ impl Refusal {
     }
 
     /// The cause, if the client is not told, and whether it is a fault rather than an overload.
-    pub(crate) fn hidden_cause(&self) -> Option<(&str, bool)> {
+    fn hidden_cause(&self) -> Option<(&str, bool)> {
         let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR;
         Some((self.0.detail.as_deref()?, is_fault))
     }
 
-    pub(crate) fn into_response(self, request_id: &str) -> Response {
-        let Inner {
-            status,
-            code,
-            message,
-            header,
-            ..
-        } = *self.0;
-        let error = json!({"error": {"code": code, "message": message, "request_id": request_id}});
-        let mut response = json_response(status, &error);
+    /// Whether a client could tell it from an earlier refusal only by the request id.
+    pub(crate) fn is_shown_as(&self, earlier: &Shown) -> bool {
+        (&self.0.code, &self.0.message) == (&earlier.code, &earlier.message)
+    }
+
+    /// Logs what the client is not told, under the id that it is told.
+    pub(crate) fn show(&self, web: &Web, service: Option<&str>) -> Shown {
+        let id = format!("{:016x}", vnode::seed(web.runtime.router.next_id()));
+        let service = service.and_then(|name| web.runtime.registry.service(name));
+        match self.hidden_cause().zip(service) {
+            Some(((cause, true), service)) => {
+                tracing::error!(
+                    service = service.name(),
+                    request_id = id,
+                    cause,
+                    "a web request failed"
+                );
+                (service.log).line(
+                    None,
+                    tracing::Level::ERROR,
+                    &format!("request {id} failed: {cause}"),
+                );
+            }
+            Some(((cause, false), service)) => {
+                tracing::debug!(
+                    service = service.name(),
+                    request_id = id,
+                    cause,
+                    "a web request was refused"
+                );
+            }
+            None => {}
+        }
+        self.shown(id)
+    }
+
+    fn shown(&self, request_id: String) -> Shown {
+        Shown {
+            code: self.0.code.clone(),
+            message: self.0.message.clone(),
+            request_id,
+        }
+    }
+
+    pub(crate) fn into_response(self, shown: &Shown) -> Response {
+        let Inner { status, header, .. } = *self.0;
+        let mut response = json_response(status, json!({"error": shown.to_json()}).to_string());
         let advice = match status {
             StatusCode::UNAUTHORIZED => Some((header::WWW_AUTHENTICATE, "Bearer")),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
@@ -144,8 +216,8 @@ impl Refusal {
     }
 }
 
-pub(crate) fn json_response(status: StatusCode, body: &serde_json::Value) -> Response {
-    let mut response = Response::new(serde_json::to_vec(body).unwrap_or_default().into());
+pub(crate) fn json_response(status: StatusCode, body: String) -> Response {
+    let mut response = Response::new(body.into());
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, json);

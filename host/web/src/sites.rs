@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use vnode::service::Service;
 use vnode_protocol::app::files::File;
-use vnode_protocol::app::{Manifest, Route};
+use vnode_protocol::app::{Manifest, Route, Visibility};
+use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::map::web::WebSettings;
 use vnode_ring::{ClusterMap, Release, Versions};
@@ -21,7 +22,7 @@ const INDEX: &str = "index.html";
 /// The services that have something for the web listener.
 pub struct Sites {
     pub(crate) table: Arc<CommandTable>,
-    epoch: u64,
+    pub(crate) epoch: u64,
     /// The more specific mounts come first, and within a mount the older services.
     sites: Vec<Site>,
 }
@@ -34,7 +35,7 @@ pub struct Site {
     pub settings: WebSettings,
     /// Where it appears.
     pub mount: Mount,
-    guest: Arc<Guest>,
+    pub(crate) guest: Arc<Guest>,
     /// The other version of a rollout in progress.
     rolling: Option<Arc<Guest>>,
     /// The last version that was replaced. Its pages may still be open, and load their files.
@@ -99,6 +100,24 @@ impl Sites {
     pub fn named(&self, service: &str) -> Option<&Site> {
         self.iter()
             .find(|site| site.service.name().eq_ignore_ascii_case(service))
+    }
+
+    /// A command, procedure or workflow that web clients may call.
+    pub(crate) fn public(
+        &self,
+        service: &str,
+        name: &str,
+    ) -> Option<(&Site, GuestCommand, Visibility)> {
+        let site = self.named(service)?;
+        let command = site.command(&self.table, name)?;
+        let visibility = self.table.policy(command).visibility;
+        (visibility >= Visibility::Public).then_some((site, command, visibility))
+    }
+
+    /// Whether a call certainly writes nothing.
+    pub(crate) fn is_read(&self, command: GuestCommand) -> bool {
+        let kind = self.table.spec(command).map(|spec| spec.kind);
+        matches!(kind, Some(CommandKind::Read | CommandKind::Coverage))
     }
 
     /// Describes a clash that `service` would have with another service, if it had this mount and
@@ -187,6 +206,16 @@ impl Site {
     /// The declarations of the version that clients get.
     pub fn manifest(&self) -> &Manifest {
         self.guest.manifest()
+    }
+
+    /// Its OpenAPI document.
+    pub fn describe(&self) -> serde_json::Value {
+        let service = &self.service;
+        crate::openapi::describe(
+            service.name(),
+            &self.guest,
+            (&self.mount, service.is_strong()),
+        )
     }
 
     /// The command or procedure of this name, whatever its visibility.

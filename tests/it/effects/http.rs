@@ -108,7 +108,7 @@ fn retried_dead_letter_is_not_sent_to_a_url_that_was_removed_from_the_allowlist(
     node.must(&retry);
     assert_eq!(
         await_dead_letters(node, 1)[0]["error"],
-        "the URL is no longer on the service's HTTP allowlist"
+        "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`"
     );
 
     node.must(&["service", "set", "courier", "--allow-http", &url]);

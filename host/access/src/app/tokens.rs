@@ -46,6 +46,8 @@ pub struct Verified {
     pub subject: String,
     /// All claims, as a JSON object.
     pub claims: String,
+    /// The `exp` claim, in milliseconds.
+    pub expires_ms: u64,
 }
 
 /// What a token must say to be valid.
@@ -221,6 +223,8 @@ fn verify(
     }
     Ok(Verified {
         subject: subject.to_owned(),
+        #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
+        expires_ms: (ends * 1000.0).ceil() as u64,
         claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
     })
 }

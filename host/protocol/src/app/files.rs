@@ -10,12 +10,10 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::pattern::{RESERVED, is_plain};
+use super::sections::{self, Section};
 
 /// The name of a file's section is this prefix and the file's path.
 const SECTION_PREFIX: &str = "vnode-file:";
-const CUSTOM_SECTION: u8 = 0;
-/// The length of a component's magic number and version.
-const PREAMBLE_BYTES: usize = 8;
 const FILES_MAX: usize = 10_000;
 
 /// One file.
@@ -79,15 +77,8 @@ impl Files {
     /// # Errors
     /// See [`Files::insert`].
     pub fn insert_appended(&mut self, component: &[u8]) -> Result<(), String> {
-        let mut rest = component.get(PREAMBLE_BYTES..).unwrap_or_default();
-        while let Some((&kind, after_kind)) = rest.split_first()
-            && let Some((section, next)) = sized(after_kind)
-        {
-            rest = next;
-            if kind == CUSTOM_SECTION
-                && let Some((name, content)) = sized(section)
-                && let Some(path) = name.strip_prefix(SECTION_PREFIX.as_bytes())
-            {
+        for (name, content) in sections::of(component).filter_map(Section::custom) {
+            if let Some(path) = name.strip_prefix(SECTION_PREFIX.as_bytes()) {
                 let path = String::from_utf8_lossy(path);
                 self.insert(&path, Bytes::copy_from_slice(content))?;
             }
@@ -98,32 +89,7 @@ impl Files {
 
 /// Appends a file to a component.
 pub fn append(component: &mut Vec<u8>, path: &str, content: &[u8]) {
-    let mut section = Vec::new();
-    put_size(&mut section, SECTION_PREFIX.len() + path.len());
-    section.extend([SECTION_PREFIX.as_bytes(), path.as_bytes(), content].concat());
-    component.push(CUSTOM_SECTION);
-    put_size(component, section.len());
-    component.extend(section);
-}
-
-/// Writes an unsigned LEB128 number.
-fn put_size(out: &mut Vec<u8>, mut size: usize) {
-    loop {
-        let low = u8::try_from(size & 0x7f).unwrap_or_default();
-        size >>= 7;
-        out.push(if size == 0 { low } else { low | 0x80 });
-        if size == 0 {
-            return;
-        }
-    }
-}
-
-/// Splits off the bytes whose number precedes them as an unsigned LEB128 of up to 32 bits.
-fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let last = bytes.iter().take(5).position(|byte| byte & 0x80 == 0)?;
-    let (digits, rest) = bytes.split_at_checked(last + 1)?;
-    let size = (digits.iter().rev()).fold(0, |size, byte| size << 7 | u64::from(byte & 0x7f));
-    rest.split_at_checked(usize::try_from(size).ok()?)
+    sections::append(component, &format!("{SECTION_PREFIX}{path}"), content);
 }
 
 #[cfg(test)]

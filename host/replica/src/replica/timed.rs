@@ -12,7 +12,7 @@ use crate::tasks::{
     self, Agenda, Cause, Census, CleanupStep, Deferred, HoldStep, Kind, Listing, Publication,
     Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
 };
-use crate::{ExpirySchedule, ReplicaError};
+use crate::{ExpirySchedule, ReplicaError, Watcher};
 
 impl Replica {
     fn task_writer(&mut self) -> TaskWriter<'_> {
@@ -96,6 +96,33 @@ impl Replica {
         ticket: &Ticket,
     ) -> Result<Option<Receipt>, ReplicaError> {
         tasks::earlier_receipt(&mut self.rows, hash, ticket)
+    }
+
+    /// Like [`earlier_receipt`](Self::earlier_receipt), for the call of a workflow.
+    #[doc(hidden)]
+    pub fn earlier_reply(
+        &mut self,
+        hash: u64,
+        ticket: &Ticket,
+    ) -> Result<Option<Result<Vec<u8>, String>>, ReplicaError> {
+        tasks::earlier_receipt(&mut self.rows, hash, ticket)
+    }
+
+    /// Like [`stage_receipt`](Self::stage_receipt), for the call of a workflow.
+    #[doc(hidden)]
+    pub fn stage_reply(
+        &mut self,
+        (hash, ticket): (u64, &Ticket),
+        reply: &Result<Vec<u8>, String>,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        tasks::stage_receipt(&mut self.rows, (hash, ticket), reply, now_ms)
+    }
+
+    /// Whether a backup in progress needs this task to stay, although it has been delivered.
+    #[doc(hidden)]
+    pub fn must_keep(&mut self, task: TaskId) -> Result<bool, ReplicaError> {
+        Ok(task.kind == Kind::Message && tasks::keeps_delivered(&mut self.rows, task.hash)?)
     }
 
     /// See [`NodeState::is_stale`](tasks::NodeState::is_stale).
@@ -233,8 +260,14 @@ impl Replica {
     /// Registers a one-shot watch on the tag with this hash. Its next change is reported to the
     /// [`Agenda`].
     pub fn watch(&mut self, hash: u64) {
+        self.watch_for(hash, Watcher::EVERY);
+    }
+
+    /// Like [`watch`](Self::watch), on behalf of one node.
+    #[doc(hidden)]
+    pub fn watch_for(&mut self, hash: u64, watcher: Watcher) {
         if !self.is_dry_run() {
-            self.indexes.watch(hash);
+            self.indexes.watch(hash, watcher);
         }
     }
 

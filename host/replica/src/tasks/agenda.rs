@@ -12,6 +12,7 @@ use vnode_ring::PartitionId;
 
 use super::census::Tally;
 use super::{Backlog, Census, Kind};
+use crate::Watcher;
 
 /// What a replica must know about its node to accept a message, a publication or a backup.
 #[doc(hidden)]
@@ -36,7 +37,7 @@ pub struct Agenda {
     backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
     tallies: Mutex<BTreeMap<PartitionId, Tally>>,
     stores_identities: AtomicBool,
-    changed: Mutex<Vec<u64>>,
+    changed: Mutex<Vec<(u64, Watcher)>>,
     has_changed: Notify,
     /// The ranges that have had no [records](super::cleanup) since their last cleanup began.
     clean: Mutex<BTreeSet<PartitionId>>,
@@ -119,14 +120,21 @@ impl Agenda {
         self.stores_identities.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_changed(&self, hash: u64) {
-        self.changed.lock().push(hash);
+    pub(crate) fn note_changed(&self, hash: u64, watchers: &[Watcher]) {
+        let changes = watchers.iter().map(|watcher| (hash, *watcher));
+        self.changed.lock().extend(changes);
         self.has_changed.notify_one();
     }
 
     /// Waits until a tag on which a command is blocked has changed. Returns the hashes of all such
     /// tags.
     pub async fn changed_tags(&self) -> Vec<u64> {
+        Vec::from_iter(self.changes().await.into_iter().map(|(hash, _)| hash))
+    }
+
+    /// Like [`changed_tags`](Self::changed_tags), with the node that watches each tag.
+    #[doc(hidden)]
+    pub async fn changes(&self) -> Vec<(u64, Watcher)> {
         self.has_changed.notified().await;
         mem::take(&mut self.changed.lock())
     }

@@ -11,11 +11,13 @@
 
 use std::collections::BTreeMap;
 
+use bincode::{Decode, Encode};
+
 use super::{Kind, TaskId, digest};
 
 /// The identity of the task that triggered a command.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Cause(pub u64);
 
 impl Cause {

@@ -92,7 +92,7 @@ pub(super) fn is_held(
 
 /// Whether a backup in progress requires this tag's delivered messages to be kept instead of
 /// deleted.
-pub(super) fn keeps_delivered(store: &mut RowStore, hash: u64) -> Result<bool, ReplicaError> {
+pub(crate) fn keeps_delivered(store: &mut RowStore, hash: u64) -> Result<bool, ReplicaError> {
     let holds = holds(store, store.ring_size().range_of(hash))?;
     Ok(holds.iter().any(|hold| hold.keeps_delivered))
 }

@@ -51,7 +51,7 @@ impl Ticket {
     ///
     /// If `last` was rejected, earlier attempts that arrive late are rejected too. So a message is
     /// never applied after its sender has given up on it.
-    fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
+    fn after<T>(&self, last: &Ticket, receipt: Result<T, String>) -> Option<Result<T, String>> {
         let is_same = self.nonce == last.nonce;
         match self.seq.cmp(&last.seq) {
             // The message was already applied. It is matched by nonce, because a retried dead
@@ -71,21 +71,23 @@ impl Ticket {
 /// Returns the result to send for a delivery attempt that must not run: the stored result for a
 /// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt has to
 /// run. `hash` is the hash of the receiver's tag.
-pub(crate) fn earlier_receipt(
+///
+/// `T` is `()` for a message, and the reply for the call of a workflow.
+pub(crate) fn earlier_receipt<T: Decode<()>>(
     store: &mut RowStore,
     hash: u64,
     ticket: &Ticket,
-) -> Result<Option<Receipt>, ReplicaError> {
+) -> Result<Option<Result<T, String>>, ReplicaError> {
     let key = &ticket.key();
     let last = store.get_internal(RowKey { hash, key })?.and_then(decode);
     Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
 }
 
 /// Stages the result of a delivery attempt.
-pub(crate) fn stage_receipt(
+pub(crate) fn stage_receipt<T: Encode>(
     store: &mut RowStore,
     (hash, ticket): (u64, &Ticket),
-    receipt: &Receipt,
+    receipt: &Result<T, String>,
     now_ms: u64,
 ) -> Result<(), ReplicaError> {
     if !store.is_strong() {

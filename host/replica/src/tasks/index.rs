@@ -111,7 +111,7 @@ impl TaskQueues {
         std::mem::swap(&mut self.ranges, &mut other.ranges);
     }
 
-    pub(crate) fn agenda(&self) -> &Agenda {
+    pub(crate) fn agenda(&self) -> &Arc<Agenda> {
         &self.agenda
     }
 

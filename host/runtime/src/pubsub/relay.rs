@@ -1,14 +1,18 @@
 //! Sends this node's pub/sub messages and change notifications to the other members, in order. Each
 //! member has its own queue, and is asked which channels its subscribers cannot keep up with.
+//!
+//! Live queries rely on every change notification. A member that may have missed one is therefore
+//! told to run all its queries again, until it confirms that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use vnode_replica::Watcher;
 use vnode_ring::NodeName;
 
 use super::queue::Queue;
@@ -21,15 +25,32 @@ use crate::peer::rpc::{Rpc, call_optional};
 const CHECK_AFTER_BYTES: usize = 1024 * 1024;
 const RECHECK_EVERY: Duration = Duration::from_millis(20);
 const CHECK_WITHIN: Duration = Duration::from_secs(1);
+/// The interval at which a peer is told that it has missed a change.
+const REPAIR_EVERY: Duration = Duration::from_millis(250);
 
 /// Another member, as a receiver of this node's notices.
 pub(super) struct Peer {
-    pub(super) queue: Queue<Notice>,
+    pub(super) watcher: Watcher,
+    queue: Queue<Notice>,
+    /// Whether it may have missed a change. That is so at first, because it may have registered
+    /// with an earlier process of this node.
+    has_missed: AtomicBool,
     /// The channels that were congested on the peer when it was last asked.
     congested: Mutex<BTreeSet<Channel>>,
 }
 
 impl Peer {
+    /// Queues a notice. Returns false if there is no room.
+    pub(super) fn push(&self, notice: &Notice) -> bool {
+        let is_queued = self
+            .queue
+            .push(notice.clone(), notice.size(), Instant::now());
+        if !is_queued && matches!(notice, Notice::Changed(_)) {
+            self.has_missed.store(true, Ordering::Relaxed);
+        }
+        is_queued
+    }
+
     pub(super) fn is_congested(&self, channel: &[u8]) -> bool {
         self.congested.lock().contains(channel) || self.queue.is_congested(channel, Instant::now())
     }
@@ -51,7 +72,9 @@ pub async fn run(runtime: Arc<Runtime>) {
             for node in view.nodes().iter().filter(|node| is_peer(node)) {
                 senders.entry(node.clone()).or_insert_with(|| {
                     let peer = Arc::new(Peer {
+                        watcher: Watcher::of(node),
                         queue: Queue::new(&runtime.pubsub.behind),
+                        has_missed: AtomicBool::new(true),
                         congested: Mutex::default(),
                     });
                     queues.insert(node.clone(), Arc::clone(&peer));
@@ -60,6 +83,8 @@ pub async fn run(runtime: Arc<Runtime>) {
             }
         }
         while tasks.try_join_next().is_some() {}
+        // A tag may have a new primary, and a query new code or new rules.
+        runtime.pubsub.recheck_queries();
         if views.changed().await.is_err() {
             return;
         }
@@ -69,17 +94,25 @@ pub async fn run(runtime: Arc<Runtime>) {
 async fn serve(runtime: Arc<Runtime>, node: NodeName, peer: Arc<Peer>) {
     // The channels to ask about next, and the bytes that were sent since the last question.
     let (mut channels, mut sent_bytes) = (BTreeSet::new(), 0);
-    let mut recheck_at = None;
+    let (mut recheck_at, mut repair_at) = (None, Instant::now());
     loop {
         tokio::select! {
             biased;
+            () = sleep_until(repair_at), if peer.has_missed.load(Ordering::Relaxed) => {
+                repair(&runtime, &node, &peer).await;
+                repair_at = Instant::now() + REPAIR_EVERY;
+                continue;
+            }
             () = sleep_until(recheck_at.unwrap_or_else(Instant::now)), if recheck_at.is_some() => {}
             notices = peer.queue.next_batch() => {
                 for (bytes, channel) in notices.iter().map(Notice::size) {
                     channels.extend(channel.cloned());
                     sent_bytes += channel.map_or(0, |_| bytes);
                 }
-                send(&runtime, &node, notices).await;
+                let has_change = notices.iter().any(|one| matches!(one, Notice::Changed(_)));
+                if !send(&runtime, &node, notices).await && has_change {
+                    peer.has_missed.store(true, Ordering::Relaxed);
+                }
                 if sent_bytes < CHECK_AFTER_BYTES {
                     continue;
                 }
@@ -91,11 +124,23 @@ async fn serve(runtime: Arc<Runtime>, node: NodeName, peer: Arc<Peer>) {
     }
 }
 
-async fn send(runtime: &Runtime, node: &NodeName, notices: Vec<Notice>) {
+/// Returns whether the notices have arrived.
+async fn send(runtime: &Runtime, node: &NodeName, notices: Vec<Notice>) -> bool {
     let (count, rpc) = (notices.len() as u64, Rpc::Notices(notices));
-    if runtime.view().is_up(node) && call_optional::<()>(runtime, node, &rpc).await.is_err() {
+    runtime.view().is_up(node) && {
+        let sent = call_optional::<()>(runtime, node, &rpc).await;
         let lost = &runtime.pubsub.lost_notices;
-        lost.fetch_add(count, Ordering::Relaxed);
+        sent.inspect_err(|_| _ = lost.fetch_add(count, Ordering::Relaxed))
+            .is_ok()
+    }
+}
+
+async fn repair(runtime: &Runtime, node: &NodeName, peer: &Peer) {
+    if runtime.view().is_up(node) && peer.has_missed.swap(false, Ordering::Relaxed) {
+        let told = Extension::MissedChanges
+            .call::<()>(runtime, node, CHECK_WITHIN)
+            .await;
+        peer.has_missed.fetch_or(told.is_err(), Ordering::Relaxed);
     }
 }
 

@@ -256,6 +256,7 @@ async fn run_procedure(
         address: None,
         token: call.token,
         executor: call.client.executor,
+        liveness: procedure::Liveness::None,
     };
     match procedure::run(runtime, invoke).await? {
         procedure::Outcome::Reply(reply) => Ok(Reply::Whole(reply)),

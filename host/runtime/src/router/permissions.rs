@@ -1,6 +1,8 @@
 //! Which role a guest's command needs, and on which resources.
 
 use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
 use vnode_access::{Caller, Forbidden, Resource, Role};
 use vnode_protocol::resp::catalog::GuestCommand;
 
@@ -60,4 +62,29 @@ pub(crate) fn check_guest<'a>(
         }),
         None => authorize(role, whole),
     }
+}
+
+/// Refuses a call from a procedure or a workflow of `own` to `other`, if the cluster has users and
+/// no admin has allowed it.
+pub(crate) fn check_callable(
+    runtime: &Runtime,
+    own: &Service,
+    other: &Service,
+) -> Result<(), Failure> {
+    let is_allowed = || {
+        let view = runtime.view();
+        let callable = view.map().web_settings(own.name()).map(|web| &web.callable);
+        callable.is_some_and(|all| all.contains(&other.name().to_ascii_lowercase()))
+    };
+    if own.index == other.index || !runtime.access.is_on() || is_allowed() {
+        return Ok(());
+    }
+    let (own, name) = (own.name(), other.name());
+    Err(Failure::Refused {
+        code: "NOPERM".into(),
+        message: format!(
+            "{own} may not call {name}; an admin can allow it with `host service set {own} \
+             --may-call {name}`"
+        ),
+    })
 }

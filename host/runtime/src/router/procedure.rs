@@ -4,6 +4,7 @@
 mod calls;
 mod idempotency;
 mod keys;
+mod query;
 mod stepper;
 
 use std::net::IpAddr;
@@ -24,6 +25,7 @@ use vnode_wasm::app::{Call, Context, Invocation, Step};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
 use self::calls::Calls;
+pub use self::query::QueryRun;
 use self::stepper::Stepper;
 use crate::Runtime;
 use crate::observe::overloads::Cause;
@@ -54,6 +56,19 @@ pub struct Invoke {
     pub token: Option<Token>,
     /// The executor that the calling task runs on, if any.
     pub executor: Option<usize>,
+    /// What it has to do with live queries.
+    pub liveness: Liveness,
+}
+
+/// What a call has to do with live queries.
+#[derive(Clone)]
+pub enum Liveness {
+    /// Nothing.
+    None,
+    /// Its client watches queries on this node, which must see its writes when it returns.
+    Watched,
+    /// It is the run of a query.
+    Query(Arc<QueryRun>),
 }
 
 /// The result of a procedure.
@@ -69,8 +84,14 @@ pub enum Outcome {
 pub async fn serve(runtime: &Arc<Runtime>, invoke: Invoke) -> Outcome {
     let (_guard, target) = (runtime.router.begin_call(), invoke.target);
     let is_procedure = runtime.registry.command_table().is_procedure(target);
-    let outcome = run(runtime, invoke).await;
-    let outcome = outcome.unwrap_or_else(|failure| Outcome::Reply(reply::encode(&failure)));
+    let liveness = invoke.liveness.clone();
+    let outcome = run(runtime, invoke).await.unwrap_or_else(|failure| {
+        let error = reply::encode(&failure);
+        if let Liveness::Query(query) = liveness {
+            query.note_failure(&error);
+        }
+        Outcome::Reply(error)
+    });
     if is_procedure {
         runtime
             .registry
@@ -134,7 +155,7 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         service,
         &context,
         (invoke.address, invoke.executor),
-        invoke.token.is_some(),
+        (invoke.token.is_some(), &invoke.liveness),
     );
     let Some(version) = table.procedure_version(target) else {
         let Input::Args(args) = invoke.input else {
@@ -176,6 +197,9 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         log: Arc::new(log),
     };
     let outcome = procedure.finish(&mut calls).await;
+    if let Liveness::Query(query) = &invoke.liveness {
+        query.note_personal(procedure.serving.is_personal());
+    }
     count(
         &version,
         (invoke.executor, number),

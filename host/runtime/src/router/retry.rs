@@ -26,6 +26,16 @@ pub(crate) fn invites_retry(reply: &[u8]) -> bool {
     is_retried(reply) || reply.starts_with(b"-BUSY ")
 }
 
+/// Whether a command got no answer. One that used up its own time would only do so again.
+pub(crate) fn is_lost(reply: &[u8]) -> bool {
+    reply.starts_with(b"-TIMEOUT ") && !reply.starts_with(b"-TIMEOUT guest exceeded")
+}
+
+/// Whether a read has failed because of the cluster's state, and may succeed later.
+pub(crate) fn is_unanswered(reply: &[u8]) -> bool {
+    invites_retry(reply) || is_lost(reply) || reply.starts_with(b"-NOTACTIVE ")
+}
+
 /// Returns a `TIMEOUT` error to send in place of `reply`, if `reply` would cause a retry that could
 /// apply the command twice.
 pub(crate) fn correct(kind: CommandKind, reply: &[u8]) -> Option<Vec<u8>> {

@@ -11,9 +11,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, timeout_of_wait};
+use vnode::origin::{Origin, Trigger, timeout_of_wait};
 use vnode::request::Consistency;
+use vnode_cluster::FeatureLevel;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_replica::Watcher;
 use vnode_ring::strong::encode;
 
 use super::{reply, retry};
@@ -38,7 +40,11 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     has_left: impl Fn() -> bool,
 ) -> Vec<u8> {
     let begun = Instant::now();
-    let as_waiter = Origin::Waiter.words(words.args()).sent_by(words.caller());
+    let as_waiter = match runtime.cluster.feature_level() >= FeatureLevel::V3 {
+        true => Trigger::Waiter(Watcher::of(runtime.view().me())).words(words.args()),
+        false => Origin::Waiter.words(words.args()),
+    };
+    let as_waiter = as_waiter.sent_by(words.caller());
     // Subscribe before the first run, so that no later change is missed.
     let mut waiter = runtime.pubsub.watch_tags(identity, hashes);
     let mut views = runtime.router.views();

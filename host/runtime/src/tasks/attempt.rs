@@ -7,11 +7,10 @@ use vnode::request::Work;
 use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
-use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket};
+use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
 use vnode_ring::strong::encode;
 
-use super::secrets;
-use super::{cleanup, http, is_paused, request, stream_of};
+use super::{cleanup, http, is_paused, request, step, stream_of};
 use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit_at};
@@ -32,7 +31,7 @@ pub(super) struct Taken {
 }
 
 /// Why an attempt has not succeeded.
-enum Failed {
+pub(super) enum Failed {
     /// The task itself, its command or its HTTP endpoint caused the failure.
     Rejected(String),
     /// The endpoint failed, and requested this many milliseconds of delay before the next attempt.
@@ -64,9 +63,7 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
         let failed = Settlement::Failed(why, Some(attempts_max));
         (TaskOutcome::Rejected, Some(failed), delay_ms)
     };
-    // On a repeat attempt, HTTP 409 may mean that an earlier attempt is still running, so it is
-    // retried. On the last attempt, a 409 is final.
-    let attempted = attempt(runtime, service, taken, is_repeat && !is_last).await;
+    let attempted = attempt(runtime, service, taken, (is_repeat, is_last)).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => {
@@ -91,7 +88,7 @@ async fn attempt(
     runtime: &Runtime,
     service: &Service,
     taken: &Taken,
-    retries_conflict: bool,
+    (is_repeat, is_last): (bool, bool),
 ) -> Result<Option<Settlement>, Failed> {
     if is_paused(runtime, service) {
         return Err(Failure::NotActive("the service's effects are paused".into()).into());
@@ -100,83 +97,102 @@ async fn attempt(
     let id = version.id;
     let complete = async |run: &Invocation| {
         let words = Origin::Task(*version).words(args_of(run));
-        let invoked = invoke(
-            runtime,
-            service,
-            run,
-            (words, id.hash),
-            runtime.clock.now_ms(),
-        )
-        .await;
-        invoked.map(|()| None)
+        let now_ms = runtime.clock.now_ms();
+        let reply = invoke(runtime, service, run, (words, id.hash), now_ms).await?;
+        receipt_of(&reply)?.map(|()| None).map_err(Failed::Rejected)
     };
+    if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
+        return complete(&ended).await;
+    }
     match &task.action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
-            let receiver = receiver(runtime, to)?;
-            let stream = stream_of(runtime, service, (id.hash, id.queue));
-            let ticket = task.is_sequenced.then_some(Ticket {
-                stream,
-                seq: id.seq,
-                nonce: id.nonce,
-                attempt: task.attempts,
-            });
-            let key = run.args.first().map_or(&[][..], Vec::as_slice);
-            let origin = Origin::Message(ticket);
-            let words = match taken
-                .identity
-                .map(|identity| Cause::of_message(stream, identity))
-            {
+            let (ticket, cause) = taken.ticket(runtime, service);
+            let origin = Origin::Message(task.is_sequenced.then_some(ticket));
+            let words = match cause {
                 Some(cause) => origin.caused_words(cause, args_of(run)),
                 None => origin.words(args_of(run)),
             };
-            let to = (words, receiver.placement.hash_of(key));
-            let now_ms = runtime.clock.now_ms();
-            if cleanup::is_stale(runtime, receiver, (taken.at_ms, now_ms)) {
-                return Err(Failure::NotActive("the delivery attempt is too old".into()).into());
-            }
-            invoke(runtime, receiver, run, to, now_ms).await?;
+            let (receiver, key) = (receiver(runtime, to)?, args_of(run).next());
+            let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
+            let reply = invoke(
+                runtime,
+                receiver,
+                run,
+                to,
+                taken.sent_at(runtime, receiver)?,
+            )
+            .await?;
+            receipt_of(&reply)?.map_err(Failed::Rejected)?;
             Ok(Some(Settlement::Succeeded))
         }
         Action::Http {
             request,
             on_response,
         } => {
-            if !service.settings().endpoints.allows(&request.url) {
-                return Err(Failed::Rejected(
-                    "the URL is no longer on the service's HTTP allowlist".into(),
-                ));
-            }
             let stream = stream_of(runtime, service, (id.hash, id.queue));
             let key = format!("{stream:016x}{:016x}", id.nonce);
-            let request = secrets::fill_in(runtime.view().map(), service.name(), request.clone());
-            let request = request.map_err(Failed::Rejected)?;
-            let response = http::send(request, key, runtime.clock.now_ms()).await;
-            let response = response.map_err(Failed::Rejected)?;
-            let status = response.status;
-            let is_final = !(http::is_transient(status) || status == 409 && retries_conflict);
-            match on_response {
-                Some(run) if is_final => {
-                    let mut run = run.clone();
-                    run.args
-                        .extend([status.to_string().into_bytes(), response.body]);
-                    complete(&run).await
+            let response = http::send(runtime, service, request, key).await;
+            let reports_failure = is_last && id.queue != named::queue_of_url(&request.url);
+            // On the last attempt, a 409 is final.
+            let is_final =
+                |status| reports_failure || !http::is_transient(status, is_repeat && !is_last);
+            let (run, status, body) = match (on_response, response) {
+                (Some(run), Ok(response)) if is_final(response.status) => {
+                    (run, response.status, response.body)
                 }
-                None if (200..300).contains(&status) => Ok(Some(Settlement::Succeeded)),
-                _ => Err(Failed::Postponed(
-                    format!("the endpoint returned HTTP {status}"),
-                    response.retry_after_ms,
-                )),
-            }
+                (Some(run), Err(why)) if reports_failure => (run, 0, why.into_bytes()),
+                (None, Ok(response)) if (200..300).contains(&response.status) => {
+                    return Ok(Some(Settlement::Succeeded));
+                }
+                (_, Ok(response)) => {
+                    return Err(Failed::Postponed(
+                        response.failure(),
+                        response.retry_after_ms,
+                    ));
+                }
+                (_, Err(why)) => return Err(Failed::Rejected(why)),
+            };
+            let mut run = run.clone();
+            run.args.extend([status.to_string().into_bytes(), body]);
+            complete(&run).await
         }
     }
 }
 
-fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> {
+impl Taken {
+    /// Identifies this attempt to deliver a message of `sender`, and the tasks that it causes.
+    pub(super) fn ticket(&self, runtime: &Runtime, sender: &Service) -> (Ticket, Option<Cause>) {
+        let id = self.stored.version.id;
+        let stream = stream_of(runtime, sender, (id.hash, id.queue));
+        let ticket = Ticket {
+            stream,
+            seq: id.seq,
+            nonce: id.nonce,
+            attempt: self.stored.task.attempts,
+        };
+        (
+            ticket,
+            self.identity
+                .map(|identity| Cause::of_message(stream, identity)),
+        )
+    }
+
+    /// The time at which a message is sent, unless its receipt could have been removed by then.
+    pub(super) fn sent_at(&self, runtime: &Runtime, receiver: &Service) -> Result<u64, Failure> {
+        let now_ms = runtime.clock.now_ms();
+        match cleanup::is_stale(runtime, receiver, (self.at_ms, now_ms)) {
+            true => Err(Failure::NotActive("the delivery attempt is too old".into())),
+            false => Ok(now_ms),
+        }
+    }
+}
+
+pub(super) fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> + Clone {
     run.args.iter().map(Vec::as_slice)
 }
 
-fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {
+pub(super) fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {
     let view = runtime.view();
     let services = view.map().services();
     let mut hosted = services.hosted().into_iter().map(|(known, _)| known);
@@ -187,15 +203,15 @@ fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed>
     service.ok_or_else(|| Failure::NotActive(format!("this node has not loaded {name} yet")).into())
 }
 
-/// Runs a task's command. The command is rejected unless it is a write and the tag of its key
-/// hashes to `hash`.
-async fn invoke(
+/// Runs a task's command, and returns its reply. The command is rejected unless it is a write and
+/// the tag of its key hashes to `hash`.
+pub(super) async fn invoke(
     runtime: &Runtime,
     service: &Service,
     run: &Invocation,
     (words, hash): (CommandArgs, u64),
     now_ms: u64,
-) -> Result<(), Failed> {
+) -> Result<Vec<u8>, Failed> {
     let name = format!("{}.{}", service.name(), run.command);
     let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
     let commands = runtime.registry.command_table();
@@ -229,6 +245,5 @@ async fn invoke(
         consistency: runtime.registry.consistency(&commands, target),
         is_traced: false,
     };
-    let reply = submit_at(runtime, (None, now_ms), submission, true).await?;
-    receipt_of(&reply)?.map_err(Failed::Rejected)
+    Ok(submit_at(runtime, (None, now_ms), submission, true).await?)
 }

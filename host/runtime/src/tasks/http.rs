@@ -6,8 +6,11 @@ use ureq::Agent;
 use ureq::http::header::{DATE, RETRY_AFTER};
 use ureq::http::{HeaderMap, Request};
 use ureq::tls::TlsConfig;
+use vnode::service::Service;
 use vnode_replica::tasks::HttpRequest;
 
+use super::secrets;
+use crate::Runtime;
 use crate::blocking::run_on_own_thread;
 
 /// Timeout for a request and its whole response.
@@ -23,16 +26,33 @@ pub(super) struct Response {
     pub(super) retry_after_ms: u64,
 }
 
-/// Whether a request with this response status should be retried.
-pub(super) fn is_transient(status: u16) -> bool {
-    matches!(status, 408 | 429 | 500..)
+impl Response {
+    /// Describes the response as the failure of an attempt.
+    pub(super) fn failure(&self) -> String {
+        format!("the endpoint returned HTTP {}", self.status)
+    }
 }
 
+/// Whether a request with this response status should be retried. The answer 409 to a repeat may
+/// mean that an earlier attempt is still running.
+pub(super) fn is_transient(status: u16, is_repeat: bool) -> bool {
+    matches!(status, 408 | 429 | 500..) || status == 409 && is_repeat
+}
+
+/// Sends a request of `service`, if its operator allows that.
 pub(super) async fn send(
-    request: HttpRequest,
+    runtime: &Runtime,
+    service: &Service,
+    request: &HttpRequest,
     idempotency_key: String,
-    now_ms: u64,
 ) -> Result<Response, String> {
+    if !service.settings().endpoints.allows(&request.url) {
+        let why =
+            "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`";
+        return Err(why.into());
+    }
+    let request = secrets::fill_in(runtime.view().map(), service.name(), request.clone())?;
+    let now_ms = runtime.clock.now_ms();
     let exchange = move || exchange(request, &idempotency_key, now_ms);
     let sent = run_on_own_thread(("http-request", None), exchange).await;
     let response = sent.map_err(|error| error.to_string())?;

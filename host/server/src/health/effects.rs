@@ -4,11 +4,12 @@ use vnode_api::text::count;
 use vnode_ring::View;
 use vnode_runtime::Runtime;
 use vnode_runtime::tasks::census;
+use vnode_workflow::tasks::count_stuck;
 
 use super::Problem;
 
-/// Reports dead letters, and pending tasks that call a command which no longer exists. Only the
-/// ranges that this node leads are counted.
+/// Reports dead letters, stuck workflows, and pending tasks that call a command which no longer
+/// exists. Only the ranges that this node leads are counted.
 pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in runtime.services() {
@@ -25,6 +26,14 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
                     tasks"
             );
             problems.push(Problem::new("dead_letters", text, hint).about(name));
+        }
+        if let stuck @ 1.. = count_stuck(&census) {
+            let text = format!("{} of {name} cannot continue", count(stuck, "workflow"));
+            let hint = format!(
+                "`host workflow list {name} --state stuck` says why; they continue once a version \
+                 that can replay them is deployed"
+            );
+            problems.push(Problem::new("workflows_stuck", text, hint).about(name));
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {
             let hint = format!(

@@ -44,6 +44,7 @@ const FILES: &[(&str, &str)] = embed![
     "upload.js",
     "widgets.css",
     "widgets.js",
+    "workflows.js",
     "vendor/uPlot.LICENSE",
     "vendor/uPlot.iife.min.js",
     "vendor/uPlot.min.css",

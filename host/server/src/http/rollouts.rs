@@ -26,13 +26,14 @@ use vnode_ring::{
 use vnode_rollout::driver::nodes;
 use vnode_runtime::tasks::census;
 use vnode_wasm::Guest;
+use vnode_workflow::commands::Command;
 
 use super::access::Identity;
 use super::backups::leases::require_unleased;
 use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::problem::Problem;
-use super::{Node, services};
+use super::{Node, services, workflows};
 use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
@@ -90,6 +91,11 @@ pub(super) async fn start_rollout(
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; these tasks would become dead letters");
         changes.needs_force.extend(stranded.iter().map(why));
+    }
+    if query.plan || !query.force {
+        changes
+            .needs_force
+            .extend(workflows::divergences(&node, &service, &guest).await);
     }
     let terms = terms(&node, &service, &query, &guest)?;
     let (from, to) = (from.guest.release(), guest.release());
@@ -223,7 +229,15 @@ fn expected(commands: &str, guest: &Guest) -> Result<Expected, Problem> {
         _ => {}
     }
     let names = commands.split(',').map(|name| name.trim().to_uppercase());
-    let names: BTreeSet<String> = names.collect();
+    let mut names: BTreeSet<String> = names.collect();
+    // Every command that advances a workflow may behave differently with it.
+    if names
+        .iter()
+        .any(|name| guest.manifest().workflows.contains_key(name))
+    {
+        let advancing = Command::ALL.into_iter().filter(|one| one.spec().writes());
+        names.extend(advancing.map(|one| one.name().to_owned()));
+    }
     let unknown = |name: &&String| guest.descriptor().command(name).is_none();
     match names.iter().find(unknown) {
         Some(name) => {

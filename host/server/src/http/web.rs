@@ -38,6 +38,32 @@ pub(super) async fn show_web(State(node): Node) -> Json<Web> {
     })
 }
 
+/// Describe the public calls and routes of a service in OpenAPI
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/openapi.json",
+    tag = "services",
+    params(("service" = String, Path, description = "Name of the service")),
+    responses(
+        (status = 200, description = "An OpenAPI 3.1 document for the web listener", body = Object),
+        (status = 404, description = "The service does not exist, or has nothing for the web listener"),
+    ),
+)]
+pub(super) async fn describe_service(
+    State(node): Node,
+    Path(name): Path<String>,
+) -> Result<Json<serde_json::Value>, Problem> {
+    let (service, listener) = (services::find(&node, &name)?, node.health().web.get());
+    let document = listener.and_then(|one| Some(one.web.sites().named(service.name())?.describe()));
+    document.map(Json).ok_or_else(|| {
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            format!("{} has no public calls or routes", service.name()),
+        )
+        .hint("declare a command, procedure or workflow as public or anonymous")
+    })
+}
+
 /// Change the web settings of a service
 #[utoipa::path(
     patch,

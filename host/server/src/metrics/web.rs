@@ -4,7 +4,7 @@ use std::fmt;
 
 use prometheus_client::encoding::DescriptorEncoder;
 
-use super::family::{counters, gauge, int};
+use super::family::{counter, counters, gauge, int};
 use crate::health::HealthReport;
 
 pub(super) fn encode(health: &HealthReport, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -17,6 +17,25 @@ pub(super) fn encode(health: &HealthReport, encoder: &mut DescriptorEncoder<'_>)
         "web_connections",
         help,
         int(listener.web.connections()),
+    )?;
+    let (watches, queries, runs) = listener.web.live_figures();
+    gauge(
+        encoder,
+        "live_watches",
+        "Number of open watches of live queries",
+        int(watches),
+    )?;
+    gauge(
+        encoder,
+        "live_queries",
+        "Number of distinct live queries",
+        int(queries),
+    )?;
+    counter(
+        encoder,
+        "live_query_runs",
+        "Number of runs of live queries",
+        runs,
     )?;
     let responses = (listener.web.responses()).map(|(class, count)| ([("status", class)], count));
     let help = "Number of responses of the web listener, by the class of their status";

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::Context;
 use serde::Deserialize;
 
+use super::Purpose;
 use crate::cli::language::Language;
 use crate::cli::report::Failure;
 
@@ -23,7 +24,7 @@ struct Pyproject {
     project: Named,
 }
 
-pub(super) fn python(dir: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn python(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     let name = name_in(dir, Language::Python, |text| {
         Ok(toml::from_str::<Pyproject>(text)?.project)
     })?;
@@ -36,19 +37,24 @@ pub(super) fn python(dir: &Path) -> anyhow::Result<PathBuf> {
         );
     }
     let needs = "Python 3.11 or later, with venv";
-    run(dir, "python3", &[PYTHON_SCRIPT], needs)?;
+    run((dir, purpose), "python3", &[PYTHON_SCRIPT], needs)?;
     output(dir, &name)
 }
 
-pub(super) fn typescript(dir: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn typescript(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     let name = name_in(dir, Language::Typescript, |text| {
         Ok(serde_json::from_str(text)?)
     })?;
     let needs = "Node.js, with npm";
     if !dir.join("node_modules").is_dir() {
-        run(dir, "npm", &["install", "--no-audit", "--no-fund"], needs)?;
+        run(
+            (dir, purpose),
+            "npm",
+            &["install", "--no-audit", "--no-fund"],
+            needs,
+        )?;
     }
-    run(dir, "npm", &["run", "build"], needs)?;
+    run((dir, purpose), "npm", &["run", "build"], needs)?;
     output(dir, &name)
 }
 
@@ -69,9 +75,18 @@ fn name_in(
 
 /// Runs a tool in the project. Its output goes to standard error, which keeps `--format json`
 /// clean.
-fn run(dir: &Path, program: &str, args: &[&str], needs: &str) -> anyhow::Result<()> {
+fn run(
+    (dir, purpose): (&Path, Purpose),
+    program: &str,
+    args: &[&str],
+    needs: &str,
+) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.args(args).current_dir(dir).stdout(io::stderr());
+    match purpose {
+        Purpose::Dev => command.env("VNODE_DEV", "1"),
+        Purpose::Release => command.env_remove("VNODE_DEV"),
+    };
     let failure = match command.status() {
         Ok(status) if status.success() => return Ok(()),
         Ok(_) => Failure::new(format!("`{program} {}` failed", args.join(" ")))

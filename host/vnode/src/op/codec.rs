@@ -5,22 +5,26 @@
 //! |---|---|---|
 //! | a command's name | `0xff`, then bincode | an [`Origin`] |
 //! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
+//! | a command's name | `0xfd`, then bincode | a [`Trigger`] |
 //! | a coverage command's name | a space, then text | the user who sent the command |
 //! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
+//! | a reply | `+\n`, then the reply | the read of a live query has not asked who its user is |
 //!
 //! A marker can replace a command's name, because the request also carries the command's number. No
-//! name contains a marker, and no valid RESP reply starts with `+\r`.
+//! name contains a marker, and no valid RESP reply starts with a marker.
 
 use std::sync::Arc;
 
-use vnode_replica::Memo;
 use vnode_replica::tasks::{Cause, Ticket};
+use vnode_replica::{Memo, Watcher};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Changes, RowKey};
 use vnode_wasm::Refusal;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Body, Invocation, Op, Origin, ReplicaRead, ReplicaWrite, Serial, Tasks, Transaction};
+use super::{
+    Body, Invocation, Op, Origin, ReplicaRead, ReplicaWrite, Serial, Tasks, Transaction, Trigger,
+};
 use crate::args::CommandArgs;
 use crate::failure::Failure;
 use crate::request::replies::TagDigest;
@@ -28,8 +32,10 @@ use crate::request::{Held, Request, Work};
 
 const ORIGIN: u8 = 0xff;
 const TRANSACTION: u8 = 0xfe;
+const TRIGGER: u8 = 0xfd;
 const CALLER: char = ' ';
 const WAITS: &[u8] = b"+\r";
+const SHARED: &[u8] = b"+\n";
 
 /// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest) to get the task counts of a range.
 /// Older hosts refuse it.
@@ -137,7 +143,7 @@ impl<'a> Op<'a> {
 #[inline]
 fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     let (body, origin) = match name {
-        [ORIGIN, origin @ ..] => (Body::Command, Some(EncodedOrigin(origin))),
+        [ORIGIN | TRIGGER, ..] => (Body::Command, Some(EncodedOrigin(name))),
         [TRANSACTION, rest @ ..] => (Body::Transaction(EncodedTransaction(rest)), None),
         _ => (Body::Command, None),
     };
@@ -188,20 +194,34 @@ impl Origin {
     }
 }
 
+impl Trigger {
+    /// Builds the argument list of a command with this trigger. Releases before feature level 3 do
+    /// not know its marker.
+    pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+        marked(TRIGGER, &encode(&self), args)
+    }
+}
+
+/// An encoded [`Origin`] or [`Trigger`], with its marker.
 #[derive(Clone, Copy)]
 pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
 
 impl EncodedOrigin<'_> {
-    /// Decodes the origin. For a message with a ticket or an appended cause, also returns the
-    /// [`Cause`] that is recorded with the command's effects.
-    pub(crate) fn decode(self) -> Option<(Origin, Option<Cause>)> {
-        match decode(self.0) {
-            Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
-                Some((origin, Some(Cause::of_message(stream, nonce))))
-            }
-            Some(origin) => Some((origin, None)),
-            None => decode(self.0).map(|(origin, id)| (origin, Some(Cause(id)))),
+    pub(crate) fn decode(self) -> Option<Trigger> {
+        let (marker, encoded) = self.0.split_first()?;
+        if *marker == TRIGGER {
+            return decode(encoded);
         }
+        let plain = decode(encoded).map(|origin| (origin, None));
+        let with_cause = || decode(encoded).map(|(origin, cause)| (origin, Some(cause)));
+        Some(match plain.or_else(with_cause)? {
+            (Origin::Waiter, _) => Trigger::Waiter(Watcher::EVERY),
+            (Origin::Task(task), _) => Trigger::Task(task),
+            (Origin::Message(ticket), cause) => {
+                let of_ticket = |Ticket { stream, nonce, .. }| Cause::of_message(stream, nonce);
+                Trigger::Message(ticket, cause.or_else(|| ticket.map(of_ticket)))
+            }
+        })
     }
 }
 
@@ -245,6 +265,17 @@ pub(crate) fn wait_reply(timeout_ms: u64) -> Vec<u8> {
 pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
     let timeout_ms = reply.strip_prefix(WAITS)?.try_into().ok()?;
     Some(u64::from_le_bytes(timeout_ms))
+}
+
+/// Marks the reply to the read of a live query as the same for every user.
+pub(crate) fn shared_reply(reply: &[u8]) -> Vec<u8> {
+    [SHARED, reply].concat()
+}
+
+/// The reply inside the result of [`shared_reply`].
+#[doc(hidden)]
+pub fn strip_shared(reply: &[u8]) -> Option<&[u8]> {
+    reply.strip_prefix(SHARED)
 }
 
 /// The arguments of a merge request: the rows, followed by their checksum in a bulk transfer.
@@ -324,14 +355,32 @@ mod tests {
 
     #[test]
     fn origin_of_a_message_decodes_with_or_without_an_appended_message_id() {
-        let (origin, words) = (
-            Origin::Message(None),
-            Origin::Message(None).caused_words(Cause(7), [].into_iter()),
-        );
+        let words = Origin::Message(None).caused_words(Cause(7), [].into_iter());
         assert_eq!(words.get(0), [0xff, 2, 0, 7]);
-        assert_eq!(EncodedOrigin(&[2, 0]).decode(), Some((origin, None)));
-        let cause = Some(Cause(7));
-        assert_eq!(EncodedOrigin(&[2, 0, 7]).decode(), Some((origin, cause)));
+        let decoded = |name| EncodedOrigin(name).decode();
+        assert_eq!(decoded(&[0xff, 2, 0]), Some(Trigger::Message(None, None)));
+        assert_eq!(
+            decoded(words.get(0)),
+            Some(Trigger::Message(None, Some(Cause(7))))
+        );
+    }
+
+    #[test]
+    fn triggers_have_a_fixed_encoding() {
+        let ticket = Ticket {
+            stream: 1,
+            seq: 2,
+            nonce: 3,
+            attempt: 4,
+        };
+        for (trigger, name) in [
+            (Trigger::Waiter(Watcher::EVERY), &[0xfd, 0, 0][..]),
+            (Trigger::Step(ticket, Cause(5)), &[0xfd, 3, 1, 2, 3, 4, 5]),
+            (Trigger::Query(Watcher::EVERY), &[0xfd, 4, 0]),
+        ] {
+            assert_eq!(trigger.words([].into_iter()).get(0), name);
+            assert_eq!(EncodedOrigin(name).decode(), Some(trigger));
+        }
     }
 
     #[test]

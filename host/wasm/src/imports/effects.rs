@@ -1,14 +1,41 @@
-//! The host's implementation of the WIT interface `effects`.
+//! The host's implementation of the WIT interfaces `effects` and `outbound`.
 
 use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
 
 use super::contract::effects as wit;
 use super::{Answer, Error};
+use crate::optional_exports::outbound_import;
 use crate::state::VnodeState;
 
 impl From<wit::Invocation> for Invocation {
     fn from(wit::Invocation { command, args }: wit::Invocation) -> Invocation {
         Invocation { command, args }
+    }
+}
+
+impl From<wit::HttpRequest> for HttpRequest {
+    fn from(request: wit::HttpRequest) -> HttpRequest {
+        HttpRequest {
+            method: request.method,
+            url: request.url,
+            headers: request.headers,
+            body: request.body,
+        }
+    }
+}
+
+impl outbound_import::Host for VnodeState {
+    fn start(
+        &mut self,
+        name: Vec<u8>,
+        request: wit::HttpRequest,
+        on_end: wit::Invocation,
+    ) -> Answer<()> {
+        self.answer(|state| state.call_http(Some(&name), request.into(), Some(on_end.into())))
+    }
+
+    fn cancel(&mut self, name: Vec<u8>) -> Answer<()> {
+        self.answer(|state| state.cancel_http(&name))
     }
 }
 
@@ -36,13 +63,7 @@ impl wit::Host for VnodeState {
         request: wit::HttpRequest,
         on_response: Option<wit::Invocation>,
     ) -> Answer<()> {
-        let request = HttpRequest {
-            method: request.method,
-            url: request.url,
-            headers: request.headers,
-            body: request.body,
-        };
-        self.answer(|state| state.call_http(request, on_response.map(Into::into)))
+        self.answer(|state| state.call_http(None, request.into(), on_response.map(Into::into)))
     }
 
     fn publish(&mut self, channel: Vec<u8>, message: Vec<u8>) -> Answer<()> {

@@ -10,6 +10,7 @@ use super::output::Origin;
 use crate::{Guest, GuestLog};
 
 /// The inputs of a procedure besides its arguments. They are the same in every replay.
+#[derive(Clone)]
 pub struct Context {
     /// When the procedure began, in milliseconds since 1970.
     pub now_ms: u64,
@@ -29,7 +30,7 @@ pub(super) struct Procedures {
     pub(super) hash_seed: u64,
     /// The procedure that is running or ran last.
     pub(super) context: Option<Arc<Context>>,
-    round: usize,
+    round: u64,
     is_quiet: bool,
     /// The random numbers of this round, once the guest has asked for one.
     generator: Option<Box<ChaCha12Rng>>,
@@ -49,13 +50,13 @@ impl Procedures {
         }
     }
 
-    pub(super) fn begin_round(&mut self, round: usize, is_quiet: bool) {
+    pub(super) fn begin_round(&mut self, round: u64, is_quiet: bool) {
         (self.round, self.is_quiet, self.generator) = (round, is_quiet, None);
     }
 
     /// The next random number; `None` while the instance starts.
     pub(super) fn random(&mut self) -> Option<u64> {
-        let (seed, round) = (self.context.as_ref()?.seed, self.round as u64);
+        let (seed, round) = (self.context.as_ref()?.seed, self.round);
         let generator = self.generator.get_or_insert_with(|| {
             let mut generator = ChaCha12Rng::from_seed(seed);
             generator.set_stream(round);

@@ -11,8 +11,8 @@ use crate::budget::{self, Budget};
 use crate::wasi::{Stream, WasiState};
 use crate::{Engine, Guest, random};
 
-/// The state of an auxiliary instance, which runs `describe`, `merge`, `migrate` or procedures.
-/// It has no access to rows.
+/// The state of an auxiliary instance, which runs `describe`, `merge`, `migrate`, procedures or
+/// workflows. It has no access to rows.
 pub(crate) struct Scratch {
     allowance: MemoryLimiter,
     output: GuestOutput,
@@ -59,7 +59,7 @@ impl Scratch {
         }
     }
 
-    pub(crate) fn begin_round(&mut self, round: usize, is_quiet: bool) {
+    pub(crate) fn begin_round(&mut self, round: u64, is_quiet: bool) {
         if let Some(procedures) = &mut self.procedures {
             procedures.begin_round(round, is_quiet);
         }

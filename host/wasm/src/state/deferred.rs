@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use vnode_protocol::descriptor::CommandKind;
-use vnode_replica::ReplicaError;
 use vnode_replica::tasks::{
-    Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, digest,
+    Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
 };
+use vnode_replica::{ReplicaError, Watcher};
 use vnode_store::StoreError;
 
 use super::VnodeState;
@@ -100,7 +100,13 @@ impl Deferrals {
     }
 }
 
-fn invocation_bytes(run: &Invocation) -> usize {
+pub(crate) fn request_bytes(request: &HttpRequest) -> usize {
+    let headers = request.headers.iter();
+    let headers: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
+    headers + request.url.len() + request.body.len()
+}
+
+pub(crate) fn invocation_bytes(run: &Invocation) -> usize {
     run.command.len() + run.args.iter().map(|arg| arg.len() + 1).sum::<usize>()
 }
 
@@ -113,7 +119,7 @@ fn check_size(what: &'static str, size: usize, max: usize) -> Result<(), EffectE
 
 /// Parses a URL the same way as the HTTP client, so that a request that can never be sent is not
 /// stored.
-fn check_url(url: &str) -> Result<(), EffectError> {
+pub(crate) fn check_url(url: &str) -> Result<(), EffectError> {
     let why = match url.parse::<http::Uri>() {
         _ if !url.bytes().all(|byte| byte.is_ascii_graphic()) => {
             "a URL must be ASCII without spaces".into()
@@ -126,7 +132,7 @@ fn check_url(url: &str) -> Result<(), EffectError> {
     )))
 }
 
-fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
+pub(crate) fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
     if !METHODS.contains(&request.method.as_str()) {
         let why = format!("the method must be one of {}", METHODS.join(", "));
         return Err(EffectError::Invalid(why));
@@ -224,8 +230,10 @@ impl VnodeState {
         self.enqueue(queue, Action::Message { service, run }, bytes)
     }
 
+    /// Queues a request. One with a `name` replaces the tag's request of that name.
     pub(crate) fn call_http(
         &mut self,
+        name: Option<&[u8]>,
         request: HttpRequest,
         on_response: Option<Invocation>,
     ) -> Result<(), Refusal> {
@@ -234,19 +242,30 @@ impl VnodeState {
             return Err(EffectError::Endpoint(request.url).into());
         }
         check_request(&request)?;
-        let headers = request.headers.iter();
-        let mut bytes = headers.map(|(name, value)| name.len() + value.len()).sum();
-        bytes += request.url.len() + request.body.len();
+        let mut bytes = request_bytes(&request);
         if let Some(run) = &on_response {
             self.check_own(run, 2)?;
             bytes += invocation_bytes(run);
         }
-        let queue = digest(b"url", request.url.as_bytes());
+        let queue = name.map_or_else(|| named::queue_of_url(&request.url), named::queue_of_name);
+        if let Some(name) = name {
+            check_size(
+                "an effect's size (value_bytes_max)",
+                bytes,
+                self.limits().value_bytes_max,
+            )?;
+            self.cancel_http(name)?;
+        }
         let call = Action::Http {
             request,
             on_response,
         };
         self.enqueue(queue, call, bytes)
+    }
+
+    pub(crate) fn cancel_http(&mut self, name: &[u8]) -> Result<(), Refusal> {
+        check_size("a request's name", name.len(), self.limits().key_bytes_max)?;
+        self.defer(named::cancellation(name), name.len())
     }
 
     /// Returns false, and publishes nothing, if the channel's subscribers are too far behind.
@@ -289,9 +308,15 @@ impl VnodeState {
     /// If the command has asked to wait: discards its writes, watches its tags for the next change,
     /// and returns its timeout.
     pub fn begin_wait(&mut self) -> Option<u64> {
+        self.begin_wait_for(Watcher::EVERY)
+    }
+
+    /// Like [`begin_wait`](Self::begin_wait), on behalf of one node.
+    #[doc(hidden)]
+    pub fn begin_wait_for(&mut self, watcher: Watcher) -> Option<u64> {
         let timeout_ms = self.deferrals.wait_ms?;
         for hash in &self.deferrals.awaitable {
-            self.replica.watch(*hash);
+            self.replica.watch_for(*hash, watcher);
         }
         self.roll_back();
         Some(timeout_ms)
@@ -404,7 +429,7 @@ impl VnodeState {
         self.defer(Deferred::Add(queue, action), bytes)
     }
 
-    fn defer(&mut self, effect: Deferred, bytes: usize) -> Result<(), Refusal> {
+    pub(crate) fn defer(&mut self, effect: Deferred, bytes: usize) -> Result<(), Refusal> {
         let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
         if !self.values.allows_deadlines() {
             return Err(Refusal::ExpiryUnavailable);

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use vnode_replica::cursor;
+use vnode_replica::{cursor, is_internal_key, is_workflow_key};
 use vnode_ring::Object;
 use vnode_store::{Engine, RowKey, StoreError};
 
@@ -64,10 +64,12 @@ impl VnodeState {
         owner.observe(row, life)
     }
 
-    /// The keys that the last typed-interface command has written but not committed.
+    /// The keys that the last typed-interface command has written but not committed, without the
+    /// rows of workflows.
     pub fn pending_keys(&self) -> Vec<Vec<u8>> {
         let rows = self.writes.rows().keys();
-        rows.map(|at| cursor::row(at).key.to_vec()).collect()
+        let keys = rows.map(|at| cursor::row(at).key.to_vec());
+        keys.filter(|key| !is_workflow_key(key)).collect()
     }
 
     /// The bytes that would be stored if the guest wrote `value` to `key`; `None` for a delete.
@@ -91,7 +93,8 @@ impl VnodeState {
     /// The writes of the last commit.
     pub fn left(&self) -> Result<Written, Refusal> {
         let changes = self.replica.committed().changes();
-        let changes = changes.filter(|one| !vnode_replica::is_internal_key(one.row.key));
+        let changes =
+            changes.filter(|one| !is_internal_key(one.row.key) || is_workflow_key(one.row.key));
         let written = changes.map(|one| {
             Ok((
                 one.row.key.to_vec(),

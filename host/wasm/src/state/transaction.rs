@@ -212,7 +212,7 @@ impl VnodeState {
         }
     }
 
-    fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
+    pub(super) fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
         self.count_written(row.key.len() + write.object.len())?;
         self.writes.put(row, write);
         Ok(())

@@ -21,6 +21,8 @@ pub enum Extension {
     Clocks,
     /// Asks whether the node's subscribers are too far behind on each of these channels.
     Congested(Vec<Vec<u8>>),
+    /// Tells the node that its live queries may have missed a change.
+    MissedChanges,
 }
 
 impl Extension {

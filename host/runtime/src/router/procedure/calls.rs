@@ -17,7 +17,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
-use super::keys;
+use super::{Liveness, keys, query};
 use crate::blocking::run_on_own_thread;
 use crate::router::once::Token;
 use crate::router::options::WithOptions;
@@ -38,17 +38,26 @@ pub(super) struct Calls<'a> {
     executor: Option<usize>,
     /// Whether the client has sent an idempotency token, and so may run the procedure again.
     may_run_again: bool,
+    liveness: &'a Liveness,
     /// How often each write command has been called on each key.
     writes: BTreeMap<[u8; 32], u32>,
     has_written: bool,
 }
 
 /// A call, with the parts that depend on the calls before it.
-enum Ready {
+enum Ready<'a> {
     Command(Prepared),
+    Function(Function<'a>),
+}
+
+/// A call that the host answers itself.
+enum Function<'a> {
     /// A password and its salt.
-    Hash(String, Token),
-    Function,
+    Hash(&'a str, Token),
+    Verify(&'a str, Option<&'a str>),
+    Sign(&'a Claims),
+    /// The name of a secret, a message, and the MAC to compare with.
+    Hmac(&'a str, &'a [u8], Option<&'a [u8]>),
 }
 
 /// A validated call of a command.
@@ -66,7 +75,7 @@ impl<'a> Calls<'a> {
         service: &'a Service,
         context: &'a Context,
         (address, executor): (Option<IpAddr>, Option<usize>),
-        may_run_again: bool,
+        (may_run_again, liveness): (bool, &'a Liveness),
     ) -> Calls<'a> {
         Calls {
             runtime,
@@ -75,6 +84,7 @@ impl<'a> Calls<'a> {
             address,
             executor,
             may_run_again,
+            liveness,
             writes: BTreeMap::new(),
             has_written: false,
         }
@@ -87,26 +97,31 @@ impl<'a> Calls<'a> {
 
     /// Runs calls concurrently, and returns one RESP3 value for each.
     pub(super) async fn run(&mut self, calls: &[Call]) -> Vec<Vec<u8>> {
-        let prepare = |call: &Call| match call {
-            Call::Command(invocation) => self.prepare(invocation).map(Ready::Command),
-            Call::HashPassword(password) => Ok(Ready::Hash(password.clone(), self.salt()?)),
-            _ => Ok(Ready::Function),
-        };
-        let prepared: Vec<_> = calls.iter().map(prepare).collect();
+        let ready = Vec::from_iter(calls.iter().map(|call| self.ready(call)));
         let this = &*self;
-        let running = calls
-            .iter()
-            .zip(prepared)
-            .map(|(call, prepared)| async move {
-                let result = match prepared {
-                    Ok(Ready::Command(command)) => Ok(this.run_command(command).await),
-                    Ok(Ready::Hash(password, salt)) => Box::pin(this.hash(password, salt)).await,
-                    Ok(Ready::Function) => Box::pin(this.run_function(call)).await,
-                    Err(failure) => Err(failure),
-                };
-                result.unwrap_or_else(|failure| reply::encode(&failure))
-            });
+        let running = ready.into_iter().map(|ready| async move {
+            let result = match ready {
+                Ok(Ready::Command(command)) => Ok(this.run_command(command).await),
+                Ok(Ready::Function(function)) => Box::pin(this.run_function(function)).await,
+                Err(failure) => Err(failure),
+            };
+            result.unwrap_or_else(|failure| reply::encode(&failure))
+        });
         join_all(running.collect()).await
+    }
+
+    fn ready<'c>(&mut self, call: &'c Call) -> Result<Ready<'c>, Failure> {
+        Ok(Ready::Function(match call {
+            Call::Command(invocation) => return self.prepare(invocation).map(Ready::Command),
+            _ if matches!(self.liveness, Liveness::Query(_)) => {
+                return Err(query::refusal("it uses a password, a token or a secret"));
+            }
+            Call::HashPassword(password) => Function::Hash(password, self.salt()?),
+            Call::VerifyPassword((password, hash)) => Function::Verify(password, hash.as_deref()),
+            Call::SignToken(claims) => Function::Sign(claims),
+            Call::Hmac((name, message)) => Function::Hmac(name, message, None),
+            Call::VerifyHmac((name, message, mac)) => Function::Hmac(name, message, Some(mac)),
+        }))
     }
 
     fn prepare(&mut self, call: &Invocation) -> Result<Prepared, Failure> {
@@ -128,6 +143,9 @@ impl<'a> Calls<'a> {
                 spec.name
             );
             return Err(Failure::Usage(why));
+        }
+        if let Liveness::Query(_) = self.liveness {
+            query::check(service, spec)?;
         }
         let limits = &runtime.limits.requests;
         if call.args.len() >= limits.args_max
@@ -164,22 +182,10 @@ impl<'a> Calls<'a> {
 
     /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
     fn other_service(&self, name: &str) -> Result<&'a Service, Failure> {
-        let (runtime, own) = (self.runtime, self.service.name());
-        let service = runtime.registry.service(name);
+        let service = self.runtime.registry.service(name);
         let service =
             service.ok_or_else(|| Failure::Usage(format!("there is no service {name:.80?}")))?;
-        let view = runtime.view();
-        let callable = view.map().web_settings(own).map(|web| &web.callable);
-        if service.index == self.service.index
-            || !runtime.access.is_on()
-            || callable.is_some_and(|all| all.contains(&name.to_ascii_lowercase()))
-        {
-            return Ok(service);
-        }
-        Err(not_permitted(format!(
-            "procedures of {own} may not call {name}; an admin can allow it with `host service set \
-             {own} --may-call {name}`"
-        )))
+        permissions::check_callable(self.runtime, self.service, service).map(|()| &**service)
     }
 
     /// Refuses a command that the cluster's user who called the procedure may not run.
@@ -210,20 +216,48 @@ impl<'a> Calls<'a> {
         self.token_for([b"", b"salt", b""])
     }
 
-    async fn hash(&self, password: String, salt: Token) -> Result<Vec<u8>, Failure> {
-        let hash = move |permit: Permit| permit.hash(&password, salt.bytes());
-        let (hash, mut out) = (self.with_permit(hash).await?, Vec::new());
-        write::bulk(&mut out, hash.map_err(unhashable)?.as_bytes());
-        Ok(out)
+    async fn run_command(&self, command: Prepared) -> Vec<u8> {
+        if let Liveness::Query(query) = self.liveness {
+            let read = query.read(self.runtime, self.executor, (command.target, command.words));
+            return Box::pin(read).await;
+        }
+        let reply = self.run_until_answered(&command).await;
+        if let Liveness::Watched = self.liveness {
+            self.note_written(&command);
+        }
+        reply
     }
 
-    async fn run_command(&self, command: Prepared) -> Vec<u8> {
+    /// Requests a run of the live queries that have read what a command may have written.
+    fn note_written(
+        &self,
+        &Prepared {
+            target, ref words, ..
+        }: &Prepared,
+    ) {
+        let (table, pubsub) = (self.runtime.registry.command_table(), &self.runtime.pubsub);
+        let spec = table
+            .spec(target)
+            .filter(|spec| spec.writes() && spec.takes(words.len()));
+        match spec.zip(self.runtime.service_at(target.service)) {
+            Some((spec, _)) if spec.covers() => pubsub.recheck_queries(),
+            Some((spec, service)) => {
+                let hashes = table
+                    .keys(target, spec, words)
+                    .map(|key| service.placement.hash_of(key));
+                hashes.for_each(|hash| pubsub.note_written(service.placement.watched(hash)));
+            }
+            None => {}
+        }
+    }
+
+    async fn run_until_answered(&self, command: &Prepared) -> Vec<u8> {
         let (mut backoff, mut first_failure, mut is_uncertain) = (BACKOFF_FIRST, None, false);
         loop {
             let request = WithOptions::plain(command.target, command.words.clone());
             let token = (command.token, self.may_run_again);
             let reply = call::execute_step(self.runtime, self.executor, request, token).await;
-            let timed_out = is_lost(&reply);
+            let timed_out = retry::is_lost(&reply);
             is_uncertain |= timed_out && command.token.is_some();
             let is_transient = retry::is_retried(&reply) || timed_out && command.may_repeat;
             if !is_transient || first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR
@@ -238,26 +272,39 @@ impl<'a> Calls<'a> {
         }
     }
 
-    async fn run_function(&self, call: &Call) -> Result<Vec<u8>, Failure> {
-        let (view, mut out) = (self.runtime.view(), Vec::new());
-        let secret = |name| {
-            let secret = view.map().secret(self.service.name(), name);
-            secret.map(|secret| &secret.0).map_err(Failure::Usage)
-        };
-        match call {
-            Call::Command(_) | Call::HashPassword(_) => {
-                return Err(Failure::Usage("the call was not prepared".into()));
+    async fn run_function(&self, function: Function<'_>) -> Result<Vec<u8>, Failure> {
+        let mut out = Vec::new();
+        match function {
+            Function::Hash(password, salt) => {
+                let password = password.to_owned();
+                let hash = move |permit: Permit| permit.hash(&password, salt.bytes());
+                write::bulk(
+                    &mut out,
+                    self.with_permit(hash)
+                        .await?
+                        .map_err(unhashable)?
+                        .as_bytes(),
+                );
             }
-            Call::VerifyPassword((password, hash)) => {
-                let (password, hash) = (password.clone(), hash.clone());
+            Function::Verify(password, hash) => {
+                let (password, hash) = (password.to_owned(), hash.map(str::to_owned));
                 let verify = move |permit: Permit| permit.verify(&password, hash.as_deref());
                 write::boolean(&mut out, self.with_permit(verify).await?, Protocol::Resp3);
             }
-            Call::SignToken(claims) => write::bulk(&mut out, self.sign(claims).await?.as_bytes()),
-            Call::Hmac((name, message)) => write::bulk(&mut out, &hmac(secret(name)?, message)),
-            Call::VerifyHmac((name, message, mac)) => {
-                let is_valid = verify_hmac(secret(name)?, message, mac);
-                write::boolean(&mut out, is_valid, Protocol::Resp3);
+            Function::Sign(claims) => write::bulk(&mut out, self.sign(claims).await?.as_bytes()),
+            Function::Hmac(name, message, mac) => {
+                let view = self.runtime.view();
+                let secret = &view
+                    .map()
+                    .secret(self.service.name(), name)
+                    .map_err(Failure::Usage)?
+                    .0;
+                match mac {
+                    Some(mac) => {
+                        write::boolean(&mut out, verify_hmac(secret, message, mac), Protocol::Resp3)
+                    }
+                    None => write::bulk(&mut out, &hmac(secret, message)),
+                }
             }
         }
         Ok(out)
@@ -297,11 +344,6 @@ impl<'a> Calls<'a> {
         let claims = (&*token.subject, &*token.claims);
         tokens::sign(&key.0, expected, claims, token.lifetime_seconds).map_err(Failure::Usage)
     }
-}
-
-/// Whether a command got no answer. One that used up its own time would only do so again.
-fn is_lost(reply: &[u8]) -> bool {
-    reply.starts_with(b"-TIMEOUT ") && !reply.starts_with(b"-TIMEOUT guest exceeded")
 }
 
 fn not_permitted(message: String) -> Failure {

@@ -14,14 +14,12 @@ use vnode::guest_version::GuestVersion;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::Step;
+use vnode_wasm::app::{Step, watch_identity};
 
-use crate::blocking::run_on_own_thread;
+use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 
 /// How long a procedure may block an executor (invariant 5).
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
-/// The stack that a thread needs besides the guest's.
-const HOST_STACK_BYTES: usize = 2 << 20;
 
 /// Takes the steps of one guest version.
 pub(super) struct Stepper<'a> {
@@ -37,6 +35,8 @@ pub(super) struct Stepper<'a> {
     /// Held from the first step in an instance of its own until the procedure and its thread end.
     permit: Option<Arc<OwnedSemaphorePermit>>,
     time_in_guest: Duration,
+    /// Whether the guest has asked who its user is.
+    is_personal: bool,
 }
 
 impl<'a> Stepper<'a> {
@@ -56,6 +56,7 @@ impl<'a> Stepper<'a> {
             execution: Some(execution),
             permit: None,
             time_in_guest: Duration::ZERO,
+            is_personal: false,
         }
     }
 
@@ -67,17 +68,22 @@ impl<'a> Stepper<'a> {
         self.time_in_guest
     }
 
+    pub(super) fn is_personal(&self) -> bool {
+        self.is_personal
+    }
+
     /// Runs the next round, and then waits if the service has used up its CPU quota.
     pub(super) async fn step(&mut self, log: &Arc<Log>) -> Result<Step, GuestError> {
-        let (step, took, throttled_until) = match self.step_shared(log) {
+        let done = match self.step_shared(log) {
             Some(done) => done,
             None => Box::pin(self.step_private(log)).await?,
         };
-        self.time_in_guest += took;
-        if let Some(until) = throttled_until {
+        self.time_in_guest += done.took;
+        self.is_personal |= done.is_personal;
+        if let Some(until) = done.throttled_until {
             sleep_until(until).await;
         }
-        step
+        done.step
     }
 
     fn step_shared(&mut self, log: &Log) -> Option<Metered> {
@@ -86,7 +92,7 @@ impl<'a> Stepper<'a> {
         let done = metered(self.service, || {
             execution.step_shared(log, executor, budget)
         });
-        if done.0.is_err() {
+        if done.step.is_err() {
             self.version.procedures.isolate(self.number);
             self.executor = None;
         }
@@ -105,7 +111,7 @@ impl<'a> Stepper<'a> {
         };
         let (done, execution) = self.on_own_thread(work).await?;
         self.execution = Some(execution);
-        if done.0.is_err() || done.1 > INLINE_BUDGET {
+        if done.step.is_err() || done.took > INLINE_BUDGET {
             self.version.procedures.isolate(self.number);
         }
         Ok(done)
@@ -128,12 +134,22 @@ impl<'a> Stepper<'a> {
     }
 }
 
-/// A step, how long it took, and until when the service's CPU quota delays the procedure.
-type Metered = (Result<Step, GuestError>, Duration, Option<Instant>);
+/// A step, and what was observed while the guest took it.
+struct Metered {
+    step: Result<Step, GuestError>,
+    took: Duration,
+    /// Until when the service's CPU quota delays the procedure.
+    throttled_until: Option<Instant>,
+    is_personal: bool,
+}
 
 fn metered(service: &Service, step: impl FnOnce() -> Result<Step, GuestError>) -> Metered {
     let (timer, begun) = (service.quota().start_timer(|| true), Instant::now());
-    let (step, now) = (step(), Instant::now());
-    let throttled_until = timer.and_then(|timer| service.quota().charge(timer, now));
-    (step, now - begun, throttled_until)
+    let ((step, is_personal), now) = (watch_identity(step), Instant::now());
+    Metered {
+        step,
+        took: now - begun,
+        throttled_until: timer.and_then(|timer| service.quota().charge(timer, now)),
+        is_personal,
+    }
 }

@@ -41,6 +41,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/log-level", Cluster(Read)),
     ("GET", "/v1/services", Cluster(Read)),
     ("GET", "/v1/services/{service}", Cluster(Read)),
+    ("GET", "/v1/services/{service}/openapi.json", Cluster(Read)),
     ("GET", "/v1/effects", Cluster(Read)),
     ("GET", "/v1/quotas", Cluster(Read)),
     ("GET", "/v1/web", Cluster(Read)),
@@ -57,6 +58,12 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/services/{service}/rollouts/current/differences", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),
     ("GET", "/v1/services/{service}/shadow", Service(Read)),
+    ("GET", "/v1/services/{service}/workflows", Service(Read)),
+    // These answer with the workflow's steps, which have the replies of internal commands.
+    ("GET", "/v1/services/{service}/workflows/{id}", Service(Deploy)),
+    ("POST", "/v1/services/{service}/workflows/{id}/signal", Service(Deploy)),
+    ("POST", "/v1/services/{service}/workflows/{id}/cancel", Service(Deploy)),
+    ("POST", "/v1/services/{service}/workflows/{id}/retry", Service(Deploy)),
     // Dead letters need the deploy role, because a guest's failed HTTP request may contain a secret
     // from the service's configuration.
     ("GET", "/v1/services/{service}/dead-letters", Service(Deploy)),

@@ -1,0 +1,64 @@
+//! HTTP requests with a name, which can be cancelled and report their final failure.
+//!
+//! Such a request is stored like any other, but its queue derives from its name instead of its URL.
+
+use std::ops::{Bound, ControlFlow};
+
+use vnode_store::{RowKey, Scan};
+
+use super::{Changes, Deferred, Kind, TaskId, digest};
+use crate::ReplicaError;
+use crate::rows::RowStore;
+
+/// Marks the name in a [`Deferred::Cancel`] as that of a request.
+const MARKER: &[u8] = b"\xffrequest:";
+
+/// The queue of the requests to a URL that have no name.
+pub fn queue_of_url(url: &str) -> u64 {
+    digest(b"url", url.as_bytes())
+}
+
+/// The queue of the request with this name.
+pub fn queue_of_name(name: &[u8]) -> u64 {
+    digest(b"request", name)
+}
+
+/// Removes the request with this name.
+pub fn cancellation(name: &[u8]) -> Deferred {
+    Deferred::Cancel([MARKER, name].concat())
+}
+
+/// Adds the removal of the request to `changes`, if `name` is that of a [`cancellation`].
+pub(super) fn cancel(
+    store: &mut RowStore,
+    (hash, name): (u64, &[u8]),
+    changes: &mut Changes,
+) -> Result<(), ReplicaError> {
+    let Some(queue) = name.strip_prefix(MARKER).map(queue_of_name) else {
+        return Ok(());
+    };
+    let first = TaskId {
+        hash,
+        kind: Kind::Http,
+        queue,
+        ..TaskId::LOWEST
+    };
+    changes
+        .range_mut(first.queue_bounds())
+        .for_each(|(_, row)| *row = None);
+    let key = &first.key();
+    let scan = Scan {
+        from: Bound::Included(RowKey { hash, key }),
+        to_hash: hash,
+        max_rows: usize::MAX,
+        max_bytes: usize::MAX,
+    };
+    store.scan(&scan, &mut |row, _| {
+        match TaskId::of_row(row).filter(|id| first.queue_bounds().contains(id)) {
+            Some(id) => changes.insert(id, None),
+            None => return ControlFlow::Break(()),
+        };
+        ControlFlow::Continue(())
+    })?;
+    Ok(())
+}

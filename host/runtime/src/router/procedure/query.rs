@@ -1,0 +1,85 @@
+//! One run of a live query: what it may call, and what the host learns from its reads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::origin::strip_shared;
+use vnode::service::Service;
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
+use vnode_protocol::resp::catalog::GuestCommand;
+
+use crate::Runtime;
+use crate::pubsub::Dependencies;
+use crate::router::{read, retry};
+
+/// One run of a live query.
+pub struct QueryRun {
+    dependencies: Arc<Dependencies>,
+    is_personal: AtomicBool,
+    is_incomplete: AtomicBool,
+}
+
+impl QueryRun {
+    /// A run that records its reads in `dependencies`.
+    pub fn new(dependencies: &Arc<Dependencies>) -> QueryRun {
+        QueryRun {
+            dependencies: Arc::clone(dependencies),
+            is_personal: AtomicBool::new(false),
+            is_incomplete: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether its result may depend on its user.
+    pub fn is_personal(&self) -> bool {
+        self.is_personal.load(Relaxed)
+    }
+
+    /// Whether the cluster has failed to answer it or one of its reads. Its result then means
+    /// nothing, even if the guest has handled the error, and no change will make it run again.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Relaxed)
+    }
+
+    pub(super) fn note_personal(&self, is_personal: bool) {
+        self.is_personal.fetch_or(is_personal, Relaxed);
+    }
+
+    pub(super) fn note_failure(&self, error: &[u8]) {
+        self.is_incomplete
+            .fetch_or(retry::is_unanswered(error), Relaxed);
+    }
+
+    pub(super) async fn read(
+        &self,
+        runtime: &Runtime,
+        executor: Option<usize>,
+        command: (GuestCommand, CommandArgs),
+    ) -> Vec<u8> {
+        let reply = read::once(runtime, executor, command, Some(&self.dependencies)).await;
+        strip_shared(&reply).map(<[u8]>::to_vec).unwrap_or_else(|| {
+            self.note_personal(true);
+            self.note_failure(&reply);
+            reply
+        })
+    }
+}
+
+/// Refuses a command whose changes a live query could not follow.
+pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
+    match (spec.kind, service.is_strong()) {
+        (CommandKind::Read, true) => Ok(()),
+        (CommandKind::Read, false) => {
+            Err(refusal(&format!("{} is a causal service", service.name())))
+        }
+        _ => Err(refusal(&format!("{} is not a read with a key", spec.name))),
+    }
+}
+
+pub(super) fn refusal(why: &str) -> Failure {
+    Failure::Refused {
+        code: "INVALID".into(),
+        message: format!("a live query can only call the reads of strong services, but {why}"),
+    }
+}

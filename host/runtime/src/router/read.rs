@@ -1,0 +1,57 @@
+//! Runs a read command on the vnode of its one tag, for a workflow or a live query. It never
+//! blocks, and is not retried.
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::origin::Trigger;
+use vnode::request::Work;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_replica::Watcher;
+
+use super::reply;
+use super::route::{self, Route};
+use super::submit::{Submission, submit_on};
+use crate::Runtime;
+use crate::pubsub::Dependencies;
+
+/// Returns the command's reply, which may be an error. With `dependencies`, the next change of the
+/// tag requests a run of their query, and the reply may be marked as shared.
+pub(crate) async fn once(
+    runtime: &Runtime,
+    executor: Option<usize>,
+    (target, mut words): (GuestCommand, CommandArgs),
+    dependencies: Option<&Dependencies>,
+) -> Vec<u8> {
+    let read = async move {
+        let table = runtime.registry.command_table();
+        let service = runtime
+            .service_at(target.service)
+            .ok_or_else(route::no_such_command)?;
+        let (route, consistency) = route::plan(runtime, &table, (target, &words), None)?;
+        let Route::One { partition, hash } = route else {
+            return Err(Failure::Refused {
+                code: "INVALID".into(),
+                message: "a workflow or a live query reads one key or tag with each call".into(),
+            });
+        };
+        route::admit(runtime, service, 1)?;
+        if let Some(dependencies) = dependencies {
+            dependencies.will_read(service.placement.watched(hash));
+            let trigger = Trigger::Query(Watcher::of(runtime.view().me()));
+            words = trigger.words(words.args()).sent_by(words.caller());
+        }
+        let submission = Submission {
+            service: target.service,
+            command: target.command,
+            work: Work::Command,
+            id: runtime.router.next_id(),
+            range: partition,
+            hash,
+            words,
+            consistency,
+            is_traced: false,
+        };
+        submit_on(runtime, executor, submission, false).await
+    };
+    read.await.unwrap_or_else(|failure| reply::encode(&failure))
+}

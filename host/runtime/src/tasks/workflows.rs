@@ -1,0 +1,165 @@
+//! Reads and controls a service's workflows for an operator. Any node can do so for all ranges.
+
+use std::sync::Arc;
+
+use bincode::Decode;
+use tokio::sync::mpsc;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_protocol::resp::write;
+use vnode_ring::strong::decode;
+use vnode_wasm::Guest;
+use vnode_wasm::workflow::Workflows;
+use vnode_workflow::commands::Command;
+use vnode_workflow::{Fault, Head, Log, State};
+
+use crate::Runtime;
+use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
+use crate::router::options::RequestOptions;
+use crate::router::{call, coverage};
+
+/// Whether the version that serves has workflows.
+pub fn has_workflows(runtime: &Runtime, service: &Service) -> bool {
+    target(runtime, service, Command::List).is_ok()
+}
+
+fn target(runtime: &Runtime, service: &Service, command: Command) -> Result<GuestCommand, Failure> {
+    let table = runtime.registry.command_table();
+    let version = table.guest_version(service.index.into());
+    let is_declared = version.is_some_and(|one| !one.guest.manifest().workflows.is_empty());
+    let target = table
+        .find(service.index.into(), command.name())
+        .filter(|_| is_declared);
+    target.ok_or_else(|| Failure::Refused {
+        code: "NOTFOUND".into(),
+        message: format!("{} has no workflows", service.name()),
+    })
+}
+
+/// Runs a command on one workflow. `args` begins with its id.
+pub async fn run(
+    runtime: &Arc<Runtime>,
+    service: &Service,
+    command: Command,
+    args: &[&[u8]],
+) -> Result<Value, Failure> {
+    let words =
+        CommandArgs::copy(std::iter::once(command.name().as_bytes()).chain(args.iter().copied()));
+    let target = target(runtime, service, command)?;
+    let reply = call::run(runtime, target, words, RequestOptions::default()).await;
+    parse(&reply)
+        .filter(|_| !reply.starts_with(b"-"))
+        .ok_or_else(|| Failure::of_answer(&reply))
+}
+
+/// The log of a workflow.
+pub async fn show(runtime: &Arc<Runtime>, service: &Service, id: &[u8]) -> Result<Log, Failure> {
+    unpack(run(runtime, service, Command::Show, &[id]).await?)
+}
+
+/// Visits the heads of all workflows, a page at a time.
+pub async fn list(
+    runtime: &Arc<Runtime>,
+    service: &Service,
+    mut visit: impl FnMut(Vec<Head>),
+) -> Result<(), Failure> {
+    let mut pages = Pages::of(runtime, service, Command::List)?;
+    while let Some(page) = pages.next().await? {
+        visit(page);
+    }
+    Ok(())
+}
+
+/// A workflow that a new version cannot continue.
+pub struct Divergence {
+    /// Its head.
+    pub head: Head,
+    /// Why.
+    pub fault: Fault,
+}
+
+/// Replays the unfinished workflows on `guest`, until `most` of them have diverged. Those that are
+/// stuck already are left out, so that one cannot block every rollout.
+pub async fn check(
+    runtime: &Arc<Runtime>,
+    service: &Service,
+    guest: Arc<Guest>,
+    most: usize,
+) -> Result<Vec<Divergence>, Failure> {
+    let stack_bytes = guest.limits().stack_bytes_max + HOST_STACK_BYTES;
+    let (mut workflows, mut found) = (Workflows::of(guest), Vec::new());
+    let mut pages = Pages::of(runtime, service, Command::Unfinished)?;
+    while found.len() < most
+        && let Some(mut page) = pages.next::<Log>().await?
+    {
+        page.retain(|log| !matches!(log.head.state, State::Stuck { .. }));
+        if page.is_empty() {
+            continue;
+        }
+        let replay = move || {
+            let diverging = page.into_iter().filter_map(|log| {
+                let head = log.head.clone();
+                let fault = workflows.check(log).err()?;
+                Some(Divergence { head, fault })
+            });
+            found.extend(diverging.take(most - found.len()));
+            (workflows, found)
+        };
+        let replayed = run_on_own_thread(("workflow-check", Some(stack_bytes)), replay).await;
+        (workflows, found) = replayed.map_err(|error| Failure::Usage(error.to_string()))?;
+    }
+    Ok(found)
+}
+
+/// The pages of a listing. Dropping it stops the listing.
+struct Pages(mpsc::Receiver<Result<coverage::Part, Failure>>);
+
+impl Pages {
+    fn of(runtime: &Arc<Runtime>, service: &Service, command: Command) -> Result<Pages, Failure> {
+        let (target, runtime) = (target(runtime, service, command)?, Arc::clone(runtime));
+        let (sender, pages) = mpsc::channel(1);
+        let words = CommandArgs::copy([command.name().as_bytes()]);
+        tokio::spawn(async move { coverage::stream(&runtime, target, &words, sender).await });
+        Ok(Pages(pages))
+    }
+
+    async fn next<T: Decode<()>>(&mut self) -> Result<Option<Vec<T>>, Failure> {
+        let Some(page) = self.0.recv().await.transpose()? else {
+            return Ok(None);
+        };
+        let mut array = Vec::new();
+        write::array(&mut array, page.count);
+        array.extend(page.items);
+        match parse(&array) {
+            Some(Value::Array(items)) => items
+                .into_iter()
+                .map(unpack)
+                .collect::<Result<_, _>>()
+                .map(Some),
+            _ => Err(damaged()),
+        }
+    }
+}
+
+fn parse(reply: &[u8]) -> Option<Value> {
+    let limits = ReplyLimits {
+        bytes_max: usize::MAX,
+        ..ReplyLimits::default()
+    };
+    Value::parse(reply, &limits).ok()
+}
+
+fn unpack<T: Decode<()>>(item: Value) -> Result<T, Failure> {
+    match item {
+        Value::Bulk(encoded) => decode(&encoded).ok_or_else(damaged),
+        _ => Err(damaged()),
+    }
+}
+
+fn damaged() -> Failure {
+    Failure::Usage("cannot decode the log of a workflow".into())
+}

@@ -1,0 +1,267 @@
+//! Lists, shows and controls workflows, and checks them against a new version.
+
+mod report;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use tokio::time::timeout;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_api::workflows::{STATES, WorkflowDetails, WorkflowEvent, Workflows, WorkflowsQuery};
+use vnode_protocol::resp::value::Value;
+use vnode_runtime::tasks::workflows::{self, Divergence};
+use vnode_wasm::Guest;
+use vnode_workflow::commands::Command;
+
+use super::Node;
+use super::body::JsonBody;
+use super::problem::Problem;
+use super::services::find;
+use crate::shared::Shared;
+
+const LISTED_DEFAULT: usize = 100;
+const LISTED_MAX: usize = 10_000;
+/// How many diverging workflows the refusal of a rollout names.
+const NAMED_MAX: usize = 5;
+const EVENT_BYTES_MAX: usize = 1 << 20;
+
+/// List the workflows of a service
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/workflows",
+    tag = "workflows",
+    params(("service" = String, Path, description = "Name of the service"), WorkflowsQuery),
+    responses(
+        (status = 200, description = "The newest workflows", body = Workflows),
+        (status = 404, description = "The service does not exist, or has no workflows"),
+        (status = 503, description = "A range is unavailable"),
+    ),
+)]
+pub(super) async fn list_workflows(
+    State(node): Node,
+    Path(service): Path<String>,
+    query: Result<Query<WorkflowsQuery>, QueryRejection>,
+) -> Result<Json<Workflows>, Problem> {
+    let invalid = |why: String| {
+        let hint = format!(
+            "the parameters are state ({}), name, limit and within_ms",
+            STATES.join(", ")
+        );
+        Problem::new(StatusCode::BAD_REQUEST, why).hint(hint)
+    };
+    let Query(query) = query.map_err(|rejection| invalid(rejection.body_text()))?;
+    let limit = query.limit.unwrap_or(LISTED_DEFAULT);
+    if !(1..=LISTED_MAX).contains(&limit) {
+        return Err(invalid(format!("the limit must be from 1 to {LISTED_MAX}")));
+    }
+    if let Some(state) = query.state.as_deref().filter(|one| !STATES.contains(one)) {
+        return Err(invalid(format!("there is no state {state:.40?}")));
+    }
+    let (service, mut all) = (find(&node, &service)?, Workflows::default());
+    let listing = workflows::list(node.runtime(), &service, |page| {
+        for head in &page {
+            *all.counts.entry(head.state_name().into()).or_default() += 1;
+            if query
+                .state
+                .as_ref()
+                .is_none_or(|state| state == head.state_name())
+                && query
+                    .name
+                    .as_ref()
+                    .is_none_or(|name| name.eq_ignore_ascii_case(&head.name))
+            {
+                all.workflows.push(report::summary(head));
+            }
+        }
+        all.workflows.sort_by_key(|one| Reverse(one.started_at_ms));
+        all.workflows.truncate(limit);
+    });
+    let within = query.within_ms.map_or(Duration::MAX, Duration::from_millis);
+    let listed = timeout(within, listing).await.ok().transpose();
+    all.complete = listed.map_err(problem)?.is_some();
+    Ok(Json(all))
+}
+
+/// Show a workflow and its steps
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/workflows/{id}",
+    tag = "workflows",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the workflow"),
+    ),
+    responses(
+        (status = 200, description = "The workflow", body = WorkflowDetails),
+        (status = 404, description = "The service or the workflow does not exist"),
+        (status = 503, description = "The workflow's range is unavailable"),
+    ),
+)]
+pub(super) async fn show_workflow(
+    State(node): Node,
+    Path((service, id)): Path<(String, String)>,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    show(&node, &*find(&node, &service)?, &id).await
+}
+
+/// Send an event to a workflow
+///
+/// The workflow keeps the event until it asks for it.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/workflows/{id}/signal",
+    tag = "workflows",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the workflow"),
+    ),
+    request_body = WorkflowEvent,
+    responses(
+        (status = 200, description = "The workflow", body = WorkflowDetails),
+        (status = 404, description = "The service or the workflow does not exist"),
+        (status = 409, description = "The workflow has finished"),
+        (status = 503, description = "The workflow's range is unavailable"),
+    ),
+)]
+pub(super) async fn signal_workflow(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+    JsonBody(event): JsonBody<WorkflowEvent, EVENT_BYTES_MAX>,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    control(
+        &node,
+        names,
+        Command::Signal,
+        &[&event.event, &event.payload],
+    )
+    .await
+}
+
+/// Cancel a workflow
+///
+/// The steps that it waits for fail with `CANCELLED`, so that it can compensate.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/workflows/{id}/cancel",
+    tag = "workflows",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the workflow"),
+    ),
+    responses(
+        (status = 200, description = "The workflow", body = WorkflowDetails),
+        (status = 404, description = "The service or the workflow does not exist"),
+        (status = 409, description = "The workflow has finished"),
+        (status = 503, description = "The workflow's range is unavailable"),
+    ),
+)]
+pub(super) async fn cancel_workflow(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    control(&node, names, Command::Cancel, &[]).await
+}
+
+/// Retry a workflow
+///
+/// A workflow that is stuck or backs off continues now. One that has failed with its last step runs
+/// that step again.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/workflows/{id}/retry",
+    tag = "workflows",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the workflow"),
+    ),
+    responses(
+        (status = 200, description = "The workflow", body = WorkflowDetails),
+        (status = 404, description = "The service or the workflow does not exist"),
+        (status = 409, description = "The workflow has finished in another way"),
+        (status = 503, description = "The workflow's range is unavailable"),
+    ),
+)]
+pub(super) async fn retry_workflow(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    control(&node, names, Command::Retry, &[]).await
+}
+
+async fn control(
+    node: &Shared,
+    (service, id): (String, String),
+    command: Command,
+    args: &[&str],
+) -> Result<Json<WorkflowDetails>, Problem> {
+    let (service, args) = (
+        find(node, &service)?,
+        std::iter::once(&*id).chain(args.iter().copied()),
+    );
+    let args = Vec::from_iter(args.map(str::as_bytes));
+    match workflows::run(node.runtime(), &service, command, &args)
+        .await
+        .map_err(problem)?
+    {
+        Value::Bool(true) => show(node, &service, &id).await,
+        _ => Err(
+            Problem::new(StatusCode::CONFLICT, "the workflow has already finished")
+                .hint("nothing was changed; `host workflow show SERVICE ID` shows how it ended"),
+        ),
+    }
+}
+
+async fn show(
+    node: &Shared,
+    service: &Service,
+    id: &str,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    let log = workflows::show(node.runtime(), service, id.as_bytes()).await;
+    Ok(Json(report::details(&log.map_err(problem)?)))
+}
+
+fn problem(failure: Failure) -> Problem {
+    let (status, hint) = match failure.code() {
+        "NOTFOUND" => (
+            StatusCode::NOT_FOUND,
+            "`host workflow list SERVICE` lists the workflows; finished ones are kept for a set time",
+        ),
+        "CONFLICT" => (StatusCode::CONFLICT, "nothing was changed"),
+        "INVALID" | "TOOBIG" | "ERR" => (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed"),
+        _ => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "`host status` shows which nodes are down",
+        ),
+    };
+    Problem::new(status, failure.to_string()).hint(hint)
+}
+
+/// Replays the service's running workflows on `guest`, and describes those that it cannot continue.
+pub(super) async fn divergences(
+    node: &Shared,
+    service: &Service,
+    guest: &Arc<Guest>,
+) -> Vec<String> {
+    let (runtime, view) = (node.runtime(), node.runtime().view());
+    let entry = view.map().services().get(service.name());
+    let Some(entry) = entry.filter(|_| workflows::has_workflows(runtime, service)) else {
+        return Vec::new();
+    };
+    let guest = guest.configured(service.name(), &entry.settings);
+    let describe = |Divergence { head, fault }| {
+        let (name, id) = (&head.name, String::from_utf8_lossy(head.id()));
+        format!("the new version cannot continue the workflow {name} {id:.80?}, because {fault}")
+    };
+    match workflows::check(runtime, service, guest, NAMED_MAX).await {
+        Ok(found) => found.into_iter().map(describe).collect(),
+        Err(failure) => vec![format!(
+            "the running workflows could not be checked: {failure}"
+        )],
+    }
+}

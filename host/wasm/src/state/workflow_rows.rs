@@ -1,0 +1,118 @@
+//! Reads and writes the logs of workflows. They are internal rows, so no guest sees or migrates
+//! them. Their writes are buffered like a guest's, and so take part in savepoints and comparisons.
+
+use std::ops::ControlFlow;
+
+use vnode_replica::{Replica, cursor, is_workflow_key, workflow_key};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::{Page, RowKey, Scan};
+use vnode_workflow::{Head, Log};
+
+use super::{VnodeState, Write};
+use crate::Refusal;
+
+/// How many rows, and how many bytes, one page of a listing examines.
+const PAGE_ROWS_MAX: usize = 4096;
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+impl VnodeState {
+    /// The head of the workflow with this id.
+    pub(crate) fn workflow_head(&mut self, id: &[u8]) -> Result<Option<Head>, Refusal> {
+        let head = self.workflow_row(id, None)?;
+        head.map(|bytes| decode(bytes).ok_or(Refusal::BadRows))
+            .transpose()
+    }
+
+    /// Reads the steps of a workflow.
+    pub(crate) fn workflow_log(&mut self, head: Head) -> Result<Log, Refusal> {
+        let entry = |at| {
+            let entry = self.workflow_row(head.id(), Some(at))?.and_then(decode);
+            entry.ok_or(Refusal::BadRows)
+        };
+        let entries = (0..head.steps).map(entry).collect::<Result<_, _>>()?;
+        Ok(Log { head, entries })
+    }
+
+    /// Writes the rows in which `after` differs from `before`.
+    pub(crate) fn put_workflow(
+        &mut self,
+        before: Option<&Log>,
+        after: &Log,
+    ) -> Result<(), Refusal> {
+        let id = after.head.id();
+        if before.is_none_or(|before| before.head != after.head) {
+            self.put_workflow_row((id, None), Some(&encode(&after.head)))?;
+        }
+        for (at, entry) in after.entries.iter().enumerate() {
+            if before.and_then(|before| before.entries.get(at)) != Some(entry) {
+                self.put_workflow_row((id, Some(at)), Some(&encode(entry)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all rows of a workflow.
+    pub(crate) fn remove_workflow(&mut self, head: &Head) -> Result<(), Refusal> {
+        let mut rows = (0..head.steps).map(Some).chain([None]);
+        rows.try_for_each(|step| self.put_workflow_row((head.id(), step), None))
+    }
+
+    /// Visits the heads in one page of the command's range, until `visit` returns false. Returns
+    /// the cursor of the next page.
+    pub(crate) fn scan_workflows(
+        &mut self,
+        after: &[u8],
+        mut visit: impl FnMut(&mut VnodeState, Head) -> Result<bool, Refusal>,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let (first, to_hash) = self.ring_size().hash_range(self.scope.range);
+        let start = cursor::encode(first, b"");
+        let scan = Scan {
+            from: std::ops::Bound::Excluded(cursor::row(after.max(&start))),
+            to_hash,
+            max_rows: PAGE_ROWS_MAX,
+            max_bytes: PAGE_BYTES_MAX,
+        };
+        let (mut heads, mut reached) = (Vec::new(), Vec::new());
+        let head_key_bytes = workflow_key(b"", None).len();
+        let page = self.replica.scan(&scan, &mut |row, object| {
+            cursor::set(&mut reached, row);
+            if is_workflow_key(row.key) && row.key.len() == head_key_bytes {
+                let head = Replica::internal_value(row.key, object).and_then(decode::<Head>);
+                heads.extend(head.map(|head| (reached.clone(), head)));
+            }
+            ControlFlow::Continue(())
+        })?;
+        for (place, head) in heads {
+            if !visit(self, head)? {
+                return Ok(Some(place));
+            }
+        }
+        Ok((page == Page::More).then_some(reached))
+    }
+
+    fn workflow_row(&mut self, id: &[u8], step: Option<usize>) -> Result<Option<&[u8]>, Refusal> {
+        let (hash, key) = (self.row(id)?.hash, &workflow_key(id, step));
+        let object = match self.writes.get(RowKey { hash, key }) {
+            Some(object) => Some(object),
+            None => self.replica.get(RowKey { hash, key })?,
+        };
+        Ok(object.and_then(|object| Replica::internal_value(key, object)))
+    }
+
+    fn put_workflow_row(
+        &mut self,
+        (id, step): (&[u8], Option<usize>),
+        value: Option<&[u8]>,
+    ) -> Result<(), Refusal> {
+        let (hash, key) = (self.row(id)?.hash, &workflow_key(id, step));
+        let (row, now_ms) = (RowKey { hash, key }, self.scope.now_ms);
+        let pending = self.writes.get(row);
+        match self
+            .replica
+            .internal_successor((row, pending), value, now_ms)?
+        {
+            Some((object, live)) => self.buffer(row, Write { object, live }),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Connects the workflow engine to a guest; see wit/workflows.wit.
+//!
+//! This file reads a guest's declarations, `code` runs its workflows in an instance of their own,
+//! and `commands` serves the commands that the host adds to it.
+
+mod code;
+mod commands;
+
+use vnode_protocol::app::{Manifest, Policy};
+use vnode_protocol::descriptor::{CommandKind, Descriptor};
+use vnode_workflow::commands::{Command, spec};
+
+pub use self::code::Workflows;
+use crate::optional_exports::workflow_types as wit;
+
+/// Adds a guest's workflows, and the commands that they share, to its descriptor and manifest.
+pub(crate) fn declare(
+    declarations: Vec<wit::Declaration>,
+    descriptor: &mut Descriptor,
+    manifest: &mut Manifest,
+) -> Result<(), String> {
+    for one in declarations {
+        if manifest.policy(&one.name).is_sensitive {
+            return Err(format!(
+                "the workflow {:.40} cannot be sensitive, because its arguments are stored; check \
+                 the password or token in a procedure that starts it",
+                one.name
+            ));
+        }
+        manifest
+            .workflows
+            .insert(one.name.clone(), one.retention_ms);
+        let usage = (one.arity, one.syntax);
+        descriptor
+            .commands
+            .push(spec(one.name, CommandKind::Write, usage, one.summary));
+    }
+    for command in Command::ALL
+        .into_iter()
+        .filter(|_| !manifest.workflows.is_empty())
+    {
+        descriptor.commands.push(command.spec());
+        let policy = Policy {
+            visibility: command.visibility(),
+            is_sensitive: false,
+        };
+        manifest.policies.insert(command.name().into(), policy);
+    }
+    Ok(())
+}
+
+/// Whether the host serves this command of a guest with this manifest.
+pub fn serves(manifest: &Manifest, command: &str) -> bool {
+    !manifest.workflows.is_empty()
+        && (manifest.workflows.contains_key(command) || Command::named(command).is_some())
+}

@@ -1,0 +1,239 @@
+//! Serves the commands that the host adds to a guest with workflows. Like a guest's command, each
+//! leaves its writes and effects uncommitted.
+
+use std::time::Duration;
+
+use vnode_protocol::resp::{Protocol, write};
+use vnode_ring::strong::encode;
+use vnode_store::RowKey;
+use vnode_workflow::commands::Command;
+use vnode_workflow::{Head, Log, State, advance, tasks};
+
+use super::Workflows;
+use crate::{CommandRef, CoveragePage, GuestError, Prepared, Refusal, VnodeState};
+
+/// A page of a listing ends after this many bytes.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// Why a command has no reply.
+enum Stop {
+    Refused(&'static str, String),
+    /// It must run again on the blocking pool.
+    Interrupted,
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Stop {
+        Stop::Refused(refusal.code(), refusal.to_string())
+    }
+}
+
+impl From<vnode_workflow::Refusal> for Stop {
+    fn from(refusal: vnode_workflow::Refusal) -> Stop {
+        Stop::Refused(refusal.code(), refusal.to_string())
+    }
+}
+
+fn prepared<T>(result: Result<T, Stop>) -> Result<Prepared<T>, GuestError> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(Stop::Refused(code, message)) => Ok(Err((code.into(), message))),
+        Err(Stop::Interrupted) => Err(GuestError::Deadline),
+    }
+}
+
+/// One command on one workflow.
+struct Serving<'a> {
+    workflows: &'a mut Workflows,
+    state: &'a mut VnodeState,
+    now_ms: u64,
+    budget: Duration,
+}
+
+impl Workflows {
+    /// Runs a command on one workflow, and appends its reply to `out`.
+    pub(crate) fn serve(
+        &mut self,
+        (state, command): (&mut VnodeState, &CommandRef<'_>),
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        let mut serving = Serving {
+            workflows: self,
+            state,
+            now_ms: command.scope.now_ms,
+            budget,
+        };
+        prepared(serving.run(command, out))
+    }
+
+    /// Runs one page of a listing.
+    pub(crate) fn list(
+        (state, command): (&mut VnodeState, &CommandRef<'_>),
+        cursor: Option<&[u8]>,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
+        let (mut items, mut count) = (Vec::new(), 0);
+        let next = state.scan_workflows(cursor.unwrap_or_default(), |state, mut head| {
+            let item = match Command::named(command.name) {
+                Some(Command::List) => {
+                    head.args.truncate(1);
+                    head.events.clear();
+                    encode(&head)
+                }
+                _ if head.is_finished() => return Ok(true),
+                _ => encode(&state.workflow_log(head)?),
+            };
+            write::bulk(&mut items, &item);
+            count += 1;
+            Ok(items.len() < PAGE_BYTES)
+        });
+        prepared(next.map_err(Stop::from).map(|next| CoveragePage {
+            items,
+            count,
+            next,
+            version: state.guest().descriptor().version.clone(),
+        }))
+    }
+}
+
+impl Serving<'_> {
+    fn run(&mut self, command: &CommandRef<'_>, out: &mut Vec<u8>) -> Result<(), Stop> {
+        if self.state.replica().is_causal() {
+            let why = "workflows need a strong service; see `host service set --consistency`";
+            return Err(Stop::Refused("ERR", why.into()));
+        }
+        let (id, args) = command.args.split_first().ok_or(Refusal::BadRows)?;
+        let head = self.state.workflow_head(id)?;
+        let is_true = match (Command::named(command.name), head) {
+            (None, None) => self.start(command).map(|()| true)?,
+            (None, Some(head)) if head.name == command.name => false,
+            (None, Some(head)) => {
+                let why = format!("the id belongs to a workflow {}", head.name);
+                return Err(Stop::Refused("CONFLICT", why));
+            }
+            // The workflow has been removed while this task was under way.
+            (Some(Command::Step | Command::Wake), None) => false,
+            (Some(_), None) => {
+                return Err(Stop::Refused(
+                    "NOTFOUND",
+                    "there is no workflow with this id".into(),
+                ));
+            }
+            (Some(Command::Status), Some(head)) => {
+                write_status(&head, out);
+                return Ok(());
+            }
+            (Some(Command::Show), Some(head)) => {
+                write::bulk(out, &encode(&self.state.workflow_log(head)?));
+                return Ok(());
+            }
+            (Some(Command::Wake), Some(head))
+                if head.is_finished() && head.wake_ms <= Some(self.now_ms) =>
+            {
+                self.state.remove_workflow(&head).map(|()| true)?
+            }
+            (Some(shared), Some(head)) => self.change(head, shared, args)?,
+        };
+        write::boolean(out, is_true, Protocol::Resp3);
+        Ok(())
+    }
+
+    fn start(&mut self, command: &CommandRef<'_>) -> Result<(), Stop> {
+        let args = Vec::from_iter(command.args.iter().map(|arg| arg.to_vec()));
+        let (bytes, max) = (
+            args.iter().map(Vec::len).sum(),
+            self.state.limits().value_bytes_max,
+        );
+        if bytes > max {
+            return Err(Refusal::ValueTooBig { bytes, max }.into());
+        }
+        if !self
+            .state
+            .replica()
+            .has_room(RowKey { hash: 0, key: b"" }, bytes)
+        {
+            return Err(Stop::Refused(
+                "OOM",
+                "the service has no room for a workflow".into(),
+            ));
+        }
+        let mut seed = [0; 32];
+        for part in seed.chunks_exact_mut(8) {
+            part.copy_from_slice(&self.state.random().to_le_bytes());
+        }
+        let retention_ms = self
+            .state
+            .guest()
+            .manifest()
+            .workflows
+            .get(command.name)
+            .copied();
+        let log = Log::new(
+            (command.name.into(), args),
+            (self.state.caller.as_deref().map(str::to_owned), seed),
+            (self.now_ms, retention_ms.unwrap_or(0)),
+        );
+        self.advance(None, log, false)
+    }
+
+    fn change(&mut self, head: Head, command: Command, args: &[&[u8]]) -> Result<bool, Stop> {
+        let before = self.state.workflow_log(head)?;
+        let mut log = before.clone();
+        let is_true = match (command, args) {
+            (Command::Signal, [name, payload]) => log.signal(name, payload)?,
+            (Command::Cancel, _) => log.cancel(),
+            (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
+            (Command::Step, _) => tasks::record(&mut log, args).is_some(),
+            _ => true,
+        };
+        self.advance(Some(&before), log, command == Command::Wake)?;
+        Ok(is_true)
+    }
+
+    /// Advances a workflow, and stores its changes and tasks. A timer that `has_fired` is gone.
+    fn advance(&mut self, before: Option<&Log>, mut log: Log, has_fired: bool) -> Result<(), Stop> {
+        let is_quiet = self.state.quiet || self.state.replica().is_dry_run();
+        let lines = self.state.log.clone().filter(|_| !is_quiet);
+        let mut run = self.workflows.run(&log.head, lines.clone(), self.budget);
+        let attempts = advance(&mut log, &mut run, self.now_ms).map_err(|_| Stop::Interrupted)?;
+        let was_stuck = before.is_some_and(|log| matches!(log.head.state, State::Stuck { .. }));
+        if let (State::Stuck { why, .. }, Some(lines), false) = (&log.head.state, lines, was_stuck)
+        {
+            let (name, id) = (&log.head.name, log.head.id().escape_ascii());
+            lines.line(
+                None,
+                tracing::Level::ERROR,
+                &format!("{name} {id} is stuck: {why}"),
+            );
+            if let Some(failure) = &run.failure {
+                lines.failure(None, &self.state.guest().descriptor().version, failure);
+            }
+        }
+        self.state.put_workflow(before, &log)?;
+        for attempt in attempts {
+            let task = tasks::of_attempt(&log, &self.state.placement().service, attempt);
+            task.into_iter()
+                .try_for_each(|task| self.state.defer(task, 0))?;
+        }
+        let wake_before = before
+            .and_then(|log| log.head.wake_ms)
+            .filter(|_| !has_fired);
+        if log.head.wake_ms != wake_before {
+            self.state.defer(tasks::timer(&log.head), 0)?;
+        }
+        Ok(())
+    }
+}
+
+fn write_status(head: &Head, out: &mut Vec<u8>) {
+    write::map(out, 4, Protocol::Resp3);
+    for text in ["workflow", &head.name, "state", head.state_name(), "result"] {
+        write::bulk(out, text.as_bytes());
+    }
+    out.extend_from_slice(head.value().unwrap_or(b"_\r\n"));
+    write::bulk(out, b"error");
+    match head.error() {
+        Some(error) => write::bulk(out, error.as_bytes()),
+        None => write::nil(out, Protocol::Resp3),
+    }
+}

@@ -1,0 +1,318 @@
+//! The live queries of this node. Equal queries share one task, which runs the query again whenever
+//! something that it has read changes, and keeps only the newest answer.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::{AbortHandle, spawn_local};
+use tokio::time::{Instant, sleep};
+use vnode_protocol::app::Visibility;
+use vnode_runtime::pubsub::Dependencies;
+use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness, QueryRun};
+
+use crate::refusal::{Refusal, Shown};
+use crate::{Web, exchange};
+
+/// The limits of a node: its distinct queries, the bytes of their values, and the runs at one time.
+const QUERIES_MAX: usize = 65_536;
+const VALUES_BYTES_MAX: usize = 256 << 20;
+const RUNS_MAX: usize = 256;
+/// A value of this size always has room, so that large ones cannot crowd out the rest.
+const SMALL_BYTES: usize = 4 << 10;
+/// The backoff while the cluster does not answer a query, and when its watchers are told so.
+const BACKOFF_FIRST: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+
+/// An encoded end user, or `None` for a client that has not signed in.
+pub(crate) type Caller = Option<Arc<str>>;
+
+/// What a client asks to watch.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Question {
+    pub(crate) service: String,
+    pub(crate) name: String,
+    pub(crate) args: Vec<Vec<u8>>,
+}
+
+/// A question, and the user for whom alone it is answered, if any.
+type Key = (Arc<Question>, Option<Caller>);
+
+/// All queries.
+pub(crate) struct Live {
+    queries: Mutex<BTreeMap<Key, (Arc<Query>, AbortHandle)>>,
+    running: Semaphore,
+    value_bytes: Arc<AtomicUsize>,
+    next_watcher: AtomicU64,
+    runs: AtomicU64,
+}
+
+struct Query {
+    key: Key,
+    /// Whom it runs as, which is its first watcher. Others get its answer only if the guest has not
+    /// asked for the user.
+    caller: Caller,
+    dependencies: Arc<Dependencies>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    answer: Option<Arc<Answer>>,
+    /// The number of the latest request for a run that has been served.
+    served: u64,
+    watchers: BTreeMap<u64, Arc<Notify>>,
+    /// The watchers that must be woken after the next run, even if its answer is the same.
+    waiting: BTreeMap<u64, Arc<Notify>>,
+}
+
+/// The result of a run.
+pub(crate) struct Answer {
+    /// A value in JSON, or an error.
+    pub(crate) result: Result<String, Shown>,
+    pub(crate) audience: Audience,
+    _memory: Option<Memory>,
+}
+
+/// Who may see an answer.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Audience {
+    /// The query's visibility in that run; `Internal` if it no longer exists.
+    pub(crate) visibility: Visibility,
+    /// The only user who may, if the guest has asked for the user.
+    pub(crate) only: Option<Caller>,
+}
+
+/// The bytes of one value in [`Live::value_bytes`].
+struct Memory(Arc<AtomicUsize>, usize);
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// One watcher of a query. The query stops with its last one.
+pub(crate) struct Subscription {
+    web: Arc<Web>,
+    query: Arc<Query>,
+    number: u64,
+    wake: Arc<Notify>,
+}
+
+/// Where and for whom a query is started.
+pub(crate) struct Starter<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) address: IpAddr,
+    /// The executor of the calling task.
+    pub(crate) executor: usize,
+    /// Notified when there is a new answer.
+    pub(crate) wake: &'a Arc<Notify>,
+}
+
+impl Default for Live {
+    fn default() -> Live {
+        Live {
+            queries: Mutex::default(),
+            running: Semaphore::new(RUNS_MAX),
+            value_bytes: Arc::default(),
+            next_watcher: AtomicU64::new(0),
+            runs: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Live {
+    /// The number of distinct queries, and of their runs so far.
+    pub(crate) fn figures(&self) -> (usize, u64) {
+        (self.queries.lock().len(), self.runs.load(Relaxed))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<Option<Memory>, Refusal> {
+        if bytes <= SMALL_BYTES {
+            return Ok(None);
+        }
+        let before = self.value_bytes.fetch_add(bytes, Relaxed);
+        let memory = Memory(Arc::clone(&self.value_bytes), bytes);
+        (before + bytes <= VALUES_BYTES_MAX)
+            .then_some(Some(memory))
+            .ok_or_else(Refusal::busy)
+    }
+}
+
+impl Subscription {
+    /// Joins the query that all users share, or the one of this user if it `is_personal`.
+    pub(crate) fn new(
+        web: &Arc<Web>,
+        (question, is_personal): (&Arc<Question>, bool),
+        starter: &Starter<'_>,
+    ) -> Result<Subscription, Refusal> {
+        let key = (
+            Arc::clone(question),
+            is_personal.then(|| starter.caller.clone()),
+        );
+        let mut queries = web.live.queries.lock();
+        if queries.len() >= QUERIES_MAX && !queries.contains_key(&key) {
+            return Err(Refusal::busy());
+        }
+        let (query, _) = queries.entry(key).or_insert_with_key(|key| {
+            let query = Arc::new(Query {
+                key: key.clone(),
+                caller: starter.caller.clone(),
+                dependencies: Arc::new(web.runtime.pubsub.dependencies()),
+                state: Mutex::default(),
+            });
+            let place = (starter.address, starter.executor);
+            let task = spawn_local(Arc::clone(&query).follow(Arc::clone(web), place));
+            (query, task.abort_handle())
+        });
+        let number = web.live.next_watcher.fetch_add(1, Relaxed);
+        query
+            .state
+            .lock()
+            .watchers
+            .insert(number, Arc::clone(starter.wake));
+        Ok(Subscription {
+            web: Arc::clone(web),
+            query: Arc::clone(query),
+            number,
+            wake: Arc::clone(starter.wake),
+        })
+    }
+
+    pub(crate) fn question(&self) -> &Arc<Question> {
+        &self.query.key.0
+    }
+
+    pub(crate) fn dependencies(&self) -> &Dependencies {
+        &self.query.dependencies
+    }
+
+    /// The newest answer, and the latest request that it serves. The watcher is woken after the
+    /// next run if that is not yet the request `awaited`.
+    pub(crate) fn answer(&self, awaited: u64) -> Option<(Arc<Answer>, u64)> {
+        let mut state = self.query.state.lock();
+        if state.served < awaited {
+            state.waiting.insert(self.number, Arc::clone(&self.wake));
+        }
+        Some((Arc::clone(state.answer.as_ref()?), state.served))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let (mut queries, mut state) = (self.web.live.queries.lock(), self.query.state.lock());
+        state.watchers.remove(&self.number);
+        state.waiting.remove(&self.number);
+        if state.watchers.is_empty()
+            && let Some((_, task)) = queries.remove(&self.query.key)
+        {
+            task.abort();
+        }
+    }
+}
+
+impl Query {
+    async fn follow(self: Arc<Self>, web: Arc<Web>, place: (IpAddr, usize)) {
+        // When the runs began to fail, and the pause before the next one.
+        let (mut served, mut outage) = (0, None::<(Instant, Duration)>);
+        loop {
+            match outage {
+                None => self.dependencies.requested_after(served).await,
+                Some((_, backoff)) => sleep(backoff).await,
+            }
+            let permit = web.live.running.acquire().await;
+            served = self.dependencies.begin_run();
+            let (result, audience, is_complete) = Box::pin(self.run(&web, place)).await;
+            drop(permit);
+            outage = (!is_complete).then(|| match outage {
+                None => (Instant::now(), BACKOFF_FIRST),
+                Some((since, backoff)) => (since, BACKOFF_MAX.min(backoff * 2)),
+            });
+            if outage.is_none_or(|(since, _)| since.elapsed() > REPORT_AFTER) {
+                self.publish(&web, (result, audience), served);
+            }
+        }
+    }
+
+    /// Runs the query once. The last value is false if it must run again without a change.
+    async fn run(
+        &self,
+        web: &Web,
+        (address, executor): (IpAddr, usize),
+    ) -> (Found, Audience, bool) {
+        let (
+            sites,
+            Question {
+                service,
+                name,
+                args,
+            },
+        ) = (web.sites(), &*self.key.0);
+        let Some((site, target, visibility)) = sites.public(service, name) else {
+            let audience = Audience {
+                visibility: Visibility::Internal,
+                only: None,
+            };
+            return (Err(Refusal::not_found()), audience, true);
+        };
+        let run = Arc::new(QueryRun::new(&self.dependencies));
+        let invoke = Invoke {
+            target,
+            input: Input::Args(args.clone()),
+            caller: self.caller.clone(),
+            address: Some(address),
+            token: None,
+            executor: Some(executor),
+            liveness: Liveness::Query(Arc::clone(&run)),
+        };
+        web.live.runs.fetch_add(1, Relaxed);
+        let value = exchange::value(
+            procedure::serve(&web.runtime, invoke).await,
+            site.manifest(),
+        );
+        let memory = web.live.reserve(value.as_ref().map_or(0, String::len));
+        let (found, is_complete) = match memory {
+            _ if run.is_incomplete() => (Err(Refusal::unavailable()), false),
+            Err(busy) => (Err(busy), false),
+            Ok(memory) => (value.map(|value| (value, memory)), true),
+        };
+        let only = (is_complete && run.is_personal()).then(|| self.caller.clone());
+        (found, Audience { visibility, only }, is_complete)
+    }
+
+    fn publish(&self, web: &Web, (found, audience): (Found, Audience), served: u64) {
+        let mut state = self.state.lock();
+        let is_same = state.answer.as_ref().is_some_and(|old| {
+            old.audience == audience
+                && match (&old.result, &found) {
+                    (Ok(old), Ok((new, _))) => old == new,
+                    (Err(old), Err(new)) => new.is_shown_as(old),
+                    _ => false,
+                }
+        });
+        state.served = served;
+        let waiting = std::mem::take(&mut state.waiting);
+        if is_same {
+            return waiting.values().for_each(|wake| wake.notify_one());
+        }
+        let (result, memory) = match found {
+            Ok((value, memory)) => (Ok(value), memory),
+            Err(refusal) => (Err(refusal.show(web, Some(&self.key.0.service))), None),
+        };
+        state.answer = Some(Arc::new(Answer {
+            result,
+            audience,
+            _memory: memory,
+        }));
+        state.watchers.values().for_each(|wake| wake.notify_one());
+    }
+}
+
+/// A value in JSON with its memory, or why there is none.
+type Found = Result<(String, Option<Memory>), Refusal>;

@@ -1,0 +1,166 @@
+//! The JSON messages of a socket.
+
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use vnode_access::app::tokens::TOKEN_BYTES_MAX;
+use vnode_runtime::router::once::Token;
+
+use crate::exchange;
+use crate::live::Question;
+use crate::refusal::{Refusal, Shown};
+
+const ID_BYTES_MAX: usize = 64;
+const USAGE: &str = r#"send {"id": 1, "service": S, "call" or "watch": NAME, "args": […]}, {"id": 1, "cancel": true} or {"auth": TOKEN}"#;
+
+/// The id that a client has given a request, as JSON; `null` if it has none.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Id(Box<str>);
+
+/// A message from a client.
+pub(crate) enum Request {
+    Auth(Option<String>),
+    /// A call, with its idempotency key.
+    Call(Question, Option<Token>),
+    Watch(Question),
+    Cancel,
+    Ping,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields<'a> {
+    #[serde(rename = "id")]
+    _id: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "present")]
+    auth: Option<Option<String>>,
+    service: Option<String>,
+    call: Option<String>,
+    watch: Option<String>,
+    #[serde(borrow, default)]
+    args: Vec<&'a RawValue>,
+    key: Option<String>,
+    #[serde(default)]
+    cancel: bool,
+    #[serde(default)]
+    ping: bool,
+}
+
+/// Tells a field that is `null` from one that is missing.
+fn present<'a, D: Deserializer<'a>>(field: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
+/// Parses a message. The id is returned even if the rest is invalid.
+pub(crate) fn parse(text: &[u8]) -> (Id, Result<Request, Refusal>) {
+    #[derive(Deserialize)]
+    struct Identified<'a> {
+        #[serde(borrow)]
+        id: &'a RawValue,
+    }
+    let text = Some(text.trim_ascii())
+        .filter(|text| text.starts_with(b"{"))
+        .unwrap_or_default();
+    let id = serde_json::from_slice(text)
+        .ok()
+        .map(|Identified { id }| id.get());
+    let id = id
+        .filter(|id| id.len() <= ID_BYTES_MAX)
+        .and_then(|id| serde_json::from_str(id).ok());
+    let id = id.filter(|id: &Value| id.is_number() || id.is_string());
+    let fields = serde_json::from_slice(text).map_err(|_| Refusal::invalid(USAGE));
+    let request = fields.and_then(|fields| request(fields, id.is_some()));
+    (Id(id.unwrap_or_default().to_string().into()), request)
+}
+
+fn request(fields: Fields<'_>, has_id: bool) -> Result<Request, Refusal> {
+    let question = |name| {
+        Ok::<_, Refusal>(Question {
+            service: fields.service.ok_or_else(|| Refusal::invalid(USAGE))?,
+            name,
+            args: exchange::decode_arguments(&fields.args)?,
+        })
+    };
+    Ok(
+        match (
+            fields.auth,
+            fields.call,
+            fields.watch,
+            fields.cancel,
+            fields.ping,
+        ) {
+            // Nothing that is longer can be valid, and the rest of it need not be kept.
+            (Some(token), None, None, false, false) => {
+                Request::Auth(token.map(|token| format!("{token:.*}", TOKEN_BYTES_MAX + 1)))
+            }
+            (None, Some(name), None, false, false) if has_id => {
+                let key = fields.key.map(|key| Token::new(key.as_bytes())).transpose();
+                let key = key.map_err(|failure| Refusal::invalid(failure.to_string()))?;
+                Request::Call(question(name)?, key)
+            }
+            (None, None, Some(name), false, false) if has_id => Request::Watch(question(name)?),
+            (None, None, None, true, false) if has_id => Request::Cancel,
+            (None, None, None, false, true) if has_id => Request::Ping,
+            _ => return Err(Refusal::invalid(USAGE)),
+        },
+    )
+}
+
+/// The message with a value in JSON, or with an error that does not end a watch.
+pub(crate) fn answer(id: &Id, result: &Result<String, Shown>) -> String {
+    match result {
+        Ok(value) => format!(r#"{{"id":{},"value":{value}}}"#, id.0),
+        Err(shown) => error(id, shown, false),
+    }
+}
+
+/// The message with an error, which may be the last one of a watch.
+pub(crate) fn error(id: &Id, error: &Shown, ends_watch: bool) -> String {
+    let end = if ends_watch { r#","end":true"# } else { "" };
+    format!(r#"{{"id":{},"error":{}{end}}}"#, id.0, error.to_json())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_has_one_meaning_and_an_invalid_one_keeps_its_id() {
+        let parsed = |text: &str| {
+            let (Id(id), request) = parse(text.as_bytes());
+            let kind = match request {
+                Ok(Request::Auth(token)) => format!("auth {token:?}"),
+                Ok(Request::Call(call, key)) => format!("call {:?} {}", call.args, key.is_some()),
+                Ok(Request::Watch(watch)) => format!("watch {}", watch.name),
+                Ok(Request::Cancel) => "cancel".into(),
+                Ok(Request::Ping) => "ping".into(),
+                Err(_) => "invalid".into(),
+            };
+            format!("{id} {kind}")
+        };
+        for (text, expected) in [
+            (r#"{"auth": "t"}"#, r#"null auth Some("t")"#),
+            (r#"{"auth": null}"#, "null auth None"),
+            (
+                r#"{"id": 1, "service": "s", "call": "c", "args": ["a", 2], "key": "k"}"#,
+                "1 call [[97], [50]] true",
+            ),
+            (
+                r#"{"id": "\u0061", "service": "s", "watch": "w"}"#,
+                r#""a" watch w"#,
+            ),
+            (r#"{"id": 2, "cancel": true}"#, "2 cancel"),
+            (r#"{"id": 2, "ping": true}"#, "2 ping"),
+            (
+                r#"{"id": 3, "service": "s", "call": "c", "watch": "w"}"#,
+                "3 invalid",
+            ),
+            (r#"{"id": 4, "call": "c"}"#, "4 invalid"),
+            (r#"{"id": 5, "cancel": true, "cancle": true}"#, "5 invalid"),
+            (r#"{"id": [6], "cancel": true}"#, "null invalid"),
+            ("[7]", "null invalid"),
+        ] {
+            assert_eq!(parsed(text), expected);
+        }
+    }
+}

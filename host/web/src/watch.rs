@@ -1,0 +1,220 @@
+//! One client's watch of a live query, over a socket or as server-sent events. It decides which
+//! answers the client may see, and when.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use http::HeaderValue;
+use tokio::sync::Notify;
+use vnode_protocol::app::Visibility;
+use vnode_protocol::resp::catalog::GuestCommand;
+
+use crate::clients::{self, Counted, Ticket};
+use crate::identity::{self, User};
+use crate::live::{Answer, Caller, Question, Starter, Subscription};
+use crate::refusal::Refusal;
+use crate::{Site, Sites, Web, cors, exchange};
+
+/// The limit on the arguments of a watch, which are kept as long as it lasts.
+const ARGS_BYTES_MAX: usize = 8 << 10;
+
+/// The client of a socket or of an event stream.
+pub(crate) struct Client {
+    pub(crate) web: Arc<Web>,
+    pub(crate) address: IpAddr,
+    pub(crate) executor: usize,
+    pub(crate) token: Option<String>,
+    /// The origin of the page that has opened a socket, unless it is the listener's own.
+    pub(crate) foreign_origin: Option<HeaderValue>,
+    /// Notified when one of its watches may have news.
+    pub(crate) wake: Arc<Notify>,
+}
+
+/// A call that a client may make.
+pub(crate) struct Permitted<'a> {
+    pub(crate) site: &'a Site,
+    pub(crate) target: GuestCommand,
+    pub(crate) user: Option<User>,
+}
+
+impl Client {
+    /// Checks the client's origin and token, and the call's visibility and arguments.
+    pub(crate) async fn permit<'a>(
+        &self,
+        sites: &'a Sites,
+        question: &Question,
+    ) -> Result<Permitted<'a>, Refusal> {
+        let found = sites.public(&question.service, &question.name);
+        let (site, target, visibility) = found.ok_or_else(Refusal::not_found)?;
+        if let Some(origin) = &self.foreign_origin {
+            cors::check_origin(&site.settings.cors, origin)?;
+        }
+        let is_optional = visibility == Visibility::Anonymous;
+        let user =
+            identity::authenticate(&self.web, site, self.token.as_deref(), is_optional).await?;
+        exchange::check_arity(&self.web, sites, target, question.args.len())?;
+        Ok(Permitted { site, target, user })
+    }
+
+    fn subscribe(
+        &self,
+        caller: &Caller,
+        question: (&Arc<Question>, bool),
+    ) -> Result<Subscription, Refusal> {
+        let starter = Starter {
+            caller,
+            address: clients::network(self.address),
+            executor: self.executor,
+            wake: &self.wake,
+        };
+        Subscription::new(&self.web, question, &starter)
+    }
+}
+
+/// One watch. `R` is a reply that the client must not get before its watches are up to date.
+pub(crate) struct Watch<R> {
+    subscription: Subscription,
+    caller: Caller,
+    expires_ms: u64,
+    /// The epoch of the cluster map in which the client was last permitted.
+    permitted_in: u64,
+    /// The request for a run that was made when it joined its query. An earlier answer could be
+    /// older than what the client has seen elsewhere.
+    first: u64,
+    /// The replies that it holds back, each until a request has been served.
+    held: VecDeque<(u64, Rc<R>)>,
+    sent: Option<Arc<Answer>>,
+    /// Why its next poll ends it.
+    end: Option<Refusal>,
+    _counted: Counted,
+}
+
+impl<R> Watch<R> {
+    pub(crate) async fn open(
+        client: &Client,
+        question: Question,
+        ticket: &Ticket,
+    ) -> Result<Self, Refusal> {
+        if question.args.iter().map(Vec::len).sum::<usize>() > ARGS_BYTES_MAX {
+            return Err(Refusal::too_big(format!(
+                "the arguments of a live query are limited to {ARGS_BYTES_MAX} bytes"
+            )));
+        }
+        let sites = client.web.sites();
+        let permitted = client.permit(&sites, &question).await?;
+        let (caller, counted) = (
+            identity::admit(permitted.user.as_ref(), ticket)?,
+            ticket.count_watch(),
+        );
+        let question = Question {
+            service: permitted.site.service.name().to_owned(),
+            name: question.name.to_ascii_uppercase(),
+            args: question.args,
+        };
+        let counted = counted.ok_or_else(Refusal::too_many)?;
+        let subscription = client.subscribe(&caller, (&Arc::new(question), false))?;
+        Ok(Watch {
+            first: subscription.dependencies().request(),
+            subscription,
+            caller,
+            expires_ms: permitted.user.map_or(u64::MAX, |user| user.expires_ms),
+            permitted_in: sites.epoch,
+            held: VecDeque::new(),
+            sent: None,
+            end: None,
+            _counted: counted,
+        })
+    }
+
+    pub(crate) fn service(&self) -> &str {
+        &self.subscription.question().service
+    }
+
+    /// When the client's token expires.
+    pub(crate) fn expires_ms(&self) -> u64 {
+        self.expires_ms
+    }
+
+    /// Keeps a reference to `reply` until [`poll`](Self::poll) has returned each change that this
+    /// node knows of now.
+    pub(crate) fn hold(&mut self, reply: &Rc<R>) {
+        let request = self.subscription.dependencies().requests();
+        self.held.push_back((request, Rc::clone(reply)));
+    }
+
+    /// Makes the next poll fail.
+    pub(crate) fn end(&mut self, why: Refusal) {
+        self.end = Some(why);
+    }
+
+    /// Continues as the client's new user.
+    pub(crate) async fn reauthorize(&mut self, client: &Client) -> Result<(), Refusal> {
+        let sites = client.web.sites();
+        let user = client
+            .permit(&sites, self.subscription.question())
+            .await?
+            .user;
+        self.expires_ms = user.as_ref().map_or(u64::MAX, |user| user.expires_ms);
+        self.permitted_in = sites.epoch;
+        let caller = user.map(|user| user.caller);
+        match std::mem::replace(&mut self.caller, caller) == self.caller {
+            true => Ok(()),
+            false => self.resubscribe(client, false),
+        }
+    }
+
+    fn resubscribe(&mut self, client: &Client, is_personal: bool) -> Result<(), Refusal> {
+        let question = (self.subscription.question(), is_personal);
+        self.subscription = client.subscribe(&self.caller, question)?;
+        self.first = self.subscription.dependencies().request();
+        self.held
+            .iter_mut()
+            .for_each(|(request, _)| *request = self.first);
+        Ok(())
+    }
+
+    /// The newest answer, unless the client has it. An error ends the watch.
+    pub(crate) async fn poll(&mut self, client: &Client) -> Result<Option<Arc<Answer>>, Refusal> {
+        self.end.take().map_or(Ok(()), Err)?;
+        if self.expires_ms < u64::MAX && self.expires_ms <= client.web.runtime.clock.now_ms() {
+            return Err(Refusal::unauthorized("the token has expired"));
+        }
+        loop {
+            let awaited = self.held.back().map_or(0, |(request, _)| *request);
+            let newest = self.subscription.answer(awaited.max(self.first));
+            let Some((answer, served)) = newest.filter(|(_, served)| *served >= self.first) else {
+                return Ok(None);
+            };
+            if answer
+                .audience
+                .only
+                .as_ref()
+                .is_some_and(|only| *only != self.caller)
+            {
+                self.resubscribe(client, true)?;
+                continue;
+            }
+            let is_new = self
+                .sent
+                .as_ref()
+                .is_none_or(|sent| !Arc::ptr_eq(sent, &answer));
+            if is_new && self.permitted_in != client.web.runtime.view().map().epoch() {
+                // A key, an issuer or an origin may have been removed.
+                let sites = client.web.sites();
+                Box::pin(client.permit(&sites, self.subscription.question())).await?;
+                self.permitted_in = sites.epoch;
+            }
+            match answer.audience.visibility {
+                Visibility::Internal | Visibility::Trusted => return Err(Refusal::not_found()),
+                Visibility::Public if self.caller.is_none() => return Err(Refusal::signed_out()),
+                Visibility::Public | Visibility::Anonymous => {}
+            }
+            self.held.retain(|(request, _)| *request > served);
+            let sent = self.sent.replace(Arc::clone(&answer));
+            let differs = is_new && sent.is_none_or(|sent| sent.result != answer.result);
+            return Ok(differs.then_some(answer));
+        }
+    }
+}

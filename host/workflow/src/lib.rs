@@ -1,0 +1,43 @@
+//! Decides what a durable workflow does next. This crate does no I/O and runs no guest.
+//!
+//! A workflow is a [`Log`] in the rows of its id's tag. Each of the [`commands`] changes the log,
+//! and then calls [`advance`], which
+//!
+//! 1. replays the guest's [`Code`] against the log (`replay`),
+//! 2. hands it the results of the steps that can finish now, and
+//! 3. returns the attempts to begin, which become [`tasks`] in the same commit.
+
+mod advance;
+mod code;
+pub mod commands;
+mod log;
+mod replay;
+pub mod tasks;
+#[cfg(test)]
+mod tests;
+
+pub use self::advance::advance;
+pub use self::code::{Action, Call, Code, Fault, Moment, Progress, Retry, Step};
+pub use self::log::{Entry, Event, Head, Kind, Log, Phase, Refusal, State};
+pub use self::replay::check;
+
+/// The limits of one workflow: its steps, its unread events, and the bytes of its arguments,
+/// results and events together.
+const STEPS_MAX: usize = 1000;
+const EVENTS_MAX: usize = 256;
+const LOG_BYTES_MAX: usize = 2 << 20;
+/// The limit on the name of a step or an event.
+const NAME_BYTES_MAX: usize = 128;
+
+/// A RESP error.
+pub fn error(code: &str, message: &str) -> Vec<u8> {
+    let mut reply = Vec::new();
+    vnode_protocol::resp::write::error(&mut reply, code, message);
+    reply
+}
+
+/// The code and the message of a result, if it is an error.
+pub fn error_text(result: &[u8]) -> Option<String> {
+    let text = result.strip_prefix(b"-")?.trim_ascii_end();
+    Some(String::from_utf8_lossy(text).into_owned())
+}

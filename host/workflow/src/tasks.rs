@@ -1,0 +1,134 @@
+//! How a workflow's attempts and its next wake-up are stored as tasks. All of it is stored format.
+//!
+//! An attempt is a message or an HTTP request whose command is `WORKFLOW.STEP id step attempt
+//! detail`. The dispatcher carries it out once, and then runs that command with the result in place
+//! of `detail`. That commit removes the task.
+
+use vnode_replica::tasks::{self, Deferred, Invocation, digest};
+use vnode_ring::strong::{decode, encode};
+
+use crate::commands::Command;
+use crate::{Action, Call, Head, Log, State};
+
+/// The task of an attempt that [`advance`](crate::advance) has begun in a workflow of `service`.
+pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Option<Deferred> {
+    let (head, entry) = (&log.head, log.entries.get(at)?);
+    let step = |detail: Vec<u8>| Invocation {
+        command: Command::Step.name().into(),
+        args: vec![head.id().to_vec(), text(at), text(entry.attempts), detail],
+    };
+    let task = match action {
+        Action::Call(call) => tasks::Action::Message {
+            service: service.to_ascii_lowercase(),
+            run: step(encode(&call)),
+        },
+        Action::Http(request) => {
+            // The key depends on nothing that differs when a restored cluster runs the step again.
+            let identity = encode(&(&head.name, &head.args, &entry.name, entry.occurrence));
+            let key = [b"one", b"two"].map(|half| format!("{:016x}", digest(half, &identity)));
+            tasks::Action::Http {
+                request,
+                on_response: Some(step(key.concat().into_bytes())),
+            }
+        }
+        Action::Sleep(_) | Action::Event(_) | Action::Patch => return None,
+    };
+    // Each step has a queue of its own, so that joined steps run concurrently.
+    Some(Deferred::Add(digest(head.id(), &text(at)), task))
+}
+
+/// Sets or removes the timer that wakes a workflow.
+pub fn timer(head: &Head) -> Deferred {
+    let name = [
+        b"\xffworkflow:",
+        &*vnode_replica::workflow_key(head.id(), None),
+    ]
+    .concat();
+    let Some(at_ms) = head.wake_ms else {
+        return Deferred::Cancel(name);
+    };
+    let mut args = vec![head.id().to_vec()];
+    args.extend(matches!(head.state, State::Stuck { .. }).then(|| b"stuck".to_vec()));
+    let command = Command::Wake.name().into();
+    let timer = tasks::Action::Timer {
+        name,
+        at_ms,
+        every_ms: None,
+        run: Invocation { command, args },
+    };
+    Deferred::Add(0, timer)
+}
+
+/// The number of stuck workflows among these tasks. Their timers have an extra argument, so that
+/// counting them reads no rows.
+pub fn count_stuck(census: &tasks::Census) -> u64 {
+    let is_stuck = |call: &tasks::Call| call.command == Command::Wake.name() && call.words == 3;
+    let calls = census.calls.iter().filter(|(call, _)| is_stuck(call));
+    calls.map(|(_, count)| count).sum()
+}
+
+/// The command of an attempt's task.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The workflow's id, the step's position and the attempt's number.
+    place: &'a [Vec<u8>],
+    detail: &'a [u8],
+}
+
+impl<'a> Attempt<'a> {
+    /// Recognises the command of an attempt.
+    pub fn of(run: &'a Invocation) -> Option<Attempt<'a>> {
+        let (detail, place) = run.args.split_last()?;
+        (run.command == Command::Step.name() && place.len() == 3)
+            .then_some(Attempt { place, detail })
+    }
+
+    /// What the attempt of a call runs.
+    pub fn call(self) -> Option<Call> {
+        decode(self.detail)
+    }
+
+    /// Whether it is the step's first.
+    pub fn is_first(self) -> bool {
+        self.place.last().is_some_and(|number| number == b"1")
+    }
+
+    /// What identifies a request within its service.
+    pub fn key(self) -> &'a [u8] {
+        self.detail
+    }
+
+    /// The command that records the attempt's result.
+    pub fn ended(self, result: Vec<u8>, retry_after_ms: u64) -> Invocation {
+        let args = self
+            .place
+            .iter()
+            .cloned()
+            .chain([result, text(retry_after_ms)]);
+        Invocation {
+            command: Command::Step.name().into(),
+            args: args.collect(),
+        }
+    }
+}
+
+/// Applies the arguments that follow the id in the command of [`Attempt::ended`].
+pub fn record(log: &mut Log, args: &[&[u8]]) -> Option<()> {
+    let [at, attempt, result, retry_after_ms] = *args else {
+        return None;
+    };
+    log.end_attempt(
+        (number(at)?, number(attempt)?),
+        result,
+        number(retry_after_ms)?,
+    );
+    Some(())
+}
+
+fn text(number: impl ToString) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+fn number<N: std::str::FromStr>(digits: &[u8]) -> Option<N> {
+    str::from_utf8(digits).ok()?.parse().ok()
+}
