@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from vnode import _sources
+from vnode._failure import explain
 from vnode_build import compiler, interpreter
 from vnode_build.imports import imported_modules
 from vnode_build.project import SDK, Project
@@ -100,3 +101,17 @@ def test_every_instance_loads_the_same_random_values(section: bytes) -> None:
         _sources.forget_project()
     assert loaded[0] is not loaded[1]
     assert loaded[0].ID == loaded[1].ID
+
+
+@pytest.mark.parametrize(
+    ("code", "why"),
+    [
+        (b"\ndef (", "SyntaxError at src/broken.py:2: invalid syntax"),
+        (b"\n\nint('x')", "ValueError at src/broken.py:3 in <module>: invalid literal"),
+    ],
+)
+def test_a_failed_load_names_the_file_and_line(code: bytes, why: str) -> None:
+    section = interpreter.pack({"broken.py": code})
+    with pytest.raises((SyntaxError, ValueError)) as raised, _sources.mounted(section):
+        import_module("broken")
+    assert explain(raised.value).startswith(why)

@@ -12,18 +12,28 @@ SOURCES, _SDK = "/0/", "/1/"
 def as_error(exception: BaseException) -> Error:
     if isinstance(exception, Error):
         return exception
+    # The exception's text may contain users' data, which does not belong in the log.
+    log.error(f"{type(exception).__name__} at {', called from '.join(_places(exception)[:16])}")
+    return Error(explain(exception))
+
+
+def explain(exception: BaseException) -> str:
+    """One line. The source location comes first, because the host truncates a long message."""
+    place, why = _places(exception)[0], str(exception)
+    if isinstance(exception, SyntaxError) and (exception.filename or "").startswith(SOURCES):
+        place, why = f"{_project_path(exception.filename or '')}:{exception.lineno}", exception.msg
+    text = f"{type(exception).__name__} at {place}: {why}".removesuffix(": ")
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _places(exception: BaseException) -> list[str]:
+    """The guest's part of the stack, innermost first."""
     frames = [(frame.f_code, line) for frame, line in walk_tb(exception.__traceback__)]
     own = [frame for frame in frames if frame[0].co_filename.startswith(SOURCES)]
-    places = [
+    return [
         f"{_project_path(code.co_filename)}:{line} in {code.co_name}"
         for code, line in reversed(own or frames)
     ]
-    kind = type(exception).__name__
-    # The exception's text may contain users' data, which does not belong in the log.
-    log.error(f"{kind} at {', called from '.join(places[:16])}")
-    # The source location comes first, because the host truncates a long message.
-    text = f"{kind} at {places[0]}: {exception}".removesuffix(": ")
-    return Error(text.encode(errors="backslashreplace").decode())
 
 
 def _project_path(mounted: str) -> str:

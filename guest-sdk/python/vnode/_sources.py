@@ -11,15 +11,29 @@ import os
 import random
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import cache
 from importlib.abc import MetaPathFinder, SourceLoader
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_loader
-from types import ModuleType
+from pathlib import Path
+from types import CodeType, ModuleType
 from typing import IO, Any
 
 from . import _ambient
 from ._failure import SOURCES
+
+
+@cache
+def _compile(path: str, source: bytes) -> CodeType:
+    return compile(source, path, "exec", dont_inherit=True)
+
+
+def precompile_project() -> None:
+    """Compiles the mounted sources, so that an instance compiles only those that have changed."""
+    for path in Path(SOURCES).rglob("*.py"):
+        with suppress(SyntaxError, ValueError):
+            _compile(str(path), path.read_bytes())
 
 
 class _Project(MetaPathFinder, SourceLoader):  # type: ignore[misc]
@@ -41,6 +55,10 @@ class _Project(MetaPathFinder, SourceLoader):  # type: ignore[misc]
     def get_filename(self, name: str | None = None) -> str:
         stem = SOURCES + (name or "").replace(".", "/")
         return package if (package := f"{stem}/__init__.py") in self._files else f"{stem}.py"
+
+    def get_code(self, name: str) -> CodeType:
+        path = self.get_filename(name)
+        return _compile(path, self.get_data(path))
 
     def get_data(self, path: str) -> bytes:
         if path not in self._files:
@@ -72,9 +90,6 @@ def mounted(section: bytes) -> Iterator[None]:
     try:
         with _ambient.entropy(random.Random(section).randbytes):
             yield
-    except ModuleNotFoundError as error:
-        error.add_note(f"If that module exists, add `import {error.name}` to src/app.py.")
-        raise
     finally:
         vars(builtins)["open"] = vars(io)["open"] = real_open
         sys.meta_path.remove(project)

@@ -49,8 +49,8 @@ class Vnode(exports.Vnode):
         )
 
     def init(self, identity: wit.Identity) -> None:
-        # Load now, so that it does not count against the first command's time.
-        _commands()
+        # A rollout starts an instance for every vnode. Only those that get a command should load.
+        pass
 
     def handle(self, command: types.Command) -> list[types.Node]:
         return _typed.handle(service().commands[command.name], command)

@@ -1,6 +1,7 @@
 """Loads the guest's `service`: at build time, or in development at an instance's first call."""
 
 import json
+import os
 import sys
 from contextlib import suppress
 from functools import cache
@@ -8,6 +9,7 @@ from importlib import import_module
 from pathlib import Path
 
 from .. import _ambient, _runtime, _typed
+from .._failure import explain
 from .._service import Service
 
 # The build mounts its plan as the third directory of the Python path.
@@ -27,6 +29,7 @@ def prepare() -> None:
         # This loads the modules that the guest's top level needs, but does not import by name.
         _import_service()
         _sources.forget_project()
+        _sources.precompile_project()
     else:
         service()
     for module in _PLAN["modules"]:
@@ -37,14 +40,23 @@ def prepare() -> None:
 
 @cache
 def service() -> Service:
-    if "source" in FEATURES:
-        with _sources.mounted(source.read()):
-            found = _import_service()
-    else:
-        found = _import_service()
+    found = _import_from_section() if "source" in FEATURES else _import_service()
     # The host's imports cannot be called at build time, so the guest loads without them.
     _runtime.read_config, _runtime.write_log = _typed.read_config, _typed.write_log
     return found
+
+
+def _import_from_section() -> Service:
+    try:
+        with _sources.mounted(source.read()):
+            return _import_service()
+    except BaseException as exception:
+        why = explain(exception)
+        if isinstance(exception, ModuleNotFoundError):
+            why += f"; if it exists, add `import {exception.name}` to src/app.py"
+        # The host shows this as the reason of the trap. Raising would bury it in a traceback.
+        print(why, file=sys.stderr, flush=True)
+        os._exit(1)
 
 
 def _import_service() -> Service:
