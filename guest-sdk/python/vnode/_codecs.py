@@ -349,7 +349,8 @@ class Record(Codec):
 
     def schema(self, definitions: Definitions) -> Schema:
         def describe() -> Schema:
-            fields = self.fields
+            # Sorted as by the Rust SDK, so that a guest gives the same client in either language.
+            fields = sorted(self.fields, key=lambda field: field.name)
             return {
                 "type": "object",
                 "properties": {one.name: one.codec.schema(definitions) for one in fields},

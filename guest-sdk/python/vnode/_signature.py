@@ -69,7 +69,7 @@ class Signature:
             if one.kind not in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
                 raise TypeError(f"{function.__qualname__}: {one} must be one positional parameter")
         self.parameters = [
-            (one.name.strip("_") or one.name, hinted_codec(function, hints, one.name))
+            (one.name.removesuffix("_") or one.name, hinted_codec(function, hints, one.name))
             for one in declared
         ]
         self.result = hinted_codec(function, hints, "return")
