@@ -33,6 +33,15 @@ test('both builds report a bad declaration with its file and line', (t) => {
   }
 });
 
+test('a service with a top-level await gets a snapshot, even in development', (t) => {
+  const { stderr, component } = project(t, '1')(
+    `import { service } from 'vnode-sdk';
+     export default service({ name: await Promise.resolve('late'), commands: {} });`,
+  );
+  assert.equal(stderr, '');
+  assert.equal(component().includes('vnode-source'), false);
+});
+
 test('a save reuses the interpreter, which has only the interfaces that the guest uses', (t) => {
   const build = project(t, '1');
   const save = (reply: string) => {

@@ -122,6 +122,13 @@ test('the calls of Promise.all are in one round', () => {
   assert.deepEqual(run.resume([':1\r\n', '=5\r\ntxt:2\r\n']), { value: 3 });
 });
 
+test('a call is made once in each procedure that awaits it', () => {
+  const host = new TestHost(guest);
+  const add = Counter('a').add();
+  const twice = async () => [await add, await add];
+  assert.deepEqual([host.run(twice), host.run(twice)], [[1, 1], [2, 2]]);
+});
+
 test('async code behaves as in any engine', () => {
   const host = new TestHost(guest);
   const events: unknown[] = [];

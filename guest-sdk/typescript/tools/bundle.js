@@ -1,14 +1,19 @@
 // Bundles a guest with esbuild.
 
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-import * as esbuild from 'esbuild';
+/** An import would first scan it for exports, which every save would wait for. */
+export const esbuild = createRequire(import.meta.url)('esbuild');
 
 export const SDK = fileURLToPath(new URL('..', import.meta.url));
 export const ENTRY = 'src/index.ts';
 
-/** Compiles async functions to generators; `src/app/promise.ts` has the reason. */
+/**
+ * Compiles async functions to generators, which rules out a top-level `await`. Applications need
+ * it; `src/app/promise.ts` has the reason.
+ */
 export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, 'for-await': false };
 
 /** The path of one of the SDK's component modules, as a string literal. */
@@ -29,7 +34,6 @@ export async function bundle(contents, options) {
     platform: 'neutral',
     mainFields: ['module', 'main'],
     target: 'es2023',
-    supported: { ...WITHOUT_ASYNC, 'top-level-await': true },
     ...options,
   });
   const text = (suffix) => outputFiles.find(({ path }) => path.endsWith(suffix))?.text;

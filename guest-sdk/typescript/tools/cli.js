@@ -7,10 +7,8 @@ import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 
-import * as esbuild from 'esbuild';
-
 import { build } from './build.js';
-import { WITHOUT_ASYNC } from './bundle.js';
+import { esbuild, WITHOUT_ASYNC } from './bundle.js';
 
 /** Runs Node, and exits if it fails. */
 function node(...args) {
@@ -35,17 +33,20 @@ const DEFINE_REQUIRE =
 async function test() {
   const outdir = 'target/tests';
   await rm(outdir, { recursive: true, force: true });
-  await esbuild.build({
+  const options = {
     entryPoints: ['tests/**/*.test.ts'],
     outdir,
     outExtension: { '.js': '.mjs' },
     bundle: true,
     format: 'esm',
     platform: 'node',
-    supported: { ...WITHOUT_ASYNC, 'top-level-await': true },
     banner: { js: DEFINE_REQUIRE },
     sourcemap: 'inline',
-  });
+  };
+  // The second attempt allows a top-level `await`, and prints any other error.
+  await esbuild
+    .build({ ...options, supported: WITHOUT_ASYNC, logLevel: 'silent' })
+    .catch(() => esbuild.build(options));
   const files = await readdir(outdir, { recursive: true }).catch(() => []);
   const tests = files.filter((file) => file.endsWith('.mjs')).map((file) => join(outdir, file));
   if (tests.length === 0) throw new Error('there are no tests; add a file tests/NAME.test.ts');

@@ -8,14 +8,13 @@ import { SourceMap } from 'node:module';
 import { join } from 'node:path';
 import { runInNewContext } from 'node:vm';
 
-import * as esbuild from 'esbuild';
-
-import { bundle, component, ENTRY, SDK } from './bundle.js';
+import { bundle, component, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
 import { compile, contractFolder, startFailure } from './engine.js';
 import { isOwnFile, sourceLines } from './source-lines.js';
-import { importsOf, linkerOf } from './world.js';
+import { optionsOf, linkerOf } from './world.js';
 
 const CACHE = 'target/interpreter';
+const SEPARATOR = Buffer.of(0xff);
 
 /** The name of evaluated code in the engine's stack traces. */
 const SCRIPT = '<input>';
@@ -39,19 +38,21 @@ function checkDeclarations(whole) {
   }
 }
 
-/** The guest's own files as the `Source` of `src/component/interpreter.ts`, and their imports. */
-async function sourceOf(extras) {
+/** The guest's own files in the form that `src/component/interpreter.ts` reads. */
+async function sourceOf({ version, files }) {
   const options = { packages: 'external', sourcemap: 'inline', logLevel: 'error' };
   const own = await bundle(`export { default } from './${ENTRY}';`, options);
   // A second step, because a bundle in CommonJS would take each package for its default export.
   const { code, map } = await esbuild.transform(own.code, {
     format: 'cjs',
-    banner: '[function (require, module) { "use strict";',
+    supported: WITHOUT_ASYNC,
+    banner: '(function (require, module) { "use strict";',
     sourcemap: 'external',
   });
   const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
+  const parts = [`${code}})`, JSON.stringify({ version, sources }), JSON.stringify(files)];
   return {
-    text: `${code}}, ${JSON.stringify({ ...extras, sources })}]`,
+    bytes: Buffer.concat(parts.flatMap((part) => [SEPARATOR, Buffer.from(part)]).slice(1)),
     ownFiles: own.files,
     packages: [...new Set(own.output.imports.map(({ path }) => path))].sort(),
   };
@@ -87,7 +88,7 @@ async function interpreterFor(world, packages, packageFiles) {
   if (cached) return cached;
 
   console.log('building the interpreter, which later saves reuse');
-  const { code } = await bundle(contents, importsOf(world));
+  const { code } = await bundle(contents, optionsOf(world));
   const interpreter = await compile(code, {}, world);
   await rm(CACHE, { recursive: true, force: true });
   await mkdir(CACHE, { recursive: true });
@@ -104,8 +105,8 @@ function counted(bytes) {
   return Buffer.concat([Buffer.of(...length, rest), bytes]);
 }
 
-function customSection(name, text) {
-  const content = Buffer.concat([counted(Buffer.from(name)), Buffer.from(text)]);
+function customSection(name, bytes) {
+  const content = Buffer.concat([counted(Buffer.from(name)), bytes]);
   return Buffer.concat([Buffer.of(0), counted(content)]);
 }
 
@@ -115,9 +116,9 @@ function customSection(name, text) {
  */
 export async function interpreted(whole, world, extras) {
   checkDeclarations(whole);
-  const { text, ownFiles, packages } = await sourceOf(extras);
+  const { bytes, ownFiles, packages } = await sourceOf(extras);
   const packageFiles = whole.files.filter((file) => !ownFiles.includes(file));
   const imports = [...world.imports, 'source'];
   const interpreter = await interpreterFor({ ...world, imports }, packages, packageFiles);
-  return Buffer.concat([interpreter, customSection('vnode-source', text)]);
+  return Buffer.concat([interpreter, customSection('vnode-source', bytes)]);
 }

@@ -3,18 +3,20 @@
 import { bundle, ENTRY, SDK } from './bundle.js';
 import { compile, SCRIPT } from './engine.js';
 import { sourceLines } from './source-lines.js';
-import { importsOf, linkerOf } from './world.js';
+import { optionsOf, linkerOf } from './world.js';
 
-/** `extras` are the version and the files of `src/component/program.ts`. */
-export async function snapshot(world, extras) {
+/** `src/component/program.ts` describes `version` and `files`. */
+export async function snapshot(world, { version, files }) {
   const contents = `
     ${linkerOf(world)}
     import guest from './${ENTRY}';
     guest.app?.describeTypes();
     export const { ${world.exports} } = link({ guest, ...__program() });`;
-  const { code, map } = await bundle(contents, { ...importsOf(world), sourcemap: 'external' });
+  const { code, map } = await bundle(contents, { ...optionsOf(world), sourcemap: 'external' });
   const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
   // Appended, so that it does not move the lines that it describes.
-  const program = `function __program() { return ${JSON.stringify({ ...extras, sources })}; }`;
+  const program = `function __program() {
+    return { ...${JSON.stringify({ version, sources })}, files: () => (${JSON.stringify(files)}) };
+  }`;
   return compile(code + program, sources, world);
 }

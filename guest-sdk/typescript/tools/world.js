@@ -2,7 +2,7 @@
 
 import { join, relative } from 'node:path';
 
-import { component, SDK } from './bundle.js';
+import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
 
 /** A feature is used if its `module` is in the bundle. Its `glue` provides its exports. */
 const FEATURES = [
@@ -59,8 +59,8 @@ export function linkerOf({ glue }) {
     const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
 }
 
-/** Options for esbuild that keep the world's imports, and replace the others by empty modules. */
-export function importsOf({ imports }) {
+/** Options for esbuild in this world. Imports that it lacks become empty modules. */
+export function optionsOf({ imports, exports }) {
   const setup = (build) => {
     build.onResolve({ filter: OPTIONAL_IMPORT }, ({ path }) => {
       const [, name] = OPTIONAL_IMPORT.exec(path);
@@ -68,5 +68,9 @@ export function importsOf({ imports }) {
     });
     build.onLoad({ filter: /./, namespace: 'absent' }, () => ({ contents: 'export default {}' }));
   };
-  return { external: ['vnode:*', 'wasi:*'], plugins: [{ name: 'absent imports', setup }] };
+  return {
+    external: ['vnode:*', 'wasi:*'],
+    plugins: [{ name: 'absent imports', setup }],
+    supported: exports.includes('app') ? WITHOUT_ASYNC : {},
+  };
 }

@@ -8,8 +8,6 @@ import { fromResp, type Decode } from './results.ts';
 
 /** A call that has not been made yet. It does nothing until it is awaited or sent. */
 export class PendingCall<T> implements PromiseLike<T> {
-  private made: Promise<T> | undefined;
-
   constructor(
     readonly invocation: Invocation,
     readonly decode: Decode<T>,
@@ -31,8 +29,8 @@ export class PendingCall<T> implements PromiseLike<T> {
     onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
     const val = { service: this.service, ...this.invocation };
-    this.made ??= ProcedureRun.request({ tag: 'command', val }, this.decode);
-    return this.made.then(onFulfilled, onRejected);
+    const result = ProcedureRun.request({ tag: 'command', val }, this.decode, this);
+    return result.then(onFulfilled, onRejected);
   }
 
   catch<B>(onRejected: (reason: unknown) => B | PromiseLike<B>): Promise<T | B> {

@@ -24,6 +24,7 @@ export type Round<T> = Outcome<T> | { calls: HostCall[] };
 export class ProcedureRun<T> extends Task<T> {
   private calls: HostCall[] = [];
   private awaited: Deliver[] = [];
+  private readonly made = new Map<object, Promise<unknown>>();
 
   start(): Round<T> {
     this.begin();
@@ -39,15 +40,18 @@ export class ProcedureRun<T> extends Task<T> {
     return this.round();
   }
 
-  /** Adds a call to the round of the running procedure. */
-  static request<R>(call: HostCall, decode: Decode<R>): Promise<R> {
+  /** Adds a call to the round of the running procedure, unless that has made the `same` before. */
+  static request<R>(call: HostCall, decode: Decode<R>, same: object = call): Promise<R> {
     if (!(activeTask instanceof ProcedureRun)) {
       throw new Error(
         'only a procedure or a route can await a call; a workflow uses `step.call`, ' +
           'a command `send`, and a test `run`',
       );
     }
+    const earlier = activeTask.made.get(same);
+    if (earlier) return earlier as Promise<R>;
     const [promise, deliver] = expectResult(decode);
+    activeTask.made.set(same, promise);
     activeTask.calls.push(call);
     activeTask.awaited.push(deliver);
     return promise;

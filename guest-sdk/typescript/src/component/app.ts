@@ -26,7 +26,7 @@ function witCall(call: HostCall) {
 function manifestOf(app: Application, built: Program['files']) {
   const routes = [...app.routes.values()];
   const files = new Map([
-    ...Object.entries(built).map(([path, base64]) => [path, atob(base64)] as const),
+    ...Object.entries(built()).map(([path, base64]) => [path, atob(base64)] as const),
     ...Object.entries(app.files).map(([path, data]) => [path, fromData(data)] as const),
   ]);
   return {

@@ -16,11 +16,22 @@ interface Module {
   exports: { default?: Service };
 }
 
-/** The guest's own files as a CommonJS module, and the rest of its program. */
-type Source = [
-  define: (require: (name: string) => unknown, module: Module) => void,
-  rest: Omit<Program, 'guest'>,
-];
+/** The guest's own files, as a CommonJS module. */
+type Define = (require: (name: string) => unknown, module: Module) => void;
+
+/** Separates the parts of the source, because UTF-8 never has this byte. */
+const SEPARATOR = 0xff;
+
+/** The source is a `Define`, the version and lines in JSON, and the static files in JSON. */
+function readSource(): [Define, Omit<Program, 'guest'>] {
+  const bytes = source.read();
+  const first = bytes.indexOf(SEPARATOR);
+  const second = bytes.indexOf(SEPARATOR, first + 1);
+  const text = (start: number, end?: number) => toTextLossy(fromBytes(bytes.subarray(start, end)));
+  const rest = JSON.parse(text(first + 1, second)) as Pick<Program, 'version' | 'sources'>;
+  const files = () => JSON.parse(text(second + 1)) as ReturnType<Program['files']>;
+  return [(0, eval)(text(0, first)) as Define, { ...rest, files }];
+}
 
 /** Returns a function that gives the export with a name. `packages` are the guest's imports. */
 export function interpret(packages: Record<string, object>, link: (program: Program) => Exports) {
@@ -30,7 +41,7 @@ export function interpret(packages: Record<string, object>, link: (program: Prog
   let loaded: Exports | undefined;
 
   function load(): Exports {
-    const [define, rest] = (0, eval)(toTextLossy(fromBytes(source.read()))) as Source;
+    const [define, rest] = readSource();
     const module: Module = { exports: {} };
     try {
       define((name) => modules[name], module);

@@ -6,6 +6,6 @@ export interface Program {
   guest: Service;
   version: string;
   sources: SourceLines;
-  /** The files of `vnode-sdk build --static`, in Base64. */
-  files: Record<string, string>;
+  /** The files of `vnode-sdk build --static`, in Base64. Few instances need them. */
+  files: () => Record<string, string>;
 }
