@@ -36,7 +36,8 @@ function stored(): [string, string][] {
   const host = running.transaction.host();
   const prefix = host.privatePrefix('e');
   const range = { prefix, start: undefined, end: undefined, reverse: false };
-  return host.readRange(range, 1e6, 'rows').map(([key, value]) => [key.slice(prefix.length), value]);
+  const rows = host.readRange(range, 1e6, 'rows');
+  return rows.map(([key, value]) => [key.slice(prefix.length), value]);
 }
 
 const hasCode = (code: string) => (error: unknown) =>
