@@ -12,7 +12,7 @@ python() {
   export MYPY_CACHE_DIR=$root/target/mypy
   rm -rf "$bindings"
   (cd "$sdk" && python3 build.py --venv "$venv" --bindings "$bindings")
-  for project in guest-sdk/python guests/queue host/templates/python; do
+  for project in guest-sdk/python guests/{queue,checkout} host/templates/python host/clients/python; do
     local sources=(src tests)
     [ -d "$project/src" ] || sources=(.)
     (
@@ -24,18 +24,21 @@ python() {
       PYTHONPATH=$sdk pytest --quiet -p no:cacheprovider
     )
   done
-  (
-    cd tests/libraries
-    ruff format --quiet --check --config "$sdk/pyproject.toml" .
-    ruff check --quiet --config "$sdk/pyproject.toml" .
-  )
+  for folder in tests/libraries tests/clients tests/conformance/guests/python-parity/src; do
+    (
+      cd "$folder"
+      ruff format --quiet --check --config "$sdk/pyproject.toml" .
+      ruff check --quiet --config "$sdk/pyproject.toml" .
+    )
+  done
   ruff format --quiet --check --config "$sdk/pyproject.toml" tests/upgrade
   ruff check --quiet --config "$sdk/pyproject.toml" tests/upgrade
   mypy --strict tests/upgrade
 }
 
 typescript() {
-  for project in guest-sdk/typescript guests/chat; do
+  for project in guest-sdk/typescript guests/{chat,board} host/clients/typescript \
+    tests/conformance/guests/typescript-parity; do
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
   local modules=$root/guest-sdk/typescript/node_modules

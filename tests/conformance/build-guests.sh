@@ -2,12 +2,13 @@
 # Builds the guests that only tests use, and the examples in Python and TypeScript:
 # build-guests.sh [rust|python|javascript|typescript]...   (default: all)
 #
-# They go to target/guests/{badge,clerk,clerk-*,desk,desk-other,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*,queue,chat}.wasm. A guest is built again only when its sources, the contract
+# They go to target/guests. A guest is built again only when its sources, the contract
 # or the version of its compiler change. What a language needs is installed under target/. Exit code 75: a registry
 # cannot be reached.
 set -euo pipefail
 
 COMPONENTIZE_PY=0.25.1
+WEBSOCKETS=17.4
 
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -52,7 +53,7 @@ rust() {
   echo "== guests in Rust that only tests use"
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml
-  for name in badge clerk courier desk dice hostile liar shelf traveller vault; do
+  for name in badge clerk courier desk dice hostile liar shelf steps traveller vault; do
     made "$name" "$name"
   done
   made polyglot polyglot-rust
@@ -87,7 +88,21 @@ made() {
 
 python() {
   polyglot_python
-  queue
+  with_python_sdk queue guests/queue
+  with_python_sdk checkout guests/checkout
+  with_python_sdk parity-python tests/conformance/guests/python-parity
+  python_tools
+}
+
+# The SDK's linters, and what generated clients need.
+python_tools() {
+  local venv=$root/target/python-venv wanted
+  wanted="$WEBSOCKETS $(cat guest-sdk/python/pyproject.toml)"
+  if [ "$(cat "$venv/tools.txt" 2>/dev/null)" = "$wanted" ]; then return; fi
+  rm -rf target/python-bindings
+  (cd guest-sdk/python && install python3 build.py --venv "$venv" --bindings "$root/target/python-bindings")
+  install "$venv/bin/pip" install --disable-pip-version-check "websockets==$WEBSOCKETS"
+  echo "$wanted" >"$venv/tools.txt"
 }
 
 polyglot_python() {
@@ -101,19 +116,31 @@ polyglot_python() {
   keep polyglot-python "$out/.polyglot-python.made" && rm "$out/.polyglot-python.made"
 }
 
-queue() {
-  local made=$out/.queue.made
-  if fresh queue "" wit guest-sdk/python guests/queue; then return; fi
-  echo "== guests/queue with the Python SDK"
-  (cd guests/queue && install python3 sdk/build.py --venv "$root/target/python-venv" --output "$made")
-  keep queue "$made" && rm "$made"
+# with_python_sdk NAME PROJECT
+with_python_sdk() {
+  local made=$out/.$1.made
+  if fresh "$1" "" wit guest-sdk/python "$2"; then return; fi
+  echo "== $2 with the Python SDK"
+  (cd "$2" && install python3 sdk/build.py --venv "$root/target/python-venv" --output "$made")
+  keep "$1" "$made" && rm "$made"
 }
 
 typescript() {
-  if fresh chat "" wit guest-sdk/typescript guests/chat && [ -d guests/chat/node_modules ]; then return; fi
-  echo "== guests/chat with the TypeScript SDK"
-  (cd guests/chat && install npm install --no-audit --no-fund && npm run --silent build)
-  keep chat guests/chat/target/chat.wasm
+  for project in guests/chat guests/board host/clients/typescript; do
+    if cmp -s $project/package.json $project/node_modules/.installed; then continue; fi
+    (cd $project && install npm install --no-audit --no-fund && cp package.json node_modules/.installed)
+  done
+  with_typescript_sdk chat guests/chat
+  with_typescript_sdk board guests/board
+  with_typescript_sdk parity-typescript tests/conformance/guests/typescript-parity
+}
+
+# with_typescript_sdk NAME PROJECT
+with_typescript_sdk() {
+  if fresh "$1" "" wit guest-sdk/typescript "$2"; then return; fi
+  echo "== $2 with the TypeScript SDK"
+  (cd "$2" && npm run --silent build)
+  keep "$1" "$2/target/${1%-typescript}.wasm"
 }
 
 javascript() {

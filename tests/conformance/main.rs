@@ -6,6 +6,7 @@
 //!   affect other services.
 //! - [`sandbox`] covers a guest that tries to use files, sockets and timers.
 //! - [`languages`] runs guests written in Python and JavaScript.
+//! - [`parity`] runs one application in each SDK.
 //! - [`kit`] runs `host check` on correct and faulty guests.
 
 #![allow(
@@ -22,6 +23,7 @@ mod kit;
 mod languages;
 mod looping;
 mod misdeeds;
+mod parity;
 mod random;
 mod replies;
 mod roles;

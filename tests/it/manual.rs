@@ -101,6 +101,16 @@ fn the_commands_in_the_single_node_tutorials_work_when_pasted_into_a_shell() {
 }
 
 #[test]
+fn the_commands_in_the_live_page_tutorial_work_when_pasted() {
+    paste(&[INSTALL], &["host/docs/tutorial/live-page.md"]);
+}
+
+#[test]
+fn the_commands_in_the_workflow_guide_work_when_pasted() {
+    paste(&[INSTALL], &["host/docs/guides/workflows.md"]);
+}
+
+#[test]
 fn the_commands_in_the_cluster_tutorial_work_when_pasted_into_a_shell() {
     paste(&[INSTALL], &["host/docs/tutorial/cluster.md"]);
 }

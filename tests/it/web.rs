@@ -1,22 +1,25 @@
 //! Web applications: procedures, the web listener, end users and their rollouts. Most tests use the
 //! guest `desk`.
 
+mod clients;
 mod conduit;
 mod files;
 mod identity;
 mod listener;
+mod live;
 mod procedures;
 mod rollouts;
 
 use std::io::Write;
 use std::process::{Output, Stdio};
 
+use serde_json::Value;
 use tests::site::Site;
-use tests::{Node, Starter, arg, guest};
+use tests::{Cluster, Node, Starter, arg, eventually, guest};
 
-use crate::strong::in_memory;
+use crate::strong::{await_in_sync, deploy, in_memory};
 
-const PASSWORD: &str = "a long password";
+pub(crate) const PASSWORD: &str = "a long password";
 
 /// A node that serves `desk`, and its web listener.
 fn desk(flags: &[&str]) -> (Node, Site) {
@@ -27,13 +30,25 @@ fn desk(flags: &[&str]) -> (Node, Site) {
     (node, site)
 }
 
+/// Starts a cluster that serves a strong guest, and waits until it tolerates a failure.
+pub(crate) fn cluster_of(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::of(nodes, flags);
+    cluster.seated();
+    for node in cluster.nodes() {
+        tests::bring_guest(&node.data, &guest(name));
+    }
+    deploy(cluster.node(1), name, &[]);
+    await_in_sync(&cluster);
+    cluster
+}
+
 /// Runs a `host` command, given as one line.
-fn host(node: &Node, line: &str) -> String {
+pub(crate) fn host(node: &Node, line: &str) -> String {
     node.must(&Vec::from_iter(line.split(' ')))
 }
 
 /// Runs a `host` command with this input, as the user `root` if the cluster has users.
-fn host_with_input(node: &Node, line: &str, input: &str) -> Output {
+pub(crate) fn host_with_input(node: &Node, line: &str, input: &str) -> Output {
     let mut command = tests::command();
     command
         .args(["--endpoint", &format!("http://{}", node.http)])
@@ -51,7 +66,23 @@ fn host_with_input(node: &Node, line: &str, input: &str) -> Output {
     child.wait_with_output().unwrap()
 }
 
+/// Sends a request until it succeeds, moving on to the next node after each failure.
+pub(crate) fn persist(sites: &[Site], key: &str, request: &str, body: &Value) -> Value {
+    let mut sites = sites.iter().cycle();
+    eventually(request, || {
+        let response = sites
+            .next()?
+            .with("idempotency-key", key)
+            .try_send(request, &body.to_string())?;
+        assert!(
+            response.status < 300 || response.status > 502,
+            "{request}: {response:?}"
+        );
+        (response.status < 300).then(|| response.json())
+    })
+}
+
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in {text}");
 }

@@ -21,6 +21,7 @@ mod cluster;
 mod compiled;
 pub mod dice;
 pub mod distortion;
+pub mod endpoint;
 mod gate;
 pub mod nemesis;
 mod network;
@@ -28,6 +29,7 @@ mod node;
 mod redis_server;
 pub mod resp;
 pub mod site;
+pub mod socket;
 mod web;
 pub mod workload;
 

@@ -122,7 +122,10 @@ impl<T: Vnode> TestVnode<T> {
                     command: call.command,
                     args: call.args,
                 };
-                (as_user(None, || self.invoke(invocation)), 1)
+                (
+                    as_user(workflow.user.clone(), || self.invoke(invocation)),
+                    1,
+                )
             }
             (_, Action::Http(_), [status, _]) if is_transient(parse(status)) => {
                 let why = format!("the endpoint returned HTTP {}", parse::<u16>(status));

@@ -176,6 +176,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(workflows::signal_workflow))
         .routes(routes!(workflows::cancel_workflow))
         .routes(routes!(workflows::retry_workflow))
+        .routes(routes!(workflows::terminate_workflow))
         .routes(routes!(secrets::list_secrets))
         .routes(routes!(secrets::set_secret, secrets::remove_secret).layer(secret_limit))
         .routes(routes!(dead_letters::list_dead_letters))

@@ -53,6 +53,8 @@ pub(super) enum Command {
     Cancel(Named),
     /// Continue a workflow that is stuck, backs off, or has failed with its last step
     Retry(Named),
+    /// End a stuck workflow without running its code, so that nothing is compensated
+    Terminate(Named),
 }
 
 #[derive(Debug, Args)]
@@ -99,6 +101,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             client.post(&workflow.path("/signal"), &WorkflowEvent { event, payload })?
         }
         Command::Cancel(workflow) => client.post(&workflow.path("/cancel"), &json!({}))?,
+        Command::Terminate(workflow) => client.post(&workflow.path("/terminate"), &json!({}))?,
         Command::Retry(workflow) => client.post(&workflow.path("/retry"), &json!({}))?,
     };
     match command {

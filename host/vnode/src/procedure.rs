@@ -149,8 +149,7 @@ impl Execution {
             Some(instance) => instance,
             None => {
                 let guest = &self.version.guest;
-                let mut instance =
-                    Box::new(ProcedureInstance::new(guest, 0, guest.start_budget())?);
+                let mut instance = Box::new(ProcedureInstance::new(guest, 0, budget)?);
                 log.replay(&mut instance, budget)?;
                 instance
             }

@@ -157,14 +157,7 @@ impl ProcedureInstance {
         let exports = exports.ok_or_else(|| GuestError::Contract("no procedures".into()))?;
         let mut store = Scratch::for_procedures(guest, hash_seed, budget);
         let instance = guest.scratch().instance_pre().instantiate(&mut store);
-        let exports = instance.and_then(|instance| {
-            let exports = exports.load(&mut store, &instance)?;
-            if guest.has_source() {
-                // An interpreter loads its source in its first call.
-                exports.vnode_host_app().call_describe_app(&mut store)?;
-            }
-            Ok(exports)
-        });
+        let exports = instance.and_then(|instance| exports.load(&mut store, &instance));
         Ok(ProcedureInstance {
             exports: exports.map_err(|error| failure(&mut store, &error))?,
             store,

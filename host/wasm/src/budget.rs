@@ -15,7 +15,7 @@ use wasmtime::{Store, UpdateDeadline};
 /// checked. Most guest calls return before that.
 #[derive(Debug, Default)]
 pub struct Budget {
-    limit: Duration,
+    limit: Cell<Duration>,
     /// The thread's CPU time when the budget was first checked.
     begun: Cell<Option<Duration>>,
 }
@@ -24,14 +24,19 @@ impl Budget {
     /// A budget of `limit` that is not counting yet.
     #[inline]
     pub fn new(limit: Duration) -> Budget {
-        let begun = Cell::new(None);
+        let (limit, begun) = (Cell::new(limit), Cell::new(None));
         Budget { limit, begun }
     }
 
     /// A budget of `limit` that counts from now.
     pub fn started(limit: Duration) -> Budget {
-        let begun = Cell::new(Some(thread_cpu_time()));
+        let (limit, begun) = (Cell::new(limit), Cell::new(Some(thread_cpu_time())));
         Budget { limit, begun }
+    }
+
+    /// Raises the limit to at least `limit`.
+    pub(crate) fn raise(&self, limit: Duration) {
+        self.limit.set(self.limit.get().max(limit));
     }
 
     /// The time that is left; `None` once the budget is used up.
@@ -39,7 +44,7 @@ impl Budget {
         let now = thread_cpu_time();
         let begun = self.begun.get().unwrap_or(now);
         self.begun.set(Some(begun));
-        let left = self.limit.saturating_sub(now.saturating_sub(begun));
+        let left = self.limit.get().saturating_sub(now.saturating_sub(begun));
         (!left.is_zero()).then_some(left)
     }
 }

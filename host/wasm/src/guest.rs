@@ -16,9 +16,11 @@ use vnode_ring::Release;
 use vnode_ring::service::{Endpoints, Settings};
 use vnode_workflow::commands::Command;
 use wasmtime::Store;
+use wasmtime::StoreContextMut;
 use wasmtime::component::{Instance, InstancePre, Linker};
 
 use super::app::App;
+use super::budget::Budget;
 use super::cache::CompileCache;
 use super::compiled::Compiled;
 use super::declared::Declared;
@@ -186,10 +188,19 @@ impl Guest {
         check_exports(&exports)?;
 
         let source: Arc<[u8]> = sections::source_of(bytes).unwrap_or_default().into();
-        let pre = link::<VnodeState>(engine, (&compiled, &source), imports::add_to_linker)?;
+        let pre = link::<VnodeState>(
+            engine,
+            (&compiled, &source),
+            imports::add_to_linker,
+            VnodeState::budget,
+        )?;
         let indices = bindings::GuestEffectsIndices::new(&pre).map_err(types)?;
-        let scratch =
-            link::<Scratch>(engine, (&compiled, &source), imports::add_scratch_to_linker)?;
+        let scratch = link::<Scratch>(
+            engine,
+            (&compiled, &source),
+            imports::add_scratch_to_linker,
+            Scratch::budget,
+        )?;
         let scratch = bindings::GuestEffectsPre::new(scratch).map_err(types)?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
         let mut descriptor = describe(engine, &scratch)?;
@@ -365,21 +376,6 @@ impl Guest {
             || imports.any(|name| {
                 name.starts_with(interface::EFFECTS) || name.starts_with(interface::OUTBOUND)
             })
-    }
-
-    /// Whether the guest is an interpreter that loads its source when it is first called.
-    #[doc(hidden)]
-    pub fn has_source(&self) -> bool {
-        self.imports.iter().any(|name| name == interface::SOURCE)
-    }
-
-    /// The time in which an instance must start.
-    #[doc(hidden)]
-    pub fn start_budget(&self) -> Duration {
-        match self.has_source() {
-            true => self.engine.load_budget(),
-            false => self.limits.command_budget,
-        }
     }
 
     /// Whether the guest can set expiry times on rows.
@@ -567,13 +563,20 @@ fn link<T: wasi::WasiState>(
     engine: &Engine,
     (compiled, source): (&Compiled, &Arc<[u8]>),
     add: fn(&mut Linker<T>) -> wasmtime::Result<()>,
+    budget: fn(&T) -> &Budget,
 ) -> Result<InstancePre<T>, LoadError> {
     let (mut linker, component) = (Linker::new(engine.wasmtime()), compiled.component());
     compiled.add_to_linker(&mut linker).map_err(types)?;
-    let (source, interface) = (Arc::clone(source), linker.instance(interface::SOURCE));
-    let read =
-        interface.and_then(|mut one| one.func_wrap("read", move |_, ()| Ok((source.to_vec(),))));
-    read.map_err(types)?;
+    let (source, load_budget) = (Arc::clone(source), engine.load_budget());
+    // Loading a program may take longer than the command during which it happens.
+    let read = move |store: StoreContextMut<'_, T>, ()| {
+        budget(store.data()).raise(load_budget);
+        Ok((source.to_vec(),))
+    };
+    let interface = linker.instance(interface::SOURCE);
+    interface
+        .and_then(|mut one| one.func_wrap("read", read))
+        .map_err(types)?;
     add(&mut linker).map_err(types)?;
     wasi::add_to_linker(&mut linker, component).map_err(types)?;
     // The remaining imports belong to allowed interfaces but are not implemented, so they trap when

@@ -92,7 +92,7 @@ impl Instance {
     /// Instantiates the guest and runs its `init`, within the budget of one command. Returns the
     /// state with the error on failure.
     pub fn start(state: VnodeState) -> Result<Instance, Box<(VnodeState, GuestError)>> {
-        let budget = state.guest().start_budget();
+        let budget = state.limits().command_budget;
         Instance::start_within(state, budget)
     }
 

@@ -11,6 +11,8 @@ use crate::{Action, Code, Entry, Fault, Log, Phase, State, Step, error, error_te
 /// The bounds on the delay before a stuck workflow is tried again, which grows as it stays stuck.
 const STUCK_MIN_MS: u64 = 1_000;
 const STUCK_MAX_MS: u64 = 600_000;
+/// How much longer a finished workflow is kept, each time that an attempt is still in flight.
+const REMOVAL_DELAY_MS: u64 = 10_000;
 
 /// The attempts to begin: the position of each step's entry, and its action.
 type Attempts = Vec<(usize, Action)>;
@@ -22,6 +24,9 @@ type Attempts = Vec<(usize, Action)>;
 /// Only [`Fault::Interrupted`]. The log must then be discarded.
 pub fn advance(log: &mut Log, code: &mut impl Code, now_ms: u64) -> Result<Attempts, Fault> {
     if log.head.is_finished() {
+        if log.has_attempt() && log.head.wake_ms <= Some(now_ms) {
+            log.head.wake_ms = Some(now_ms + REMOVAL_DELAY_MS);
+        }
         return Ok(Vec::new());
     }
     let mut next = log.clone();
@@ -77,17 +82,10 @@ impl<C: Code> Turn<'_, C> {
                 entry.phase = Phase::Abandoned;
             }
         }
-        let head = &mut replay.log.head;
-        (head.state, head.wake_ms) = match replay.result {
-            None => (State::Running, due_ms),
-            Some(result) => (
-                State::Finished {
-                    result,
-                    at_ms: now_ms,
-                },
-                Some(now_ms.saturating_add(head.retention_ms)),
-            ),
-        };
+        match replay.result {
+            None => (replay.log.head.state, replay.log.head.wake_ms) = (State::Running, due_ms),
+            Some(result) => replay.log.finish(result, now_ms),
+        }
         Ok(attempts)
     }
 

@@ -13,6 +13,8 @@ pub enum Command {
     Cancel,
     /// See [`Log::retry`](crate::Log::retry).
     Retry,
+    /// Ends a stuck workflow.
+    Terminate,
     /// Replies with the state and the result.
     Status,
     /// Replies with the encoded [`Log`](crate::Log).
@@ -29,10 +31,12 @@ pub enum Command {
 
 impl Command {
     /// All of them.
-    pub const ALL: [Command; 9] = {
-        use Command::{Cancel, List, Retry, Show, Signal, Status, Step, Unfinished, Wake};
+    pub const ALL: [Command; 10] = {
+        use Command::{
+            Cancel, List, Retry, Show, Signal, Status, Step, Terminate, Unfinished, Wake,
+        };
         [
-            Signal, Cancel, Retry, Status, Show, List, Unfinished, Step, Wake,
+            Signal, Cancel, Retry, Terminate, Status, Show, List, Unfinished, Step, Wake,
         ]
     };
 
@@ -69,6 +73,7 @@ impl Command {
             Command::Signal => ("WORKFLOW.SIGNAL", Write, 4, "id event payload", "Send an event to a workflow"),
             Command::Cancel => ("WORKFLOW.CANCEL", Write, 2, "id", "Cancel a workflow"),
             Command::Retry => ("WORKFLOW.RETRY", Write, 2, "id", "Continue a stuck or failed workflow"),
+            Command::Terminate => ("WORKFLOW.TERMINATE", Write, 2, "id", "End a stuck workflow"),
             Command::Status => ("WORKFLOW.STATUS", Read, 2, "id", "The state and result of a workflow"),
             Command::Show => ("WORKFLOW.SHOW", Read, 2, "id", "The log of a workflow"),
             Command::List => ("WORKFLOW.LIST", Coverage, 1, "", "All workflows"),

@@ -29,6 +29,10 @@ const LOG_BYTES_MAX: usize = 2 << 20;
 /// The limit on the name of a step or an event.
 const NAME_BYTES_MAX: usize = 128;
 
+/// Why a step may not call a sensitive command.
+pub const SENSITIVE: &str =
+    "a workflow cannot call a sensitive command, because its calls are stored";
+
 /// A RESP error.
 pub fn error(code: &str, message: &str) -> Vec<u8> {
     let mut reply = Vec::new();

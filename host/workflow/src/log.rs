@@ -4,7 +4,7 @@
 use bincode::{Decode, Encode};
 use vnode_replica::tasks::digest;
 
-use crate::{EVENTS_MAX, LOG_BYTES_MAX, NAME_BYTES_MAX, error_text};
+use crate::{EVENTS_MAX, LOG_BYTES_MAX, NAME_BYTES_MAX, error, error_text};
 
 /// One workflow. The head and each entry are a row, so that a step rewrites little.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -161,6 +161,9 @@ pub enum Refusal {
          one under another id"
     )]
     Final,
+    /// Its code can still compensate.
+    #[error("only a stuck workflow can be terminated; cancel it instead")]
+    NotStuck,
 }
 
 impl Refusal {
@@ -169,7 +172,7 @@ impl Refusal {
         match self {
             Refusal::EventName => "INVALID",
             Refusal::Full => "TOOBIG",
-            Refusal::Final => "CONFLICT",
+            Refusal::Final | Refusal::NotStuck => "CONFLICT",
         }
     }
 }
@@ -302,6 +305,34 @@ impl Log {
             self.head.cancellation = Cancellation::Requested;
         }
         !self.head.is_finished()
+    }
+
+    /// Ends a stuck workflow without running its code. Returns false if it has finished.
+    pub fn terminate(&mut self, now_ms: u64) -> Result<bool, Refusal> {
+        match self.head.state {
+            State::Stuck { .. } => {
+                let result = error("CANCELLED", "the workflow was terminated");
+                self.finish(result, now_ms);
+                Ok(true)
+            }
+            State::Finished { .. } => Ok(false),
+            State::New | State::Running => Err(Refusal::NotStuck),
+        }
+    }
+
+    pub(crate) fn finish(&mut self, result: Vec<u8>, at_ms: u64) {
+        self.head.state = State::Finished { result, at_ms };
+        self.head.wake_ms = Some(at_ms.saturating_add(self.head.retention_ms));
+    }
+
+    /// Whether it may be removed. An attempt in flight delays that, because its result could reach
+    /// the next workflow with this id.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.head.is_finished() && self.head.wake_ms <= Some(now_ms) && !self.has_attempt()
+    }
+
+    pub(crate) fn has_attempt(&self) -> bool {
+        self.entries.iter().any(|one| one.phase == Phase::InFlight)
     }
 
     /// Ends the backoff of each step. If the workflow has failed with its last step, that step

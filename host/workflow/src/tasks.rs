@@ -10,6 +10,8 @@ use vnode_ring::strong::{decode, encode};
 use crate::commands::Command;
 use crate::{Action, Call, Head, Log, State};
 
+const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
+
 /// The task of an attempt that [`advance`](crate::advance) has begun in a workflow of `service`.
 pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Option<Deferred> {
     let (head, entry) = (&log.head, log.entries.get(at)?);
@@ -20,7 +22,7 @@ pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Op
     let task = match action {
         Action::Call(call) => tasks::Action::Message {
             service: service.to_ascii_lowercase(),
-            run: step(encode(&call)),
+            run: step(encode(&(call, &head.caller))),
         },
         Action::Http(request) => {
             // The key depends on nothing that differs when a restored cluster runs the step again.
@@ -37,13 +39,18 @@ pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Op
     Some(Deferred::Add(digest(head.id(), &text(at)), task))
 }
 
+/// Whether a task belongs to a workflow. A guest without workflows may have commands with the same
+/// names, so the task's queue or timer name decides.
+pub fn is_own(queue: u64, action: &tasks::Action) -> bool {
+    match action {
+        tasks::Action::Timer { name, .. } => name.starts_with(TIMER_PREFIX),
+        _ => Attempt::of(queue, action).is_some(),
+    }
+}
+
 /// Sets or removes the timer that wakes a workflow.
 pub fn timer(head: &Head) -> Deferred {
-    let name = [
-        b"\xffworkflow:",
-        &*vnode_replica::workflow_key(head.id(), None),
-    ]
-    .concat();
+    let name = [TIMER_PREFIX, &vnode_replica::workflow_key(head.id(), None)].concat();
     let Some(at_ms) = head.wake_ms else {
         return Deferred::Cancel(name);
     };
@@ -76,15 +83,16 @@ pub struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    /// Recognises the command of an attempt.
-    pub fn of(run: &'a Invocation) -> Option<Attempt<'a>> {
+    /// Recognises the task of an attempt.
+    pub fn of(queue: u64, action: &'a tasks::Action) -> Option<Attempt<'a>> {
+        let run = action.invocation()?;
         let (detail, place) = run.args.split_last()?;
-        (run.command == Command::Step.name() && place.len() == 3)
-            .then_some(Attempt { place, detail })
+        let is_in_queue = matches!(place, [id, at, _] if digest(id, at) == queue);
+        (run.command == Command::Step.name() && is_in_queue).then_some(Attempt { place, detail })
     }
 
-    /// What the attempt of a call runs.
-    pub fn call(self) -> Option<Call> {
+    /// What the attempt of a call runs, and who has started the workflow.
+    pub fn call(self) -> Option<(Call, Option<String>)> {
         decode(self.detail)
     }
 

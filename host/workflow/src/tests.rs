@@ -351,6 +351,30 @@ fn only_a_last_step_that_failed_is_retried() {
 }
 
 #[test]
+fn a_finished_workflow_is_kept_until_its_last_attempt_has_ended() {
+    let mut run = Run::start("c:slow|s:5");
+    run.at(5);
+    let retained_ms = run.log.head.wake_ms.unwrap();
+    assert!(run.log.head.is_finished() && !run.log.is_expired(retained_ms));
+    run.at(retained_ms);
+    run.end("slow", OK);
+    let removal_ms = run.log.head.wake_ms.unwrap();
+    assert!(removal_ms > retained_ms && run.log.is_expired(removal_ms));
+}
+
+#[test]
+fn only_a_stuck_workflow_can_be_terminated() {
+    let mut run = Run::start("s:5 trap");
+    assert_eq!(run.log.terminate(0), Err(Refusal::NotStuck));
+    run.at(5);
+    assert_eq!(
+        [run.log.terminate(6), run.log.terminate(7)],
+        [Ok(true), Ok(false)]
+    );
+    assert_eq!(run.log.head.state_name(), "cancelled");
+}
+
+#[test]
 fn steps_and_events_are_limited() {
     let run = Run::start(&["s:0"; STEPS_MAX + 1].join(" "));
     assert!(

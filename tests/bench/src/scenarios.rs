@@ -1,5 +1,6 @@
 //! The scenarios, and the requests that several of them send.
 
+mod apps;
 mod data;
 mod failures;
 mod operations;
@@ -37,6 +38,10 @@ pub(crate) enum Scenario {
     Platforms,
     /// Conduit compared with Node.js and PostgreSQL, and procedures compared with commands
     Web,
+    /// The latency of live queries, and the cost of many sockets
+    Live,
+    /// Workflows compared with Restate, and the cost of sleeping ones
+    Workflows,
     /// Two benchmarks of the redis guest: writes compared with Valkey, and large collections
     Redis,
     /// Performance of the same counter guest in Rust, Python and TypeScript
@@ -71,6 +76,8 @@ impl Scenario {
             Scenario::Defaults => throughput::defaults(bench),
             Scenario::Platforms => platforms::run(bench),
             Scenario::Web => web::run(bench),
+            Scenario::Live => apps::live(bench),
+            Scenario::Workflows => apps::workflows(bench),
             Scenario::Redis => throughput::redis(bench),
             Scenario::Languages => throughput::languages(bench),
             Scenario::Start => data::start(bench),

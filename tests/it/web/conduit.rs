@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tests::site::{Response, Site};
 use tests::{Cluster, Starter, arg, eventually, guest};
 
-use super::host;
+use super::{host, persist};
 use crate::dashboard::{scenario_at, succeeds};
 use crate::strong::{await_in_sync, in_memory};
 
@@ -59,22 +59,6 @@ fn concurrent_sign_ups_on_all_nodes_get_a_name_or_an_email_once() {
             200
         );
     }
-}
-
-/// Sends a request until it succeeds, moving on to the next node after each failure.
-fn persist(sites: &[Site], key: &str, request: &str, body: &Value) -> Value {
-    let mut sites = sites.iter().cycle();
-    eventually(request, || {
-        let response = sites
-            .next()?
-            .with("idempotency-key", key)
-            .try_send(request, &body.to_string())?;
-        assert!(
-            response.status < 300 || response.status > 502,
-            "{request}: {response:?}"
-        );
-        (response.status < 300).then(|| response.json())
-    })
 }
 
 #[test]

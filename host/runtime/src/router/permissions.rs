@@ -4,7 +4,10 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::{Caller, Forbidden, Resource, Role};
+use vnode_protocol::app::Visibility;
+use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_workflow::commands::Command;
 
 use crate::Runtime;
 use crate::registry::command_table::CommandTable;
@@ -80,11 +83,51 @@ pub(crate) fn check_callable(
         return Ok(());
     }
     let (own, name) = (own.name(), other.name());
-    Err(Failure::Refused {
-        code: "NOPERM".into(),
-        message: format!(
-            "{own} may not call {name}; an admin can allow it with `host service set {own} \
-             --may-call {name}`"
-        ),
-    })
+    Err(not_permitted(format!(
+        "{own} may not call {name}; an admin can allow it with `host service set {own} \
+         --may-call {name}`"
+    )))
+}
+
+/// Refuses a call from a procedure or a workflow that the cluster's user behind it may not make.
+pub(crate) fn check_nested(
+    runtime: &Runtime,
+    target: GuestCommand,
+    words: &CommandArgs,
+) -> Result<(), Failure> {
+    check_not_hosts(runtime, target)?;
+    let Some(name) = words
+        .caller()
+        .filter(|name| EndUser::decode(name).is_none())
+    else {
+        return Ok(());
+    };
+    let caller = runtime.access.caller(name);
+    let caller = caller.ok_or_else(|| not_permitted(format!("the user {name} was removed")))?;
+    let checked = check_command(runtime, &caller, target, words);
+    checked.map_err(|forbidden| not_permitted(forbidden.to_string()))
+}
+
+/// Refuses a guest the internal commands with which the host runs workflows.
+pub(crate) fn check_not_hosts(runtime: &Runtime, target: GuestCommand) -> Result<(), Failure> {
+    let table = runtime.registry.command_table();
+    let command = table
+        .spec(target)
+        .and_then(|spec| Command::named(&spec.name));
+    let has_workflows = || {
+        let version = table.guest_version(target.service);
+        version.is_some_and(|one| !one.guest.manifest().workflows.is_empty())
+    };
+    match command.filter(|one| one.visibility() == Visibility::Internal && has_workflows()) {
+        Some(command) => Err(not_permitted(format!(
+            "only the host may run {}",
+            command.name()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn not_permitted(message: String) -> Failure {
+    let code = "NOPERM".into();
+    Failure::Refused { code, message }
 }

@@ -12,6 +12,7 @@ use vnode_ring::strong::encode;
 
 use super::{cleanup, http, is_paused, request, step, stream_of};
 use crate::Runtime;
+use crate::router::permissions;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit_at};
 
@@ -70,6 +71,16 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
             let failed = Settlement::Failed(failure.to_string(), None);
             (TaskOutcome::Deferred, Some(failed), 0)
         }
+        // As a dead letter, it would halt its workflow or let a step apply twice.
+        Err(Failed::Rejected(why))
+            if vnode_workflow::tasks::is_own(version.id.queue, &task.action) =>
+        {
+            (
+                TaskOutcome::Deferred,
+                Some(Settlement::Failed(why, None)),
+                0,
+            )
+        }
         Err(Failed::Rejected(why)) => reject(why, 0),
         Err(Failed::Postponed(why, delay_ms)) => reject(why, delay_ms),
     };
@@ -114,6 +125,14 @@ async fn attempt(
                 None => origin.words(args_of(run)),
             };
             let (receiver, key) = (receiver(runtime, to)?, args_of(run).next());
+            let target = runtime
+                .registry
+                .command_table()
+                .find(receiver.index.into(), &run.command);
+            if let Some(Err(failure)) = target.map(|one| permissions::check_not_hosts(runtime, one))
+            {
+                return Err(Failed::Rejected(failure.to_string()));
+            }
             let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
             let reply = invoke(
                 runtime,

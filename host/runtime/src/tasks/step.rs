@@ -1,5 +1,7 @@
 //! Carries out one attempt of a workflow's step. The workflow decides whether there is another.
 
+use std::sync::Arc;
+
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, result_of};
@@ -7,11 +9,12 @@ use vnode::service::Service;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::write;
 use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation};
+use vnode_workflow::commands::Command;
 use vnode_workflow::tasks::Attempt;
-use vnode_workflow::{Call, error};
+use vnode_workflow::{Call, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, invoke, receiver};
-use super::{http, stream_of};
+use super::{http, stream_of, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
@@ -24,17 +27,11 @@ pub(super) async fn run(
     is_repeat: bool,
 ) -> Result<Option<Invocation>, Failure> {
     let action = &taken.stored.task.action;
-    let has_workflows = || {
-        let mut versions = service.guest_versions().into_iter();
-        versions.any(|version| !version.guest.manifest().workflows.is_empty())
-    };
-    let Some(attempt) = action
-        .invocation()
-        .and_then(Attempt::of)
-        .filter(|_| has_workflows())
-    else {
+    let Some(attempt) = Attempt::of(taken.stored.version.id.queue, action) else {
         return Ok(None);
     };
+    // The attempt is not made while no command could record it.
+    workflows::target(runtime, service, Command::Step)?;
     let (result, retry_after_ms) = match action {
         Action::Http { request, .. } => {
             send(
@@ -58,19 +55,30 @@ async fn call(
     runtime: &Runtime,
     own: &Service,
     taken: &Taken,
-    call: Option<Call>,
+    call: Option<(Call, Option<String>)>,
 ) -> Result<Vec<u8>, Failed> {
-    let Call { service, run } =
+    let (Call { service, run }, caller) =
         call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
     let receiver = service.map_or(Ok(own), |name| receiver(runtime, &name))?;
-    if let Err(failure) = permissions::check_callable(runtime, own, receiver) {
-        return Ok(error(failure.code(), &failure.to_string()));
-    }
-    let table = runtime.registry.command_table();
+    let (table, caller) = (runtime.registry.command_table(), caller.map(Arc::from));
     let plain = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
+    let plain = plain.sent_by(caller.as_ref());
     let target = table.find(receiver.index.into(), &run.command);
     let found = target.and_then(|target| Some((target, table.spec(target)?)));
     let found = found.filter(|(_, spec)| spec.takes(plain.len()));
+    let permitted = permissions::check_callable(runtime, own, receiver).and_then(|()| {
+        found.map_or(Ok(()), |(target, _)| {
+            permissions::check_nested(runtime, target, &plain)
+        })
+    });
+    if let Err(failure) = permitted {
+        return Ok(error(failure.code(), &failure.to_string()));
+    }
+    let version = found.zip(table.guest_version(receiver.index.into()));
+    if version.is_some_and(|((_, spec), one)| one.guest.manifest().policy(&spec.name).is_sensitive)
+    {
+        return Ok(error("ERR", SENSITIVE));
+    }
     if let Some((target, _)) = found.filter(|(_, spec)| spec.kind == CommandKind::Read) {
         let reply = read::once(runtime, None, (target, plain), None).await;
         return match retry::is_unanswered(&reply) {
@@ -81,7 +89,9 @@ async fn call(
     let key = found.and_then(|(target, spec)| table.keys(target, spec, &plain).next());
     let (ticket, cause) = taken.ticket(runtime, own);
     let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
-    let words = Trigger::Step(ticket, cause).words(args_of(&run));
+    let words = Trigger::Step(ticket, cause)
+        .words(args_of(&run))
+        .sent_by(caller.as_ref());
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
     let reply = invoke(
         runtime,

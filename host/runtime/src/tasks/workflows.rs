@@ -27,7 +27,11 @@ pub fn has_workflows(runtime: &Runtime, service: &Service) -> bool {
     target(runtime, service, Command::List).is_ok()
 }
 
-fn target(runtime: &Runtime, service: &Service, command: Command) -> Result<GuestCommand, Failure> {
+pub(super) fn target(
+    runtime: &Runtime,
+    service: &Service,
+    command: Command,
+) -> Result<GuestCommand, Failure> {
     let table = runtime.registry.command_table();
     let version = table.guest_version(service.index.into());
     let is_declared = version.is_some_and(|one| !one.guest.manifest().workflows.is_empty());

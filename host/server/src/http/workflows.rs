@@ -194,6 +194,31 @@ pub(super) async fn retry_workflow(
     control(&node, names, Command::Retry, &[]).await
 }
 
+/// Terminate a stuck workflow
+///
+/// It ends as cancelled without running its code, so nothing is compensated.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/workflows/{id}/terminate",
+    tag = "workflows",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the workflow"),
+    ),
+    responses(
+        (status = 200, description = "The workflow", body = WorkflowDetails),
+        (status = 404, description = "The service or the workflow does not exist"),
+        (status = 409, description = "The workflow is not stuck"),
+        (status = 503, description = "The workflow's range is unavailable"),
+    ),
+)]
+pub(super) async fn terminate_workflow(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+) -> Result<Json<WorkflowDetails>, Problem> {
+    control(&node, names, Command::Terminate, &[]).await
+}
+
 async fn control(
     node: &Shared,
     (service, id): (String, String),

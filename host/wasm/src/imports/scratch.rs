@@ -34,8 +34,12 @@ impl Scratch {
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
-        budget::enforce(&mut store, |state| &state.budget);
+        budget::enforce(&mut store, Scratch::budget);
         store
+    }
+
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// Like [`Scratch::store`], with the limits and the configuration of a guest's service.

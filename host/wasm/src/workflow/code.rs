@@ -120,11 +120,6 @@ impl Run<'_> {
         let indices = guest.app().workflows.as_ref();
         let indices = indices.ok_or_else(|| GuestError::Contract("it has no workflows".into()))?;
         let budget = self.budget.left().ok_or(GuestError::Deadline)?;
-        let budget = if self.has_whole_budget {
-            guest.start_budget()
-        } else {
-            budget
-        };
         let mut store = Scratch::for_procedures(guest, 0, budget);
         let mut start = || {
             let instance = guest.scratch().instance_pre().instantiate(&mut store)?;
@@ -201,7 +196,7 @@ impl Code for Run<'_> {
             Action::Call(Call { service, run }) => {
                 let policy = guest.manifest().policy(&run.command.to_ascii_uppercase());
                 if service.is_none() && policy.is_sensitive {
-                    return Err(error("ERR", SENSITIVE));
+                    return Err(error("ERR", vnode_workflow::SENSITIVE));
                 }
                 invocation_bytes(run) + service.as_ref().map_or(0, String::len)
             }
@@ -222,8 +217,6 @@ impl Code for Run<'_> {
         }
     }
 }
-
-const SENSITIVE: &str = "a workflow cannot call a sensitive command, because its calls are stored";
 
 fn step(step: wit::Step) -> Step {
     let action = match step.action {

@@ -127,11 +127,6 @@ impl Serving<'_> {
                 write::bulk(out, &encode(&self.state.workflow_log(head)?));
                 return Ok(());
             }
-            (Some(Command::Wake), Some(head))
-                if head.is_finished() && head.wake_ms <= Some(self.now_ms) =>
-            {
-                self.state.remove_workflow(&head).map(|()| true)?
-            }
             (Some(shared), Some(head)) => self.change(head, shared, args)?,
         };
         write::boolean(out, is_true, Protocol::Resp3);
@@ -178,11 +173,16 @@ impl Serving<'_> {
 
     fn change(&mut self, head: Head, command: Command, args: &[&[u8]]) -> Result<bool, Stop> {
         let before = self.state.workflow_log(head)?;
+        if command == Command::Wake && before.is_expired(self.now_ms) {
+            self.state.remove_workflow(&before.head)?;
+            return Ok(true);
+        }
         let mut log = before.clone();
         let is_true = match (command, args) {
             (Command::Signal, [name, payload]) => log.signal(name, payload)?,
             (Command::Cancel, _) => log.cancel(),
             (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
+            (Command::Terminate, _) => log.terminate(self.now_ms)?,
             (Command::Step, _) => tasks::record(&mut log, args).is_some(),
             _ => true,
         };

@@ -214,7 +214,7 @@ pub(super) fn ranges(bench: &Bench) {
 
 /// Like [`eventually`], but sleeps 100 ms after each failed check, so that the polling does not
 /// disturb the nodes.
-fn await_slowly(what: &str, is_done: impl Fn() -> bool) {
+pub(super) fn await_slowly(what: &str, is_done: impl Fn() -> bool) {
     eventually(what, || {
         is_done().then_some(()).or_else(|| {
             sleep(Duration::from_millis(100));

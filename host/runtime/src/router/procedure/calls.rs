@@ -12,7 +12,7 @@ use vnode::service::Service;
 use vnode_access::app::passwords::Permit;
 use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
-use vnode_protocol::app::end_user::{EndUser, own_issuer};
+use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
@@ -162,7 +162,7 @@ impl<'a> Calls<'a> {
         let words = CommandArgs::copy(std::iter::once(spec.name.as_bytes()).chain(args));
         let words = words.sent_by(self.context.caller.as_ref());
         if spec.takes(words.len()) {
-            self.authorize(target, &words)?;
+            permissions::check_nested(runtime, target, &words)?;
         }
         if self.may_run_again && spec.writes() {
             Token::check(service, spec)?;
@@ -186,20 +186,6 @@ impl<'a> Calls<'a> {
         let service =
             service.ok_or_else(|| Failure::Usage(format!("there is no service {name:.80?}")))?;
         permissions::check_callable(self.runtime, self.service, service).map(|()| &**service)
-    }
-
-    /// Refuses a command that the cluster's user who called the procedure may not run.
-    fn authorize(&self, target: GuestCommand, words: &CommandArgs) -> Result<(), Failure> {
-        let Some(name) = words
-            .caller()
-            .filter(|name| EndUser::decode(name).is_none())
-        else {
-            return Ok(());
-        };
-        let caller = self.runtime.access.caller(name);
-        let caller = caller.ok_or_else(|| not_permitted(format!("the user {name} was removed")))?;
-        let checked = permissions::check_command(self.runtime, &caller, target, words);
-        checked.map_err(|forbidden| not_permitted(forbidden.to_string()))
     }
 
     /// The token of the next write of a command to a key. It does not depend on the other calls,
@@ -344,11 +330,6 @@ impl<'a> Calls<'a> {
         let claims = (&*token.subject, &*token.claims);
         tokens::sign(&key.0, expected, claims, token.lifetime_seconds).map_err(Failure::Usage)
     }
-}
-
-fn not_permitted(message: String) -> Failure {
-    let code = "NOPERM".into();
-    Failure::Refused { code, message }
 }
 
 fn unhashable(error: SecretError) -> Failure {

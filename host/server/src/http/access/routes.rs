@@ -64,6 +64,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST", "/v1/services/{service}/workflows/{id}/signal", Service(Deploy)),
     ("POST", "/v1/services/{service}/workflows/{id}/cancel", Service(Deploy)),
     ("POST", "/v1/services/{service}/workflows/{id}/retry", Service(Deploy)),
+    ("POST", "/v1/services/{service}/workflows/{id}/terminate", Service(Deploy)),
     // Dead letters need the deploy role, because a guest's failed HTTP request may contain a secret
     // from the service's configuration.
     ("GET", "/v1/services/{service}/dead-letters", Service(Deploy)),

@@ -1,0 +1,43 @@
+//! The workflows that the benchmarks run.
+
+use std::time::Duration;
+
+use guest_sdk::app::prelude::*;
+
+app! {
+    pub struct Steps as "steps" = App::new().entities(&[Counter::COMMANDS]).workflows(&[WORKFLOWS]);
+}
+
+entity! {
+    #[key = "counter:"]
+    struct Counter(u64);
+
+    impl Counter {
+        /// Add one
+        #[write(internal)]
+        fn add(&self) -> Result<i64> {
+            let sum = store::get_int(self.key())? + 1;
+            store::put(self.key(), sum.to_string())?;
+            Ok(sum)
+        }
+    }
+}
+
+workflows! {
+    const WORKFLOWS;
+
+    /// Add to three of 1000 counters, one after the other
+    #[workflow]
+    async fn three(_id: String) -> Result<()> {
+        for name in ["reserve", "charge", "ship"] {
+            workflow::step(name, Counter(context::random() % 1000).add()).await?;
+        }
+        Ok(())
+    }
+
+    /// Sleep for a day
+    #[workflow]
+    async fn nap(_id: String) -> Result<()> {
+        workflow::sleep("nap", Duration::from_secs(86_400)).await
+    }
+}
