@@ -137,10 +137,10 @@ class CommandNode:
             timers[key] = Timer(self.now_ms + timer.every_ms, timer.every_ms, timer.run)
         self._deliver(service, timer.run)
 
-    def _deliver(self, service: str, call: Call) -> Any:
+    def _deliver(self, service: str, call: Call, user: User | None = None) -> Any:
         """Runs a command that has no client, and so does not wait."""
         command = find_command(self._service(service), call.name)
-        transaction, reply = self._run(service, command, call.args)
+        transaction, reply = self._run(service, command, call.args, user=user)
         self._commit(service, transaction)
         return reply
 
@@ -184,10 +184,15 @@ class CommandNode:
         self._waiting.append(pending)
 
     def _run(
-        self, service: str, command: Command, args: list[bytes], client: Pending | None = None
+        self,
+        service: str,
+        command: Command,
+        args: list[bytes],
+        client: Pending | None = None,
+        user: User | None = None,
     ) -> tuple[MemoryTransaction, Any]:
         seed = next(self._numbers)
-        context = MemoryContext(client._user if client else None, self.now_ms, seed)
+        context = MemoryContext(client._user if client else user, self.now_ms, seed)
         state = self._states[service]
         transaction = MemoryTransaction(self._services[service], command, args, state, context)
         transaction.user, transaction.seed = client._caller if client else None, seed

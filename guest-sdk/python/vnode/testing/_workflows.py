@@ -200,9 +200,9 @@ class WorkflowNode(CommandNode):
             service, call = action.service or run.service, Call(action.command, *action.args)
             try:
                 if self._is_of_workflows(service, call.name):
-                    reply = self._call_workflow(service, call, None)
+                    reply = self._call_workflow(service, call, run.log.user)
                 else:
-                    reply = self._deliver(service, call)
+                    reply = self._deliver(service, call, run.log.user)
             except Error as error:
                 self._fail(run, logged, error, logged.step.retry or Retry(1))
             else:

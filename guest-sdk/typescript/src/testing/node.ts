@@ -140,7 +140,7 @@ export abstract class TestNode {
       ...this.surroundings,
       now: () => this.clock,
       declared: (name) => service.guest.app?.workflows.get(name),
-      invoke: (call) => this.invoke(service, call, {}).reply(),
+      invoke: (call, user) => this.invoke(service, call, { user }).reply(),
       httpCalls: this.httpCalls,
     });
     const service: Deployed = { guest, rows: new Map(), workflows };

@@ -19,7 +19,7 @@ const HTTP_ATTEMPTS = 12;
 /** What workflows need from the test's host. */
 export interface Backend extends Pick<Surroundings, 'now' | 'config' | 'log'> {
   declared(name: string): Workflow | undefined;
-  invoke(call: Addressed): Reply;
+  invoke(call: Addressed, user: VerifiedUser | undefined): Reply;
   httpCalls: HttpCall[];
 }
 
@@ -152,7 +152,8 @@ export class Workflows {
     };
     logged.due = Infinity;
     if (action.tag !== 'http') {
-      const run = () => (action.tag === 'call' ? this.backend.invoke(action.val) : null);
+      const { user } = instance;
+      const run = () => (action.tag === 'call' ? this.backend.invoke(action.val, user) : null);
       return end(resultOf(run), 1);
     }
     const onResponse = (status: number, body: Binary) => {
