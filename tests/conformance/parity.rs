@@ -93,6 +93,7 @@ impl App {
     }
 
     fn workflow(&self, id: &str) -> Value {
+        let id = id.replace('{', "%7B").replace('}', "%7D");
         self.node
             .json(&format!("/v1/services/parity/workflows/{id}"))
     }
@@ -141,13 +142,19 @@ impl App {
             self.value("RECALL", &json!(["note:a"])),
             json!(["old", null])
         );
-        self.run("EVOLVE new");
-        for id in ["old", "new"] {
+        // The guard ends a moment later. These ids share a vnode with `old`.
+        let mut ids = (0..).map(|number| format!("{{old}}{number}"));
+        let new = eventually("the new version to answer", || {
+            let id = ids.next()?;
+            self.run(&format!("EVOLVE {id}"));
+            (self.workflow(&id)["steps"][0]["name"] == "count").then_some(id)
+        });
+        for id in ["old", &new] {
             self.run(&format!("WORKFLOW.SIGNAL {id} go now"));
         }
-        assert_eq!(self.ending("old"), "completed now false: go");
-        assert_eq!(self.ending("new"), "completed now true: count count#2 go");
-        assert_eq!(self.value("IS_DONE", &json!(["new"])), true);
+        assert_eq!(self.ending("old"), "completed now false: go count");
+        assert_eq!(self.ending(&new), "completed now true: count count#2 go");
+        assert_eq!(self.value("IS_DONE", &json!([new])), true);
     }
 
     fn tables(&self) {
@@ -326,7 +333,7 @@ impl App {
         self.node
             .must(&["service", "set", "parity", "--delivery-attempts", "2"]);
         self.run(&format!("FETCH note:down {url}/down"));
-        await_note("note:down", "0");
+        await_note("note:down", "503");
         await_note("note:cancelled", "kept");
     }
 
@@ -337,7 +344,7 @@ impl App {
         let mut paths =
             Vec::from_iter(paths.map(|path| path.trim_start_matches("/_vnode/call/parity/")));
         paths.sort_unstable();
-        let public = "/echo/{rest} /hooks/{id} /shelves/{name} ADD_BOOK ADJUST BOOKS GAMBLE IS_DONE LOGIN RECALL STOCKS WHOAMI";
+        let public = "/echo/{rest} /hooks/{id} /shelves/{name} add_book adjust books gamble is_done login recall stocks whoami";
         assert_eq!(paths.join(" "), public);
         let book = &document["components"]["schemas"]["Book"]["properties"];
         assert_eq!(

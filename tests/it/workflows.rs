@@ -127,12 +127,13 @@ fn clients_cannot_forge_steps_or_reach_the_workflows_of_others() {
 #[test]
 fn steps_have_only_the_rights_of_the_user_who_started_the_workflow() {
     let cluster = parity();
-    let (node, mut ada) = (cluster.node(1), cluster.node(1).client());
+    let node = cluster.node(1);
     retry(node, "ADJUST stock:tea 1");
     for user in ["root --role admin", "ada --role write --prefix ada"] {
         let added = host_with_input(node, &format!("user add {user} --password-stdin"), PASSWORD);
         assert!(added.status.success(), "{added:?}");
     }
+    let mut ada = node.client();
     assert_eq!(ada.call(&["AUTH", "ada", PASSWORD]), Reply::ok());
     assert_eq!(ada.run("ORDER ada1 tea http://localhost").int(), 1);
     let error = eventually("the order to fail", || {
