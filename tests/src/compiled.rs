@@ -26,8 +26,18 @@ pub fn bring(data: &Path) {
 pub fn bring_guest(data: &Path, guest: &Path) {
     bring(data);
     let name = fingerprint([guest.to_owned()]);
-    let once = |data: &Path| Starter::new(&["--vnode", arg(&guest)]).data(data).once();
+    let once = |data: &Path| {
+        // All Python guests share their interpreter, which takes most of the time.
+        if is_python(guest) && !guest.ends_with("queue.wasm") {
+            bring_guest(data, &crate::guest("queue"));
+        }
+        Starter::new(&["--vnode", arg(&guest)]).data(data).once();
+    };
     copy(&compiled(&name, once), data);
+}
+
+fn is_python(guest: &Path) -> bool {
+    String::from_utf8_lossy(&fs::read(guest).expect("a file")).contains("libpython")
 }
 
 /// Copies the compile-cache files in `from` to the data directory `data`, skipping files that it

@@ -55,10 +55,10 @@ function watch() {
 }
 
 const form = /** @type {HTMLFormElement} */ (byId('other'));
-form.onsubmit = (event) => {
+form.addEventListener('submit', (event) => {
   event.preventDefault();
   vote(new FormData(form).get('option'));
   form.reset();
-};
+});
 byId('name').textContent = poll;
 watch();

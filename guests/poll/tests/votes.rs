@@ -8,7 +8,7 @@ use serde_json::json;
 fn each_poll_counts_its_own_votes() {
     let mut polls = TestVnode::<Polls>::new();
     for (poll, option) in [("lunch", "soup"), ("lunch", "pie"), ("lunch", "soup"), ("tea", "pie")] {
-        polls.run(Poll(poll.into()).vote(option.into())).unwrap();
+        polls.run(Poll(poll.into()).vote(option)).unwrap();
     }
     let mut results = |poll: &str| json!(polls.run(Poll(poll.into()).results()).unwrap());
     assert_eq!(results("lunch"), json!({"pie": 1, "soup": 2}));
@@ -20,7 +20,7 @@ fn each_poll_counts_its_own_votes() {
 fn a_full_poll_takes_votes_but_no_new_options() {
     let mut polls = TestVnode::<Polls>::new();
     let mut vote = |option: &str| {
-        let voted = polls.run(Poll("lunch".into()).vote(option.into()));
+        let voted = polls.run(Poll("lunch".into()).vote(option));
         voted.map_err(|error| error.code().to_owned())
     };
     assert_eq!(vote(""), Err("INVALID".into()));

@@ -64,7 +64,7 @@ pub struct Manifest {
     pub files: Files,
     /// The HTTP status of each error code.
     pub statuses: BTreeMap<String, u16>,
-    /// The entries of the descriptor that start a workflow, each with its retention in milliseconds.
+    /// The entries of the descriptor that start a workflow, with their retention in milliseconds.
     pub workflows: BTreeMap<String, u64>,
     /// The types of calls and routes, by the name of their command or procedure.
     pub signatures: BTreeMap<String, Signature>,

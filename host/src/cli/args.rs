@@ -581,8 +581,8 @@ pub struct Dev {
     /// Number of nodes in the cluster; their data is deleted on exit
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
-    /// RESP port of the first node; each node also uses the next two ports for HTTP and peers, and
-    /// consecutive nodes are 10 ports apart; 0 picks free ports
+    /// RESP port of the first node; each node also uses the next three for HTTP, peers and the web,
+    /// and consecutive nodes are 10 ports apart; 0 picks free ports
     #[arg(long, default_value = "7379", value_name = "PORT")]
     pub port: u16,
 }

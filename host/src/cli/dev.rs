@@ -25,7 +25,7 @@ use super::args::{Dev, Global, Goal, Terms};
 use super::client::Client;
 use super::guest::{self, Inspection};
 use super::output::{DEFAULT_TIMEOUT, Session};
-use super::report::{Exit, Failure, render};
+use super::report::{Exit, Failure, exit_of, explain, render};
 use super::{build, rollout, wait};
 
 /// Time limit for the nodes to form a cluster, and for a new version to run on all of them.
@@ -182,7 +182,7 @@ fn build_and_swap(
         let changed = watch.next_change(source);
         session.print(&format!("{}\n", source.describe_change(&changed)))?;
         let began = Instant::now();
-        let text = match current_component(source).and_then(|file| swapper.swap(&file)) {
+        let text = match current_component(source).and_then(|file| swapper.swap(session, &file)) {
             Ok(Some(digest)) => outcome(session, &digest, began.elapsed()),
             Ok(None) => "the component has not changed\n".into(),
             Err(error) => format!(
@@ -274,16 +274,17 @@ struct Swapper {
 }
 
 impl Swapper {
-    /// Rolls a component out to all partitions at once, with `force` set, and waits for the rollout
-    /// to finish. Returns the component's digest, or `None` if that version is already running.
-    fn swap(&self, file: &Path) -> anyhow::Result<Option<String>> {
-        let terms = Terms {
+    /// Rolls a component out to all partitions at once, and waits for the rollout to finish.
+    /// Returns the component's digest, or `None` if that version is already running. A rollout
+    /// that needs `--force` is forced, with a warning.
+    fn swap(&self, session: &mut Session<'_>, file: &Path) -> anyhow::Result<Option<String>> {
+        let mut terms = Terms {
             service: Some(self.service.clone()),
             canary: None,
             expect_divergence: None,
             all_at_once: true,
             soak: Some(Duration::ZERO),
-            force: true,
+            force: false,
             unguarded: true,
         };
         let bytes = rollout::component(file)?;
@@ -292,7 +293,19 @@ impl Swapper {
         if served.services.iter().any(|one| one.digest == digest) {
             return Ok(None);
         }
-        let body = rollout::send(&self.client, &self.service, &bytes, &terms, false)?;
+        let send = |terms: &Terms| rollout::send(&self.client, &self.service, &bytes, terms, false);
+        let body = match send(&terms).map_err(anyhow::Error::from) {
+            Err(refusal) if exit_of(&refusal) == Exit::Refused => {
+                terms.force = true;
+                let body = send(&terms)?;
+                session.print(&format!(
+                    "warning: forced, although {}\n",
+                    explain(&refusal).what
+                ))?;
+                body
+            }
+            sent => sent?,
+        };
         let begun = self.client.view(&body)?;
         // Discard the progress output, because the rollout is too short for it to be useful.
         let mut sink = io::sink();

@@ -154,7 +154,7 @@ fn details(details: &WorkflowDetails) -> String {
         ),
         (
             "state",
-            Some(workflow.state.clone() + if is_cancelling { ", and cancelled" } else { "" }),
+            Some(workflow.state.clone() + if is_cancelling { ", cancelling" } else { "" }),
         ),
         ("arguments", Some(args.join(" "))),
         ("started", Some(time(workflow.started_at_ms))),

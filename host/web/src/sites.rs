@@ -16,6 +16,7 @@ use vnode_runtime::registry::command_table::CommandTable;
 use vnode_wasm::Guest;
 
 use crate::Mount;
+use crate::refusal::Refusal;
 
 const INDEX: &str = "index.html";
 
@@ -118,6 +119,16 @@ impl Sites {
     pub(crate) fn is_read(&self, command: GuestCommand) -> bool {
         let kind = self.table.spec(command).map(|spec| spec.kind);
         matches!(kind, Some(CommandKind::Read | CommandKind::Coverage))
+    }
+
+    /// Refuses to watch a write command, which could never have a value.
+    pub(crate) fn check_watchable(&self, command: GuestCommand) -> Result<(), Refusal> {
+        match self.is_read(command) || self.table.is_procedure(command) {
+            true => Ok(()),
+            false => Err(Refusal::invalid(
+                "only a read or a procedure can be watched",
+            )),
+        }
     }
 
     /// Describes a clash that `service` would have with another service, if it had this mount and

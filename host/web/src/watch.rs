@@ -104,6 +104,7 @@ impl<R> Watch<R> {
         }
         let sites = client.web.sites();
         let permitted = client.permit(&sites, &question).await?;
+        sites.check_watchable(permitted.target)?;
         let (caller, counted) = (
             identity::admit(permitted.user.as_ref(), ticket)?,
             ticket.count_watch(),

@@ -156,10 +156,7 @@ pub enum Refusal {
     )]
     Full,
     /// Running a step again could repeat or contradict a later one.
-    #[error(
-        "a finished workflow can be retried only if it has failed with its last step; start a new \
-         one under another id"
-    )]
+    #[error("the workflow has finished, and not because its last step has failed")]
     Final,
     /// Its code can still compensate.
     #[error("only a stuck workflow can be terminated; cancel it instead")]

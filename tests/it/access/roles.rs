@@ -31,6 +31,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         }
         (_, "services", "quota") => "admin",
         ("GET", "services", "dead-letters" | "secrets") => "deploy",
+        ("GET", "services", "{id}") if path.contains("/workflows/") => "deploy",
         ("GET", ..) => "read",
         ("POST", "services", "{command}") => "write",
         (_, "services", _) => "deploy",

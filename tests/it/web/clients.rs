@@ -1,5 +1,5 @@
-//! Generated clients, checked by their type checkers and run against a cluster. Their scripts are in
-//! `tests/clients`.
+//! Generated clients, checked by their type checkers and run against a cluster. Their scripts are
+//! in `tests/clients`.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

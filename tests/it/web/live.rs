@@ -148,9 +148,8 @@ fn a_watch_needs_the_rights_of_a_call_and_ends_with_them() {
     }
     assert_ends(&socket.watch(1, "desk/WHO", &key), "UNAUTHORIZED");
     // A watch never writes, not even through a procedure.
-    for writer in ["desk/ADD", "desk/ADD_VIA"] {
-        assert!(socket.watch(1, writer, &json!(["a", 1]))["error"].is_object());
-    }
+    assert_ends(&socket.watch(1, "desk/ADD", &json!(["a", 1])), "INVALID");
+    assert!(socket.watch(1, "desk/ADD_VIA", &json!(["a", 1]))["error"].is_object());
     assert_eq!(retry(&node, "COUNT a").int(), 0);
 
     let token =

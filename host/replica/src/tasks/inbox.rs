@@ -109,7 +109,7 @@ mod tests {
             nonce,
             attempt,
         };
-        let (last, no) = (ticket(5, 9, 1), || Err("no".to_owned()));
+        let (last, no) = (ticket(5, 9, 1), || Err::<(), _>("no".to_owned()));
         assert_eq!(ticket(6, 8, 0).after(&last, Ok(())), None);
         assert_eq!(ticket(5, 9, 2).after(&last, no()), None);
         assert_eq!(ticket(5, 9, 2).after(&last, Ok(())), Some(Ok(())));

@@ -146,7 +146,8 @@ impl CommandTable {
         version.is_procedure(number(target)).then_some(version)
     }
 
-    pub(crate) fn is_procedure(&self, target: GuestCommand) -> bool {
+    #[doc(hidden)]
+    pub fn is_procedure(&self, target: GuestCommand) -> bool {
         self.procedure_version(target).is_some()
     }
 

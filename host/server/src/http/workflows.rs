@@ -257,7 +257,10 @@ fn problem(failure: Failure) -> Problem {
             StatusCode::NOT_FOUND,
             "`host workflow list SERVICE` lists the workflows; finished ones are kept for a set time",
         ),
-        "CONFLICT" => (StatusCode::CONFLICT, "nothing was changed"),
+        "CONFLICT" => (
+            StatusCode::CONFLICT,
+            "`host workflow show SERVICE ID` shows its state",
+        ),
         "INVALID" | "TOOBIG" | "ERR" => (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed"),
         _ => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -281,7 +284,10 @@ pub(super) async fn divergences(
     let guest = guest.configured(service.name(), &entry.settings);
     let describe = |Divergence { head, fault }| {
         let (name, id) = (&head.name, String::from_utf8_lossy(head.id()));
-        format!("the new version cannot continue the workflow {name} {id:.80?}, because {fault}")
+        format!(
+            "the new version cannot continue the workflow {name} {id:.80?}, because {fault} \
+             (guard new steps with `patched`, or it will be stuck)"
+        )
     };
     match workflows::check(runtime, service, guest, NAMED_MAX).await {
         Ok(found) => found.into_iter().map(describe).collect(),

@@ -15,11 +15,11 @@ new EventSource(`/_vnode/watch/{{name}}/LATEST?args=${args}`).onmessage = ({ dat
 };
 
 const form = /** @type {HTMLFormElement} */ (byId('editor'));
-form.onsubmit = async (event) => {
+form.addEventListener('submit', async (event) => {
   event.preventDefault();
   const body = JSON.stringify({ args: [wall, new FormData(form).get('text')] });
   const response = await fetch('/_vnode/call/{{name}}/SAY', { method: 'POST', body });
   const { error } = await response.json();
   byId('error').textContent = error?.message ?? '';
   if (!error) form.reset();
-};
+});

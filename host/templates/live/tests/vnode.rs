@@ -6,8 +6,8 @@ use {{crate}}::{Wall, Walls};
 fn the_newest_post_comes_first() {
     let mut app = TestVnode::<Walls>::new();
     let wall = Wall("main".into());
-    assert_eq!(app.run(wall.say("hello".into())).unwrap(), 1);
-    assert_eq!(app.run(wall.say("again".into())).unwrap(), 2);
-    assert_eq!(app.run(wall.say(String::new())).unwrap_err().code(), "INVALID");
+    assert_eq!(app.run(wall.say("hello")).unwrap(), 1);
+    assert_eq!(app.run(wall.say("again")).unwrap(), 2);
+    assert_eq!(app.run(wall.say("")).unwrap_err().code(), "INVALID");
     assert_eq!(app.run(wall.latest()).unwrap(), ["again", "hello"]);
 }

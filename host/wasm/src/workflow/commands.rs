@@ -116,7 +116,7 @@ impl Serving<'_> {
             (Some(_), None) => {
                 return Err(Stop::Refused(
                     "NOTFOUND",
-                    "there is no workflow with this id".into(),
+                    format!("there is no workflow {:.80?}", String::from_utf8_lossy(id)),
                 ));
             }
             (Some(Command::Status), Some(head)) => {

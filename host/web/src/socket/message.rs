@@ -11,7 +11,10 @@ use crate::live::Question;
 use crate::refusal::{Refusal, Shown};
 
 const ID_BYTES_MAX: usize = 64;
-const USAGE: &str = r#"send {"id": 1, "service": S, "call" or "watch": NAME, "args": […]}, {"id": 1, "cancel": true} or {"auth": TOKEN}"#;
+const USAGE: &str = concat!(
+    r#"send {"id": 1, "service": S, "call" or "watch": NAME, "args": […]}, "#,
+    r#"{"id": 1, "cancel": true} or {"auth": TOKEN}"#,
+);
 
 /// The id that a client has given a request, as JSON; `null` if it has none.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
