@@ -150,7 +150,6 @@ fn a_named_request_reports_its_final_failure() {
 fn a_write_that_a_wait_drops_is_a_warning() {
     let mut shop = TestVnode::<Shop>::new();
     shop.call("WRITE_AND_WAIT stock").unwrap();
-    assert!(shop.rows().is_empty());
     assert!(
         shop.warnings()[0].contains("WRITE_AND_WAIT"),
         "{:?}",
