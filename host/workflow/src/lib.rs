@@ -1,7 +1,7 @@
 //! Decides what a durable workflow does next. This crate does no I/O and runs no guest.
 //!
 //! A workflow is a [`Log`] in the rows of its id's tag. Each of the [`commands`] changes the log,
-//! and then calls [`advance`], which
+//! and then calls [`advance()`], which
 //!
 //! 1. replays the guest's [`Code`] against the log (`replay`),
 //! 2. hands it the results of the steps that can finish now, and

@@ -12,7 +12,7 @@ use crate::{Action, Call, Head, Log, State};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
 
-/// The task of an attempt that [`advance`](crate::advance) has begun in a workflow of `service`.
+/// The task of an attempt that [`advance`](crate::advance()) has begun in a workflow of `service`.
 pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Option<Deferred> {
     let (head, entry) = (&log.head, log.entries.get(at)?);
     let step = |detail: Vec<u8>| Invocation {
