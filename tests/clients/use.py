@@ -9,6 +9,7 @@ import socket
 import sys
 from urllib.parse import urlsplit
 
+import pytest
 from parity import Book, CallError, Client
 
 EMMA: Book = {"isbn": 7, "title": "Emma", "author": "Austen", "year": 1815, "series": None}
@@ -21,11 +22,8 @@ def is_up(url: str) -> bool:
 
 async def main(urls: list[str]) -> None:
     async with Client(urls, timeout=180) as client:
-        try:
+        with pytest.raises(CallError, match="UNAUTHORIZED"):
             await client.add_book("shelf:a", EMMA)
-            raise AssertionError("this call needs a user")
-        except CallError as error:
-            assert error.code == "UNAUTHORIZED", error
         client.set_token(await client.login("ada", "secret"))
         assert await client.add_book("shelf:a", EMMA) == 1
         assert (await client.books("shelf:a", "Austen", None))["books"] == [EMMA]
