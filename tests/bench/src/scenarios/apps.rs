@@ -14,7 +14,7 @@ use crate::Bench;
 use crate::nodes::{Build, Hosts, Nodes};
 use crate::peers::Peer;
 use crate::row::{median, percentile};
-use crate::system::time;
+use crate::system::{of_process, time};
 
 fn watcher(site: &Site, poll: &str) -> Socket {
     let mut socket = Socket::open(site);
@@ -46,16 +46,24 @@ pub(super) fn live(bench: &Bench) {
         ]
     };
     bench
-        .row("three nodes, from a write to its watchers", latency)
+        .row("from a write to its watchers", latency)
         .run_cold();
 
     let crowd = |build: Build| {
-        let nodes = build.start(3, &["poll"], "");
-        let site = Site::of(&nodes[0]);
-        let (idle, resident) = (nodes.idle_cpu(2 * bench.seconds), nodes.memory("VmRSS"));
-        let mut sockets = Vec::from_iter((0..count).map(|_| watcher(&site, "p")));
+        // The other ports then leave enough descriptors under an open-file limit of 20 000.
+        let nodes = build.start(3, &["poll"], "--connections-max 4000");
+        let sites = Vec::from_iter(nodes.iter().map(Site::of));
+        let resident = || -> f64 {
+            let sizes = nodes
+                .iter()
+                .map(|node| of_process(node.pid(), "status", "VmRSS"));
+            sizes.sum()
+        };
+        let (idle, empty) = (nodes.idle_cpu(2 * bench.seconds), resident());
+        let sites = sites.iter().cycle().take(count);
+        let mut sockets = Vec::from_iter(sites.map(|site| watcher(site, "p")));
         let watched = nodes.idle_cpu(2 * bench.seconds);
-        let growth = nodes.memory("VmRSS") - resident;
+        let growth = resident() - empty;
         let runs = || nodes.metric("vnode_live_query_runs_total", "");
         let before = runs();
         let fan_out = time(|| {
@@ -70,9 +78,7 @@ pub(super) fn live(bench: &Bench) {
             ("until all have it, ms", fan_out),
         ]
     };
-    bench
-        .row(&format!("three nodes, {count} sockets on one"), crowd)
-        .run_once();
+    bench.row(&format!("{count} sockets"), crowd).run_once();
 }
 
 fn pending(nodes: &Nodes, kind: &str) -> f64 {
@@ -111,7 +117,7 @@ pub(super) fn workflows(bench: &Bench) {
         match nodes {
             1 => row
                 .peer("Restate", || in_restate(false))
-                .peer("Restate, run", || in_restate(true))
+                .peer("ctx.run", || in_restate(true))
                 .run(),
             _ => row.run(),
         };
