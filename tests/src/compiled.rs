@@ -7,7 +7,6 @@
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 
 use crate::{Starter, arg};
@@ -34,16 +33,7 @@ pub fn bring_guest(data: &Path, guest: &Path) {
         }
         Starter::new(&["--vnode", arg(&guest)]).data(data).once();
     };
-    let cache = compiled(&name, once);
-    copy(&cache, data);
-    // A running node removes the code of a guest that is compiled in parts, unless it has the
-    // component from which to tell that it needs them.
-    let digest = crate::text(&crate::finish(Command::new("sha256sum").arg(guest)));
-    let (digest, components) = (&digest[..64], data.join("guests"));
-    let mut files = fs::read_dir(cache).expect("a folder").flatten();
-    if components.is_dir() && !files.any(|file| arg(&file.file_name()).starts_with(digest)) {
-        fs::copy(guest, components.join(digest).with_extension("wasm")).expect("a copy");
-    }
+    copy(&compiled(&name, once), data);
 }
 
 fn is_python(guest: &Path) -> bool {

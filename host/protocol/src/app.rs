@@ -82,6 +82,11 @@ pub struct Signature {
 }
 
 impl Manifest {
+    /// Whether the guest declares a workflow.
+    pub fn has_workflows(&self) -> bool {
+        !self.workflows.is_empty()
+    }
+
     /// The access rules of a command or a procedure.
     pub fn policy(&self, name: &str) -> Policy {
         self.policies.get(name).copied().unwrap_or_default()

@@ -174,25 +174,24 @@ impl ComponentStore {
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let components = digests.iter().filter_map(|digest| self.path(digest).ok());
         retain(&self.folder, "wasm", &components.collect());
-        if let Some(cache) = &self.cache {
-            let parts = digests.iter().flat_map(|digest| self.parts_of(digest));
-            let compiled = parts.map(|part| cache.path(&self.engine, &part));
+        let Some(cache) = &self.cache else { return };
+        // A component that is still to be fetched may need any part, such as an interpreter.
+        let parts = digests.iter().map(|digest| self.parts_of(digest));
+        if let Some(parts) = parts.collect::<Option<Vec<_>>>() {
+            let parts = parts.iter().flatten();
+            let compiled = parts.map(|part| cache.path(&self.engine, part));
             retain(cache.folder(), "cwasm", &compiled.collect());
         }
     }
 
-    /// The digests under which the compiled code of a component is cached.
-    fn parts_of(&self, digest: &str) -> Vec<String> {
+    /// The digests under which a component's compiled code is cached, if this node has it.
+    fn parts_of(&self, digest: &str) -> Option<Vec<String>> {
         let loaded = self.loaded().get(digest).and_then(Weak::upgrade);
-        let stored = || {
-            Some(Compiled::digests_of(
-                &std::fs::read(self.path(digest).ok()?).ok()?,
-            ))
-        };
-        let parts = loaded
-            .map(|guest| guest.compiled().digests())
-            .or_else(stored);
-        parts.unwrap_or_else(|| vec![digest.to_owned()])
+        if let Some(guest) = loaded {
+            return Some(guest.compiled().digests());
+        }
+        let bytes = std::fs::read(self.path(digest).ok()?).ok()?;
+        Some(Compiled::digests_of(&bytes))
     }
 
     /// The path of a component. Digests come from other nodes, so they are validated to prevent

@@ -340,7 +340,7 @@ impl Guest {
     /// name.
     pub fn yields(&self, command: &str) -> bool {
         self.declared.yielding.contains(command)
-            || Command::named(command).is_some() && !self.manifest().workflows.is_empty()
+            || Command::named(command).is_some() && self.manifest().has_workflows()
             || self.manifest().policy(command).visibility == Visibility::Internal
     }
 
@@ -372,7 +372,7 @@ impl Guest {
     /// Whether the guest can set timers and send messages.
     pub fn uses_effects(&self) -> bool {
         let mut imports = self.imports.iter();
-        !self.manifest().workflows.is_empty()
+        self.manifest().has_workflows()
             || imports.any(|name| {
                 name.starts_with(interface::EFFECTS) || name.starts_with(interface::OUTBOUND)
             })

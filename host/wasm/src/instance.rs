@@ -146,7 +146,9 @@ impl Instance {
                 handlers,
                 node: identity.node,
                 uses_effects: guest.uses_effects(),
-                workflows: (!guest.manifest().workflows.is_empty())
+                workflows: guest
+                    .manifest()
+                    .has_workflows()
                     .then(|| Box::new(Workflows::of(Arc::clone(&guest)))),
             }),
             Ok(Err(refused)) => {

@@ -35,10 +35,10 @@ pub(crate) fn declare(
             .commands
             .push(spec(one.name, CommandKind::Write, usage, one.summary));
     }
-    for command in Command::ALL
-        .into_iter()
-        .filter(|_| !manifest.workflows.is_empty())
-    {
+    if !manifest.has_workflows() {
+        return Ok(());
+    }
+    for command in Command::ALL {
         descriptor.commands.push(command.spec());
         let policy = Policy {
             visibility: command.visibility(),
@@ -51,6 +51,6 @@ pub(crate) fn declare(
 
 /// Whether the host serves this command of a guest with this manifest.
 pub fn serves(manifest: &Manifest, command: &str) -> bool {
-    !manifest.workflows.is_empty()
+    manifest.has_workflows()
         && (manifest.workflows.contains_key(command) || Command::named(command).is_some())
 }

@@ -95,7 +95,7 @@ pub(crate) fn check_nested(
     target: GuestCommand,
     words: &CommandArgs,
 ) -> Result<(), Failure> {
-    check_not_hosts(runtime, target)?;
+    check_not_reserved(runtime, target)?;
     let Some(name) = words
         .caller()
         .filter(|name| EndUser::decode(name).is_none())
@@ -109,14 +109,14 @@ pub(crate) fn check_nested(
 }
 
 /// Refuses a guest the internal commands with which the host runs workflows.
-pub(crate) fn check_not_hosts(runtime: &Runtime, target: GuestCommand) -> Result<(), Failure> {
+pub(crate) fn check_not_reserved(runtime: &Runtime, target: GuestCommand) -> Result<(), Failure> {
     let table = runtime.registry.command_table();
     let command = table
         .spec(target)
         .and_then(|spec| Command::named(&spec.name));
     let has_workflows = || {
         let version = table.guest_version(target.service);
-        version.is_some_and(|one| !one.guest.manifest().workflows.is_empty())
+        version.is_some_and(|one| one.guest.manifest().has_workflows())
     };
     match command.filter(|one| one.visibility() == Visibility::Internal && has_workflows()) {
         Some(command) => Err(not_permitted(format!(

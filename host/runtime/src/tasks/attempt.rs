@@ -7,6 +7,7 @@ use vnode::request::Work;
 use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
 use vnode_ring::strong::encode;
 
@@ -108,8 +109,8 @@ async fn attempt(
     let id = version.id;
     let complete = async |run: &Invocation| {
         let words = Origin::Task(*version).words(args_of(run));
-        let now_ms = runtime.clock.now_ms();
-        let reply = invoke(runtime, service, run, (words, id.hash), now_ms).await?;
+        let (target, now_ms) = (find(runtime, service, run)?, runtime.clock.now_ms());
+        let reply = invoke(runtime, (service, target), run, (words, id.hash), now_ms).await?;
         receipt_of(&reply)?.map(|()| None).map_err(Failed::Rejected)
     };
     if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
@@ -125,23 +126,12 @@ async fn attempt(
                 None => origin.words(args_of(run)),
             };
             let (receiver, key) = (receiver(runtime, to)?, args_of(run).next());
-            let target = runtime
-                .registry
-                .command_table()
-                .find(receiver.index.into(), &run.command);
-            if let Some(Err(failure)) = target.map(|one| permissions::check_not_hosts(runtime, one))
-            {
-                return Err(Failed::Rejected(failure.to_string()));
-            }
+            let target = find(runtime, receiver, run)?;
+            permissions::check_not_reserved(runtime, target)
+                .map_err(|failure| Failed::Rejected(failure.to_string()))?;
             let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
-            let reply = invoke(
-                runtime,
-                receiver,
-                run,
-                to,
-                taken.sent_at(runtime, receiver)?,
-            )
-            .await?;
+            let sent_at = taken.sent_at(runtime, receiver)?;
+            let reply = invoke(runtime, (receiver, target), run, to, sent_at).await?;
             receipt_of(&reply)?.map_err(Failed::Rejected)?;
             Ok(Some(Settlement::Succeeded))
         }
@@ -222,21 +212,33 @@ pub(super) fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Servi
     service.ok_or_else(|| Failure::NotActive(format!("this node has not loaded {name} yet")).into())
 }
 
+fn rejected(service: &Service, run: &Invocation, why: &str) -> Failed {
+    let name = format!("{}.{}", service.name(), run.command);
+    Failed::Rejected(format!("{name:.80} {why}"))
+}
+
+/// Looks up a task's command.
+pub(super) fn find(
+    runtime: &Runtime,
+    service: &Service,
+    run: &Invocation,
+) -> Result<GuestCommand, Failed> {
+    let commands = runtime.registry.command_table();
+    let target = commands.find(service.index.into(), &run.command);
+    target.ok_or_else(|| rejected(service, run, "does not exist"))
+}
+
 /// Runs a task's command, and returns its reply. The command is rejected unless it is a write and
 /// the tag of its key hashes to `hash`.
 pub(super) async fn invoke(
     runtime: &Runtime,
-    service: &Service,
+    (service, target): (&Service, GuestCommand),
     run: &Invocation,
     (words, hash): (CommandArgs, u64),
     now_ms: u64,
 ) -> Result<Vec<u8>, Failed> {
-    let name = format!("{}.{}", service.name(), run.command);
-    let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
+    let reject = |why: &str| rejected(service, run, why);
     let commands = runtime.registry.command_table();
-    let Some(target) = commands.find(service.index.into(), &run.command) else {
-        return Err(reject("does not exist"));
-    };
     let spec = commands.spec(target);
     if !spec.is_some_and(|spec| spec.kind == CommandKind::Write && spec.takes(words.len())) {
         return Err(reject(

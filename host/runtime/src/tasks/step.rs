@@ -13,7 +13,7 @@ use vnode_workflow::commands::Command;
 use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Call, SENSITIVE, error};
 
-use super::attempt::{Failed, Taken, args_of, invoke, receiver};
+use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
 use super::{http, stream_of, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
@@ -93,14 +93,9 @@ async fn call(
         .words(args_of(&run))
         .sent_by(caller.as_ref());
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
-    let reply = invoke(
-        runtime,
-        receiver,
-        &run,
-        to,
-        taken.sent_at(runtime, receiver)?,
-    )
-    .await?;
+    let target = target.map_or_else(|| find(runtime, receiver, &run), Ok)?;
+    let sent_at = taken.sent_at(runtime, receiver)?;
+    let reply = invoke(runtime, (receiver, target), &run, to, sent_at).await?;
     Ok(result_of(&reply)?.to_vec())
 }
 

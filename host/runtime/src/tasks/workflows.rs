@@ -34,7 +34,7 @@ pub(super) fn target(
 ) -> Result<GuestCommand, Failure> {
     let table = runtime.registry.command_table();
     let version = table.guest_version(service.index.into());
-    let is_declared = version.is_some_and(|one| !one.guest.manifest().workflows.is_empty());
+    let is_declared = version.is_some_and(|one| one.guest.manifest().has_workflows());
     let target = table
         .find(service.index.into(), command.name())
         .filter(|_| is_declared);
