@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
-# It also lints tests/libraries, tests/clients, tests/upgrade and host/benches/wallet.
+# It also lints tests/libraries, tests/clients, tests/upgrade and the scripts in host/benches.
 # tests/conformance/build-guests.sh installs the tools.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -43,7 +43,7 @@ typescript() {
   done
   local modules=$root/guest-sdk/typescript/node_modules
   NODE_PATH=$modules "$modules/.bin/eslint" --config tests/libraries/eslint.config.cjs \
-    tests/libraries tests/clients host/benches/wallet
+    tests/libraries tests/clients host/benches/{wallet,bullmq}
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.

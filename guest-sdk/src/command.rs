@@ -77,7 +77,9 @@ impl Default for Identity {
 }
 
 impl<'a> Command<'a> {
-    pub(crate) fn new(
+    /// Creates a command, for a vnode that runs commands on behalf of another, as a script does.
+    /// `index` is the position of `spec` in `COMMANDS`, and `words` start with its name.
+    pub fn new(
         (index, spec): (usize, &'a CommandSpec),
         words: &'a [&'a [u8]],
         context: Context<'a>,

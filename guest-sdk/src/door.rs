@@ -5,7 +5,7 @@ use crate::bindings::vnode::host::types;
 use crate::command::{Command, Context};
 use crate::lifecycle_bindings::exports::vnode::host::lifecycle;
 use crate::migration_bindings::exports::vnode::host::migration;
-use crate::service_bindings::exports::vnode::host::{commands, service};
+use crate::service_bindings::exports::vnode::host::{commands, server, service};
 use crate::vnode::{Consistency, Lifecycle, Merge, Migrate, Vnode, not_active};
 use crate::{Details, Error, Identity, Page, Result, convert};
 
@@ -192,6 +192,12 @@ impl<E: Export> commands::Guest for E {
             .filter(|(details, _)| *details != Details::NONE)
             .map(|(details, name)| details.lower(name))
             .collect()
+    }
+}
+
+impl<E: Export> server::Guest for E {
+    fn declare() -> Option<server::Declaration> {
+        crate::server::declaration::<E::Vnode>()
     }
 }
 

@@ -175,6 +175,12 @@ impl CommandSpec {
         self
     }
 
+    /// Declares that no key has a fixed position. The command's [`Details`](crate::Details) say
+    /// where its keys are, if it has any. Needs a [`SERVER`](crate::Vnode::SERVER) declaration.
+    pub const fn no_fixed_keys(self) -> Self {
+        self.keys(1, 0, 1)
+    }
+
     /// Prepends `prefix` to the key for hashing, so the command runs on a different partition from
     /// the one that stores the key. Only for [`any`].
     pub const fn prefix(mut self, prefix: &'static str) -> Self {

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::server::Server;
 use crate::spec::{self, CommandSpec, Quorum};
 use crate::{Command, Details, Error, Identity, Reply, Result};
 
@@ -63,6 +64,9 @@ pub trait Vnode: Default {
 
     /// Overrides the cluster's default replication settings.
     const QUORUM: Quorum = Quorum::DEFAULT;
+
+    /// What the vnode needs in order to [stand in for a data server](crate::server).
+    const SERVER: Server = Server::NONE;
 
     /// The guest's procedures, routes, static files and the visibility of its commands.
     #[cfg(feature = "app")]

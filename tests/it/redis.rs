@@ -5,6 +5,8 @@ mod import;
 mod libraries;
 mod placement;
 mod rollouts;
+mod scripts;
+mod server;
 mod transactions;
 
 use tests::Cluster;
@@ -17,7 +19,7 @@ fn single(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "single", &in_memory()))
 }
 
-/// Starts an in-memory cluster whose `redis` service has the default, sharded placement.
+/// Starts an in-memory cluster whose `redis` service has sharded placement.
 fn sharded(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "sharded", &in_memory()))
 }

@@ -1,17 +1,12 @@
 // express-session with connect-redis through a failover: express-session.cjs redis://HOST:PORT
-// run.py describes the protocol.
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
-const { setTimeout: pause } = require("node:timers/promises");
 const { RedisStore } = require("connect-redis");
 const express = require("express");
 const session = require("express-session");
 const { createClient } = require("redis");
-
-const STEPS = 10;
-const PAUSE_MS = 20;
-const FAILOVER = /\b(TIMEOUT|TRYAGAIN|CLUSTERDOWN)\b/;
+const { run } = require("./failover.cjs");
 
 function application(store) {
   const app = express();
@@ -52,28 +47,8 @@ async function main(url) {
   await once(server, "listening");
   const base = `http://127.0.0.1:${server.address().port}`;
 
-  const checks = [];
-  let n = 0;
-  while (n < STEPS) checks.push(await step(base, n++));
-  console.log("ready");
-
-  process.stdin.resume();
-  let interrupted = 0;
-  let succeededSinceKill = 0;
-  while (succeededSinceKill < STEPS) {
-    const isKilled = process.stdin.readableEnded;
-    try {
-      checks.push(await step(base, n++));
-      if (isKilled) succeededSinceKill++;
-    } catch (error) {
-      if (!FAILOVER.test(error.message) || ++interrupted > STEPS) throw error;
-    }
-    await pause(PAUSE_MS);
-  }
-
-  for (const check of checks) await check();
-  assert.ok((await store.length()) >= checks.length);
-  console.log(`${checks.length} steps kept, ${interrupted} interrupted`);
+  const kept = await run((n) => step(base, n));
+  assert.ok((await store.length()) >= kept);
   server.close();
   await client.close();
 }

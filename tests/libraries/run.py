@@ -2,7 +2,7 @@
 
 It repeats the scenario's step, and prints `ready` after the first few. The caller then kills a node
 and closes standard input. After a few more steps, every step that had succeeded is checked again.
-express-session.cjs follows the same protocol.
+The scenarios for Node.js follow the same protocol.
 """
 
 import itertools

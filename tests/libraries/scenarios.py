@@ -4,6 +4,10 @@ A scenario yields its step. A step writes under its own number, and returns a ch
 are still there. Each scenario imports its own library, so that a process loads only one.
 """
 
+import asyncio
+import operator
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
@@ -186,8 +190,7 @@ def huey(url: str) -> Iterator[Step]:
 
         return check
 
-    # Its scheduler logs an error on every turn, because it reads delayed tasks with a Lua script.
-    consumer = live.create_consumer(workers=2, periodic=False, scheduler_interval=60)
+    consumer = live.create_consumer(workers=2, periodic=False)
     consumer.start()
     try:
         yield step
@@ -212,7 +215,6 @@ def celery(url: str) -> Iterator[Step]:
     def step(n: int) -> Check:
         one = total.delay([n, 1])
         assert one.get(timeout=RESULT_SECONDS) == n + 1
-        # A chord would need a Lua script.
         both = group(total.s([n]), total.s([n, 2])).delay()
         assert both.get(timeout=RESULT_SECONDS) == [n, n + 2]
 
@@ -227,6 +229,79 @@ def celery(url: str) -> Iterator[Step]:
         yield step
 
 
+@contextmanager
+def rq(url: str) -> Iterator[Step]:
+    import redis
+    from rq import Queue
+
+    client = redis.from_url(url)
+    live, parked = Queue("live", connection=client), Queue("parked", connection=client)
+    worker = [sys.executable, "-m", "rq.cli", "worker", "--quiet", "--url", url]
+
+    def step(n: int) -> Check:
+        jobs = [queue.enqueue(operator.mul, n, 2) for queue in (live, parked)]
+
+        def check() -> None:
+            if parked.count:
+                subprocess.run([*worker, "--burst", "parked", "live"], check=True)
+            for job in jobs:
+                assert job.latest_result(timeout=RESULT_SECONDS).return_value == 2 * n
+
+        return check
+
+    with subprocess.Popen([*worker, "live"]) as process:
+        try:
+            yield step
+        finally:
+            process.terminate()
+
+
+@contextmanager
+def django_channels(url: str) -> Iterator[Step]:
+    from channels_redis.core import RedisChannelLayer
+
+    layer = RedisChannelLayer(hosts=[url])
+
+    async def exchange(n: int) -> None:
+        # The message for `parked` waits until the failover is over.
+        for channel in (f"live{n}", f"parked{n}"):
+            await layer.group_add(f"room{n}", channel)
+        await layer.group_send(f"room{n}", {"type": "chat", "number": n})
+        await receive(f"live{n}", n)
+
+    async def receive(channel: str, n: int) -> None:
+        message = await asyncio.wait_for(layer.receive(channel), RESULT_SECONDS)
+        assert message == {"type": "chat", "number": n}
+
+    with asyncio.Runner() as runner:
+
+        def step(n: int) -> Check:
+            runner.run(exchange(n))
+            return lambda: runner.run(receive(f"parked{n}", n))
+
+        yield step
+
+
+@contextmanager
+def rate_limiter(url: str) -> Iterator[Step]:
+    from limits import parse, storage, strategies
+
+    backend, limit = storage.storage_from_string(url), parse("3/day")
+    limiters = [kind(backend) for kind in strategies.STRATEGIES.values()]
+
+    def step(n: int) -> Check:
+        users = [(limiter, f"user{n}.{nth}") for nth, limiter in enumerate(limiters)]
+        for limiter, user in users:
+            assert [limiter.hit(limit, user) for _ in range(4)] == [True, True, True, False]
+
+        def check() -> None:
+            assert not any(limiter.hit(limit, user) for limiter, user in users)
+
+        return check
+
+    yield step
+
+
 ALL: dict[str, Callable[[str], AbstractContextManager[Step]]] = {
     "django-cache": django_cache,
     "django-sessions": django_sessions,
@@ -235,4 +310,7 @@ ALL: dict[str, Callable[[str], AbstractContextManager[Step]]] = {
     "watch": watch,
     "huey": huey,
     "celery": celery,
+    "rq": rq,
+    "django-channels": django_channels,
+    "rate-limiter": rate_limiter,
 }

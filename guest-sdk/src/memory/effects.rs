@@ -38,7 +38,7 @@ pub(crate) fn effect(effect: Effect) -> Result<()> {
             .as_ref()
             .ok_or("only a command with a key can create timers, messages or other effects")?;
         owner.check(&effect)?;
-        if memory.effects.len() >= EFFECTS_MAX {
+        if memory.effects.len() >= EFFECTS_MAX && !memory.server.large_limits {
             let why = format!("a command may create at most {EFFECTS_MAX} effects");
             return Err(Error::new("TOOBIG", why));
         }

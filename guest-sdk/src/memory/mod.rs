@@ -4,6 +4,7 @@
 //! the ring, so that no test can rely on sorted keys.
 
 mod effects;
+pub(crate) mod keyspace;
 mod object;
 mod range;
 #[cfg(feature = "app")]
@@ -16,12 +17,14 @@ pub(crate) use self::effects::{Owner, cancel_http, effect, start_http};
 use self::range::private_hash;
 pub(crate) use self::range::{delete_range, private_prefix, read_range};
 use crate::effects::Effect;
+use crate::server::Server;
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Merge, Result};
 
 /// The host's default limits.
 const KEY_BYTES_MAX: usize = 4096;
-const VALUE_BYTES_MAX: usize = 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 1 << 20;
+const LARGE_VALUE_BYTES_MAX: usize = 32 << 20;
 
 thread_local! {
     static ROWS: RefCell<Memory> = RefCell::new(Memory::new(0, Merge::Siblings));
@@ -38,6 +41,10 @@ pub(crate) struct Memory {
     actor: u64,
     merge: Merge,
     access: Access,
+    pub(crate) server: Server,
+    pub(crate) is_single: bool,
+    /// The current database.
+    pub(crate) database: u8,
     /// The current time, against which deadlines are checked.
     pub(crate) now_ms: u64,
     /// Information about the running command, used to validate its effects. `None` if the command
@@ -118,13 +125,13 @@ pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()
 pub(crate) fn deadline(key: &[u8]) -> Result<Option<u64>> {
     ROWS.with_borrow(|memory| {
         memory.check_access(key)?;
-        Ok(memory.life(&place(key)).flatten())
+        Ok(memory.life(&memory.place(key)).flatten())
     })
 }
 
 pub(crate) fn delete(key: &[u8]) -> Result<bool> {
     ROWS.with_borrow_mut(|memory| {
-        let had = memory.life(&place(key)).is_some();
+        let had = memory.life(&memory.place(key)).is_some();
         memory.write(key, &[], |object, actor| {
             if had {
                 object.put(actor, stamp(), None, None);
@@ -169,6 +176,9 @@ impl Memory {
             actor,
             merge,
             access: Access::to_all(true),
+            server: Server::NONE,
+            is_single: false,
+            database: 0,
             now_ms: 1_700_000_000_000,
             owner: None,
             effects: Vec::new(),
@@ -213,7 +223,7 @@ impl Memory {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.life(&place(key))?;
+        self.life(&self.place(key))?;
         let values = self.object(key).values;
         match self.merge {
             Merge::Custom(join) if values.len() > 1 => Some(join(key, &values)),
@@ -222,7 +232,7 @@ impl Memory {
     }
 
     fn object(&self, key: &[u8]) -> Object {
-        let object = self.rows.get(&place(key));
+        let object = self.rows.get(&self.place(key));
         object.map_or_else(Object::default, |object| Object {
             context: object.context(),
             values: object.values(self.now_ms).cloned().collect(),
@@ -240,15 +250,22 @@ impl Memory {
         self.rows.keys().filter(|place| self.life(place).is_some())
     }
 
-    fn public(&self) -> impl Iterator<Item = &Place> {
-        self.live().filter(|(_, key)| private_hash(key).is_none())
+    /// The live rows of the current database, each with the key that it stores.
+    fn public(&self) -> impl Iterator<Item = (&Place, &[u8])> {
+        self.live()
+            .filter_map(|place| Some((place, self.client_key(&place.1)?)))
+    }
+
+    fn place(&self, key: &[u8]) -> Place {
+        (hash(key), self.row_key(key))
     }
 
     /// Rejects a key that shares no tag with the command's keys. On a real ring, such a key would
     /// probably be in another partition.
     fn check_access(&self, key: &[u8]) -> Result<()> {
         let near = self.access.near.as_ref();
-        if near.is_none_or(|hashes| hashes.contains(&hash(key))) {
+        let is_shared = hash(key) == keyspace::RANGE_HASH;
+        if is_shared || near.is_none_or(|hashes| hashes.contains(&hash(key))) {
             return Ok(());
         }
         #[cfg(feature = "app")]
@@ -275,18 +292,22 @@ impl Memory {
         value: &[u8],
         f: impl FnOnce(&mut object::Object, u64) -> R,
     ) -> Result<R> {
-        if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+        let value_bytes_max = match self.server.large_limits {
+            true => LARGE_VALUE_BYTES_MAX,
+            false => VALUE_BYTES_MAX,
+        };
+        if key.len() > KEY_BYTES_MAX || value.len() > value_bytes_max {
             return Err(Error::new(
                 "TOOBIG",
                 format!(
                     "keys are limited to {KEY_BYTES_MAX} bytes, and values to \
-                         {VALUE_BYTES_MAX} bytes"
+                         {value_bytes_max} bytes"
                 ),
             ));
         }
         self.check_writable()?;
         self.check_access(key)?;
-        let place = place(key);
+        let place = self.place(key);
         self.undo
             .push((place.clone(), self.rows.get(&place).cloned()));
         let object = self.rows.entry(place).or_default();
@@ -307,17 +328,17 @@ impl Memory {
         let after = after.transpose()?;
         let mut places = self
             .public()
-            .filter(|place| after.as_ref().is_none_or(|after| *place > after))
+            .filter(|(place, _)| after.as_ref().is_none_or(|after| *place > after))
             .peekable();
         let mut page = Scan::default();
         let mut last = None;
-        for place in places.by_ref().take(limit.max(1) as usize) {
+        for (place, key) in places.by_ref().take(limit.max(1) as usize) {
             let value = match projection {
                 Projection::Keys => Vec::new(),
-                Projection::Rows => self.get(&place.1).unwrap_or_default(),
+                Projection::Rows => self.get(key).unwrap_or_default(),
             };
             page.rows.push(Row {
-                key: place.1.clone(),
+                key: key.to_vec(),
                 value,
             });
             last = Some(place);
@@ -341,10 +362,6 @@ fn tag(key: &[u8]) -> Option<&[u8]> {
     let rest = key.get(open + 1..)?;
     let close = rest.iter().position(|byte| *byte == b'}')?;
     rest.get(..close).filter(|tag| !tag.is_empty())
-}
-
-fn place(key: &[u8]) -> Place {
-    (hash(key), key.to_vec())
 }
 
 /// A strictly increasing timestamp, so that no two writes in a test tie.

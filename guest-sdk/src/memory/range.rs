@@ -1,6 +1,6 @@
 //! Range reads and deletes in the in-memory store. Every range fits into one page.
 
-use super::{Memory, ROWS, hash, place, tag};
+use super::{Memory, ROWS, hash, tag};
 use crate::bindings::vnode::host::ranges::Range;
 use crate::store::{Projection, Row};
 use crate::{Error, Result};
@@ -11,7 +11,11 @@ const PRIVATE: &[u8] = b"\xffprivate:";
 
 pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
     ROWS.with_borrow(|memory| memory.check_access(key))?;
-    Ok([PRIVATE, &hash(key).to_be_bytes()].concat())
+    Ok(prefix_of(hash(key)))
+}
+
+pub(super) fn prefix_of(hash: u64) -> Vec<u8> {
+    [PRIVATE, &hash.to_be_bytes()].concat()
 }
 
 /// The tag hash that is embedded in the key of a private row; `None` for any other key.
@@ -61,17 +65,22 @@ impl Memory {
             return Err(Error::err(why));
         }
         self.check_access(prefix)?;
-        let places = self.rows.range(place(prefix)..).map(|(place, _)| place);
+        let first = self.place(prefix);
+        let places = self.rows.range(&first..).map(|(place, _)| place);
         let mut keys: Vec<_> = places
-            .take_while(|(_, key)| key.starts_with(prefix))
+            .take_while(|(_, key)| key.starts_with(&first.1))
             .filter(|place| self.life(place).is_some())
-            .map(|(_, key)| key)
-            .filter(|key| start.as_ref().is_none_or(|start| *key >= start))
-            .filter(|key| end.as_ref().is_none_or(|end| *key < end))
+            .filter_map(|(_, key)| key.get(first.1.len() - prefix.len()..))
+            .filter(|key| start.as_deref().is_none_or(|start| *key >= start))
+            .filter(|key| end.as_deref().is_none_or(|end| *key < end))
             .collect();
         if *reverse {
             keys.reverse();
         }
-        Ok(keys.into_iter().take(limit as usize).cloned().collect())
+        Ok(keys
+            .into_iter()
+            .take(limit as usize)
+            .map(Vec::from)
+            .collect())
     }
 }

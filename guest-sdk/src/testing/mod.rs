@@ -49,7 +49,7 @@ use std::io::Write;
 use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
 use crate::memory::{Access, Memory, Owner, drops_changes, hash, within};
-use crate::spec::{Aggregate, CommandSpec};
+use crate::spec::{Aggregate, CommandSpec, Kind};
 use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
 #[cfg(feature = "app")]
@@ -83,7 +83,8 @@ pub struct TestVnode<T> {
     #[cfg(feature = "app")]
     workflows: workflows::Workflows,
     door: Door,
-    is_single: bool,
+    /// The database that the client has selected.
+    database: u8,
     calls: u64,
     warnings: Vec<String>,
 }
@@ -106,8 +107,10 @@ impl<T: Vnode> TestVnode<T> {
     /// A vnode without rows, with the given identity.
     pub fn with(identity: Identity) -> Self {
         const { check::<T>() };
+        let mut memory = Memory::new(identity.actor, T::MERGE);
+        memory.server = T::SERVER;
         Self {
-            memory: Memory::new(identity.actor, T::MERGE),
+            memory,
             identity,
             instance: None,
             later: later::Later::default(),
@@ -116,7 +119,7 @@ impl<T: Vnode> TestVnode<T> {
             #[cfg(feature = "app")]
             workflows: workflows::Workflows::default(),
             door: Door::default(),
-            is_single: false,
+            database: 0,
             calls: 0,
             warnings: Vec::new(),
         }
@@ -130,8 +133,13 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Simulates a service with `placement = "single"`, whose commands can access every key.
     pub fn single(mut self) -> Self {
-        self.is_single = true;
+        self.memory.is_single = true;
         self
+    }
+
+    /// Sends all further commands to this [database](crate::server), like `SELECT`.
+    pub fn select(&mut self, database: u8) {
+        self.database = database;
     }
 
     /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are equivalent. A coverage
@@ -143,7 +151,10 @@ impl<T: Vnode> TestVnode<T> {
         if let Some(reply) = self.call_app(&words) {
             return reply;
         }
-        self.call_command(&words)
+        self.memory.database = self.database;
+        let reply = self.call_command(&words);
+        self.memory.database = 0;
+        reply
     }
 
     /// Runs a command, even an internal one.
@@ -170,13 +181,13 @@ impl<T: Vnode> TestVnode<T> {
     fn call_once(&mut self, spec: &CommandSpec, words: &[Vec<u8>]) -> Result<Reply> {
         self.later.waited = None;
         if self.door == Door::Batch
+            && self.memory.database == 0
             && let Some(reply) = self.call_batch(spec, words)
         {
             return reply;
         }
         let command = self.command(spec, words);
-        let key = spec.key_positions(words.len()).next();
-        let tag = key.and_then(|at| words.get(at)).map(|key| hash(key));
+        let tag = Self::tags(spec, words).first().copied();
         self.ensure_instance()?;
         self.memory.owner = tag.map(|tag| Owner {
             tag,
@@ -377,15 +388,25 @@ impl<T: Vnode> TestVnode<T> {
         })
     }
 
+    /// The hashes of a command's keys.
+    fn tags(spec: &CommandSpec, words: &[Vec<u8>]) -> Vec<u64> {
+        let index = T::COMMANDS.iter().position(|one| one.name == spec.name);
+        let more = index.map(|index| T::details(index).more_keys(words));
+        let positions = spec.key_positions(words.len());
+        let positions = positions.chain(more.unwrap_or_default());
+        let mut tags: Vec<_> = positions
+            .filter_map(|at| Some(hash(words.get(at)?)))
+            .collect();
+        if tags.is_empty() && matches!(spec.kind, Kind::Read | Kind::Write) {
+            tags.push(hash(b""));
+        }
+        tags
+    }
+
     /// The keys that this command may access, and whether it may write.
     fn access(&self, spec: &CommandSpec, words: &[Vec<u8>]) -> Access {
-        let index = T::COMMANDS.iter().position(|one| one.name == spec.name);
-        let counted = index.map(|index| T::details(index).counted_keys(words));
-        let positions = spec.key_positions(words.len());
-        let positions = positions.chain(counted.unwrap_or_default());
-        let hashes = positions.filter_map(|position| Some(hash(words.get(position)?)));
         Access {
-            near: (!spec.covers() && !self.is_single).then(|| hashes.collect()),
+            near: (!spec.covers() && !self.memory.is_single).then(|| Self::tags(spec, words)),
             writes: spec.writes(),
         }
     }
@@ -416,7 +437,9 @@ impl<T: Vnode> TestVnode<T> {
         self.ensure_instance()?;
         self.memory.begin(access);
         let instance = &mut self.instance;
+        let database = self.memory.database;
         let result = within(&mut self.memory, || f(instance));
+        self.memory.database = database;
         self.memory.end(result.is_ok());
         result.map_err(Error::from)
     }

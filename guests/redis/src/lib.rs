@@ -1,24 +1,34 @@
 //! Redis's data types in one keyspace, as a strong service.
 //!
 //! `commands` has one module per data type, each with its table of commands. `table` joins those
-//! tables, and `storage` maps values to rows. The README explains the storage design.
+//! tables, `storage` maps values to rows, and `lua` runs scripts. The README explains the storage design.
 
 mod commands;
+mod eviction;
 #[path = "../../kv/src/glob.rs"]
 mod glob;
 mod long_double;
+mod lua;
+mod nested;
+mod notify;
 mod number;
 mod options;
 mod random;
+mod rdb;
 #[cfg(test)]
 mod reference;
+mod settings;
 mod storage;
 mod table;
 
 use guest_sdk::Details;
 use guest_sdk::prelude::*;
+use guest_sdk::server::Server;
 
 use crate::table::Handler;
+
+/// The number of databases.
+const DATABASES: u8 = 16;
 
 /// The vnode. It has no fields, because all state is in the rows.
 #[derive(Default)]
@@ -29,8 +39,13 @@ guest_sdk::export!(Redis);
 impl Vnode for Redis {
     const NAME: &'static str = "redis";
     const CONSISTENCY: Consistency = Consistency::Strong;
+    const SERVER: Server = Server::NONE
+        .single_placement()
+        .large_limits()
+        .databases(DATABASES)
+        .settings(settings::DECLARED);
     const COMMANDS: &'static [CommandSpec] = table::SPECS;
-    const YIELDS: &'static [&'static str] = &table::names(&commands::unsupported::COMMANDS);
+    const YIELDS: &'static [&'static str] = commands::YIELDING;
     const WAITS: &'static [&'static str] = &[
         "BLPOP",
         "BRPOP",
@@ -40,13 +55,21 @@ impl Vnode for Redis {
         "BZPOPMIN",
         "BZPOPMAX",
         "BZMPOP",
+        "XREAD",
+        "XREADGROUP",
     ];
 
+    fn init(&mut self, identity: &Identity) -> Result<(), String> {
+        eviction::forget();
+        settings::load(identity)
+    }
+
     fn handle(&mut self, command: &Command) -> Result<Reply> {
-        match table::get(command.index()).map(|found| found.handler) {
-            Some(Handler::Command(run)) => run(command),
-            _ => command.unknown(),
-        }
+        let Some(definition) = table::get(command.index()) else {
+            return command.unknown();
+        };
+        eviction::prepare(command)?;
+        definition.run(command)
     }
 
     fn coverage(&mut self, command: &Command, cursor: Option<&[u8]>) -> Result<Page> {

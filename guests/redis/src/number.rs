@@ -39,7 +39,40 @@ pub(crate) fn or_all(count: usize) -> usize {
 
 /// The absolute value of `number`. It saturates, because `usize` has only 32 bits in WebAssembly.
 pub(crate) fn magnitude(number: i64) -> usize {
-    usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
+    size(number.unsigned_abs())
+}
+
+/// Converts to `usize`, and saturates.
+pub(crate) fn size(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+/// Formats a number like C's `%.{digits}g`.
+pub(crate) fn general(number: f64, digits: usize) -> String {
+    if !number.is_finite() {
+        return number.to_string().to_ascii_lowercase();
+    }
+    // Integers are by far the most common, and the general case is slow.
+    if number.fract() == 0.0 && number != 0.0 && number.abs() < 1e14 {
+        return truncated(number).to_string();
+    }
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    let scientific = format!("{number:.*e}", digits - 1);
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
+    let exponent: isize = exponent.parse().unwrap_or(0);
+    match (digits - 1).checked_add_signed(-exponent).filter(|_| exponent >= -4) {
+        Some(decimals) => trimmed(&format!("{number:.decimals$}")),
+        None => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    }
+}
+
+/// Drops a number's fraction, and saturates.
+#[expect(clippy::cast_possible_truncation, reason = "that is the purpose")]
+pub(crate) fn truncated(number: f64) -> i64 {
+    number as i64
 }
 
 /// Parses a float. Returns `None` for NaN, and for a number that overflows or underflows to zero.

@@ -20,6 +20,11 @@ impl<'a> Options<'a> {
         !self.0.is_empty()
     }
 
+    /// Consumes the next argument, whatever it is.
+    pub(crate) fn word(&mut self) -> Option<&'a [u8]> {
+        self.0.split_off_first().copied()
+    }
+
     /// Consumes `keyword` if it is next, and returns whether it was.
     pub(crate) fn flag(&mut self, keyword: &str) -> bool {
         self.values(keyword, 0).is_some()

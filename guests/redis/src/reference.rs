@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::commands::{GROUPS, unsupported};
+use crate::commands::GROUPS;
 use crate::table::Definition;
 
 const PAGE: &str = concat!(
@@ -31,17 +31,9 @@ fn row(command: &Definition) -> String {
 
 fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    let ((last_title, _), supported) = GROUPS.split_last().unwrap();
-    for (title, commands) in supported {
+    for (title, commands) in GROUPS {
         page += &format!("\n## {title}\n\n| Command | Arguments | Summary |\n|---|---|---|\n");
         page.extend(commands.iter().map(row));
-    }
-    page += &format!("\n## {last_title}\n\nThese commands return a \"not supported\" error.\n\n");
-    page += "| Feature | Commands |\n|---|---|\n";
-    for commands in unsupported::COMMANDS.chunk_by(|a, b| a.spec.summary == b.spec.summary) {
-        let names: Vec<_> = commands.iter().map(|one| format!("`{}`", one.spec.name)).collect();
-        let feature = unsupported::feature(&commands[0]);
-        page += &format!("| {feature} | {} |\n", names.join(", "));
     }
     page
 }

@@ -1,8 +1,11 @@
 //! The command definition type, and the table of all commands, which is built at compile time.
 
+use std::sync::LazyLock;
+
 use guest_sdk::{Aggregate, Command, CommandSpec, Details, Page, Reply, Result};
 
 use crate::commands::GROUPS;
+use crate::number;
 
 type CommandFn = fn(&Command) -> Result<Reply>;
 type CoverageFn = fn(&Command, Option<&[u8]>) -> Result<Page>;
@@ -19,6 +22,15 @@ pub(crate) struct Definition {
     pub(crate) spec: CommandSpec,
     pub(crate) details: Details,
     pub(crate) handler: Handler,
+    pub(crate) shape: Shape,
+}
+
+/// How a reply differs in RESP2, apart from its types.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shape {
+    Same,
+    FlatPairs,
+    MapAsPairs,
 }
 
 /// Defines a read-only command. By default its first argument is its key.
@@ -49,7 +61,34 @@ impl Definition {
             spec,
             details,
             handler,
+            shape: Shape::Same,
         }
+    }
+
+    /// Runs the command in one call. For a coverage command, that visits all pages.
+    pub(crate) fn run(&self, command: &Command) -> Result<Reply> {
+        match self.handler {
+            Handler::Command(run) => run(command),
+            Handler::Coverage(run) => all_pages(command, self.spec.aggregate, run),
+        }
+    }
+
+    /// Declares that no key has a fixed position, and that `details` say where the keys are.
+    pub(crate) const fn found_by(mut self, details: Details) -> Self {
+        (self.spec, self.details) = (self.spec.no_fixed_keys(), details);
+        self
+    }
+
+    /// See [`Details::unlisted_keys_with`].
+    pub(crate) const fn unlisted_keys_with(mut self, keywords: &'static [&'static str]) -> Self {
+        self.details = self.details.unlisted_keys_with(keywords);
+        self
+    }
+
+    /// See [`Details::map_as_pairs`].
+    pub(crate) const fn map_as_pairs(mut self) -> Self {
+        (self.details, self.shape) = (self.details.map_as_pairs(), Shape::MapAsPairs);
+        self
     }
 
     pub(crate) const fn doc(mut self, syntax: &'static str, summary: &'static str) -> Self {
@@ -85,7 +124,7 @@ impl Definition {
 
     /// See [`Details::flat_pairs`].
     pub(crate) const fn flat_pairs(mut self) -> Self {
-        self.details = self.details.flat_pairs();
+        (self.details, self.shape) = (self.details.flat_pairs(), Shape::FlatPairs);
         self
     }
 
@@ -99,6 +138,64 @@ impl Definition {
         self.details = self.details.null_array_from(words);
         self
     }
+}
+
+/// Runs a coverage command to its end, or a scan for one step, and joins the pages as the host does.
+fn all_pages(command: &Command, aggregate: Aggregate, run: CoverageFn) -> Result<Reply> {
+    // A client's cursor is a position on the ring without its last 16 bits, which are zero.
+    const CURSOR_SHIFT: u32 = 16;
+    let is_scan = matches!(aggregate, Aggregate::Cursor);
+    let (mut items, mut cursor) = (Vec::new(), None);
+    if is_scan {
+        let from: u64 = number::parse(command.bytes(1)?).ok_or("invalid cursor")?;
+        let from = from.saturating_mul(1 << CURSOR_SHIFT);
+        cursor = (from > 0).then(|| from.to_be_bytes().to_vec());
+    }
+    let next = loop {
+        let page = run(command, cursor.as_deref())?;
+        items.extend(page.items);
+        match page.next.as_deref().map(<[u8; 8]>::try_from) {
+            None => break 0,
+            Some(Ok(next)) if is_scan => break u64::from_be_bytes(next) >> CURSOR_SHIFT,
+            Some(_) => cursor = page.next,
+        }
+    };
+    Ok(match aggregate {
+        Aggregate::Cursor => Reply::array([next.to_string().into(), Reply::Array(items)]),
+        Aggregate::Concat => Reply::Array(items),
+        _ => items.into_iter().next().into(),
+    })
+}
+
+/// All keys among a command's arguments, as the host finds them.
+pub(crate) fn keys<'a>(command: &Command<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let words = command.rest(0);
+    let more = get(command.index()).map(|found| found.details.more_keys(words));
+    let more = more.and_then(|positions| words.get(positions)).unwrap_or_default();
+    command.keys().chain(more.iter().copied())
+}
+
+/// The same command with other arguments.
+pub(crate) fn with_words<'a>(command: &Command<'a>, words: &'a [&'a [u8]]) -> Result<Command<'a>> {
+    let found = get(command.index()).ok_or("unknown command")?;
+    Ok(Command::new(
+        (command.index(), &found.spec),
+        words,
+        *command.context(),
+    ))
+}
+
+/// Finds a command and its index by name, ignoring case.
+pub(crate) fn find(name: &[u8]) -> Option<(usize, &'static Definition)> {
+    static BY_NAME: LazyLock<Vec<(&[u8], usize)>> = LazyLock::new(|| {
+        let mut names = Vec::from_iter(SPECS.iter().map(|spec| spec.name.as_bytes()).zip(0..));
+        names.sort_unstable();
+        names
+    });
+    let upper = || name.iter().map(u8::to_ascii_uppercase);
+    let at = BY_NAME.binary_search_by(|(known, _)| known.iter().copied().cmp(upper())).ok()?;
+    let (_, index) = *BY_NAME.get(at)?;
+    Some((index, get(index)?))
 }
 
 const COUNT: usize = {
@@ -133,17 +230,4 @@ pub(crate) const fn get(mut index: usize) -> Option<&'static Definition> {
         groups = later;
     }
     None
-}
-
-#[expect(
-    clippy::indexing_slicing,
-    reason = "this function runs only at compile time, so a bad index fails the build"
-)]
-pub(crate) const fn names<const N: usize>(commands: &[Definition; N]) -> [&'static str; N] {
-    let (mut names, mut index) = ([""; N], 0);
-    while index < N {
-        names[index] = commands[index].spec.name;
-        index += 1;
-    }
-    names
 }

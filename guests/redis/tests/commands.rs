@@ -23,6 +23,9 @@ fn shown(reply: &Reply) -> String {
         Reply::Array(items) | Reply::Set(items) => {
             items.iter().map(shown).collect::<Vec<_>>().join(" ")
         }
+        Reply::Map(pairs) => shown(&Reply::array(
+            pairs.iter().cloned().flat_map(<[Reply; 2]>::from),
+        )),
         other => String::from_utf8_lossy(other.as_bytes().unwrap()).into(),
     }
 }
@@ -107,7 +110,7 @@ fn blocking_commands_wait_only_if_there_is_nothing_to_pop() {
     ];
     assert_eq!(
         commands.map(|command| command.split(' ').next().unwrap()),
-        Redis::WAITS
+        Redis::WAITS[..8]
     );
     for command in commands {
         let mut redis = TestVnode::<Redis>::new().single();
@@ -143,8 +146,7 @@ fn huge_counts_and_offsets_from_clients_cause_no_huge_allocation() {
     check(&[
         ("SADD s a; SRANDMEMBER s -9223372036854775807", "TOOBIG"),
         ("SADD s a; SRANDMEMBER s 9223372036854775807", "a"),
-        ("SETRANGE s 536870000 x", "ERR"),
-        ("SETRANGE s 2000000 x", "TOOBIG"),
+        ("SETRANGE s 536870912 x", "ERR"),
         ("SETRANGE s 100000 x; LCS s s", "TOOBIG"),
         ("RPUSH l a; LPOP l 9223372036854775807", "a"),
         ("ZUNION 9223372036854775807 z", "ERR"),
@@ -168,18 +170,137 @@ fn memory_usage_command_estimates_the_stored_size_within_ten_percent() {
 }
 
 #[test]
-fn unsupported_commands_return_a_not_supported_error() {
-    let mut redis = TestVnode::<Redis>::new();
-    for name in Redis::YIELDS {
-        let error = redis.call([name, "key"]).unwrap_err();
-        assert!(
-            error.message().starts_with(&format!("{name} is not supported")),
-            "{error}"
-        );
+fn a_blocked_stream_read_waits_for_entries_after_the_one_that_was_last() {
+    let mut redis = TestVnode::<Redis>::new().single();
+    run(&mut redis, "XADD s 5 a 1; XGROUP CREATE s g $");
+    for command in [
+        "XREAD BLOCK 1500 STREAMS s $",
+        "XREADGROUP GROUP g me BLOCK 1500 STREAMS s >",
+    ] {
+        assert_eq!(run(&mut redis, command), "nil");
+        assert_eq!(redis.waited(), Some(Duration::from_millis(1500)));
     }
-    let error = redis.call("XADD s * a 1").unwrap_err();
     assert_eq!(
-        error.message(),
-        "XADD is not supported: the redis service has no streams"
+        run(
+            &mut redis,
+            "XREADGROUP NOACK COUNT 1 GROUP g STREAMS STREAMS s >"
+        ),
+        "ERR"
+    );
+}
+
+#[test]
+fn stream_ids_and_idle_times_follow_the_clock() {
+    let mut redis = TestVnode::<Redis>::new().single();
+    let first = run(&mut redis, "XADD s * a 1");
+    let ms = first.strip_suffix("-0").unwrap();
+    assert_eq!(run(&mut redis, "XADD s * a 2"), format!("{ms}-1"));
+    run(
+        &mut redis,
+        "XGROUP CREATE s g 0; XREADGROUP GROUP g one COUNT 1 STREAMS s >",
+    );
+    redis.advance(Duration::from_millis(700));
+    assert_eq!(
+        run(&mut redis, "XPENDING s g - + 9"),
+        format!("{first} one 700 1")
+    );
+    assert_eq!(run(&mut redis, "XAUTOCLAIM s g two 701 0 JUSTID"), "0-0  ");
+    assert_eq!(
+        run(&mut redis, "XAUTOCLAIM s g two 700 0; XPENDING s g - + 9"),
+        format!("{first} two 0 2")
+    );
+}
+
+#[test]
+fn approximate_trimming_removes_whole_blocks() {
+    let mut redis = TestVnode::<Redis>::new();
+    run(&mut redis, &["XADD s * a 1"; 450].join("; "));
+    assert_eq!(run(&mut redis, "XTRIM s MAXLEN ~ 400"), "0");
+    assert_eq!(run(&mut redis, "XTRIM s MAXLEN ~ 10 LIMIT 250"), "200");
+    assert_eq!(run(&mut redis, "XTRIM s MAXLEN ~ 0; EXISTS s"), "1");
+    assert_eq!(run(&mut redis, "XLEN s"), "0");
+}
+
+#[test]
+fn hash_fields_expire_one_by_one_and_the_last_takes_the_key() {
+    let mut redis = TestVnode::<Redis>::new().single();
+    run(
+        &mut redis,
+        "HSET h a 1 b 2 c 3; HPEXPIRE h 100 FIELDS 2 a b; HPEXPIRE h 500 FIELDS 1 c",
+    );
+    assert_eq!(
+        run(&mut redis, "HPEXPIRE h 50 GT FIELDS 2 a missing"),
+        "0 -2"
+    );
+    assert_eq!(
+        run(
+            &mut redis,
+            "HSET h b 4; HINCRBY h a 1; HPTTL h FIELDS 3 a b c"
+        ),
+        "100 -1 500"
+    );
+    redis.advance(Duration::from_millis(100));
+    assert_eq!(run(&mut redis, "HGETALL h"), "b 4 c 3");
+    assert_eq!(run(&mut redis, "HGETDEL h FIELDS 1 b"), "4");
+    run(&mut redis, "RENAME h other; MOVE other 3");
+    redis.select(3);
+    assert_eq!(run(&mut redis, "HLEN other"), "1");
+    redis.advance(Duration::from_millis(400));
+    assert_eq!(run(&mut redis, "EXISTS other"), "0");
+}
+
+#[test]
+fn a_sparse_bitmap_stores_only_what_was_written() {
+    let mut redis = TestVnode::<Redis>::new();
+    assert_eq!(
+        run(&mut redis, "SETBIT b 4294967295 1; STRLEN b"),
+        "536870912"
+    );
+    assert_eq!(run(&mut redis, "BITCOUNT b"), "1");
+    assert_eq!(run(&mut redis, "BITPOS b 1"), "4294967295");
+    assert_eq!(run(&mut redis, "GET b"), "TOOBIG");
+    assert!(redis.rows().values().map(Vec::len).sum::<usize>() < 10_000);
+}
+
+#[test]
+fn a_script_cannot_reach_private_rows_or_send_a_code_that_clients_retry() {
+    let mut redis = TestVnode::<Redis>::new().single();
+    let mut eval = |script: &str, argument: &[u8]| {
+        shown(
+            &redis
+                .call(&[b"EVAL", script.as_bytes(), b"0", argument][..])
+                .unwrap_or_else(Reply::Error),
+        )
+    };
+    assert_eq!(
+        eval("return redis.error_reply('TRYAGAIN later')", b""),
+        "ERR"
+    );
+    assert_eq!(eval("return redis.call('RECLAIM', 'a', 'b')", b""), "ERR");
+    let private = redis.rows().into_keys().next().unwrap();
+    let reply = redis.call(
+        &[
+            &b"EVAL"[..],
+            b"return redis.call('DEL', ARGV[1])",
+            b"0",
+            &private,
+        ][..],
+    );
+    assert!(matches!(reply, Ok(Reply::Error(error)) if error.message().contains("private row")));
+}
+
+#[test]
+fn eval_keeps_a_bounded_number_of_scripts_but_all_that_were_loaded() {
+    let mut redis = TestVnode::<Redis>::new().single();
+    let [first, second] = ["return 0", "return 1"]
+        .map(|script| shown(&redis.call(["SCRIPT", "LOAD", script]).unwrap()));
+    run(&mut redis, "SCRIPT FLUSH");
+    for number in 0..5000 {
+        redis.call(["EVAL", &format!("return {number}"), "0"]).unwrap();
+        redis.call(["SCRIPT", "LOAD", "return 1"]).unwrap();
+    }
+    assert_eq!(
+        run(&mut redis, &format!("SCRIPT EXISTS {first} {second}")),
+        "0 1"
     );
 }

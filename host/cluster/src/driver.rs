@@ -19,6 +19,7 @@ use crate::damping::{Sight, Unheard};
 use crate::raft::Peer;
 use crate::raft::voters::{self, Contact, Member as Voter, Seats};
 use crate::rpc::About;
+use crate::succession;
 
 /// How often the cluster's background tasks check for pending work. They also check whenever the
 /// cluster map or a member's liveness changes.
@@ -251,9 +252,17 @@ async fn run_duties(
     }
 }
 
-/// Adds and removes Raft voters as members come and go, whenever this node is the leader. Runs
+/// Replaces a Raft leader that is down, and adds and removes voters as members come and go. Runs
 /// until the cluster is dropped.
-pub async fn tend_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight>) {
+pub async fn tend_voters(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>) {
+    tokio::select! { biased;
+        () = succession::run(Arc::clone(&cluster), sight.clone()) => {}
+        () = adjust_voters(cluster, sight) => {}
+    }
+}
+
+/// Changes the voters whenever this node is the leader.
+async fn adjust_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight>) {
     let mut maps = cluster.maps();
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     let begun = Instant::now();

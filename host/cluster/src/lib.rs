@@ -54,6 +54,7 @@ mod rpc;
 pub mod simulation;
 mod standing;
 pub mod stream;
+mod succession;
 pub mod task;
 pub mod tls;
 pub mod wire;

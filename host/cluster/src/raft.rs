@@ -377,9 +377,20 @@ impl Consensus {
     /// - The node's log does not include the last forced recovery yet, so its list of voters is
     ///   obsolete.
     pub(crate) fn allow_elections(&self) {
+        self.raft.runtime_config().elect(self.may_elect());
+    }
+
+    fn may_elect(&self) -> bool {
         let must_wait = self.fence.memory.lock().awaits_voters();
-        let has_arrived = self.epoch() >= self.fence.own.epoch;
-        self.raft.runtime_config().elect(has_arrived && !must_wait);
+        self.epoch() >= self.fence.own.epoch && !must_wait
+    }
+
+    /// Starts an election now, if [they are allowed](Self::allow_elections) and this node votes.
+    pub(crate) async fn elect(&self) {
+        if self.may_elect() {
+            // It fails only if Raft has stopped, which its supervisor reports.
+            drop(self.raft.trigger().elect().await);
+        }
     }
 
     /// The names of the voters and learners, by member number.

@@ -12,6 +12,7 @@ mod deployment;
 pub mod duration;
 mod environment;
 mod file;
+mod large;
 mod listen;
 mod log_filter;
 mod log_targets;

@@ -5,6 +5,9 @@
 
 pub mod changes;
 mod details;
+#[doc(hidden)]
+#[allow(missing_docs, reason = "wit/server.wit documents the fields")]
+pub mod server;
 
 use serde::Serialize;
 

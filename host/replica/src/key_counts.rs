@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use vnode_ring::{Life, ObjectRef, PartitionId, RingSize};
+use vnode_ring::{Life, ObjectRef, PartitionId, RingSize, database_key};
 use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
 
 use crate::{cursor, internal};
@@ -67,22 +67,21 @@ impl KeyCount {
         self.deadline_sum_ms = self.deadline_sum_ms.saturating_sub(other.deadline_sum_ms);
     }
 
-    /// One row's contribution to the count. An unreadable object contributes nothing.
-    fn of_row(key: &[u8], object: &[u8]) -> KeyCount {
-        let object = ObjectRef::parse(object).ok();
-        let Some(object) = object.filter(|object| internal::counts(key, object)) else {
-            return KeyCount::default();
-        };
+    /// One row's database, and its contribution to the count. An unreadable object has none.
+    fn of_row(key: &[u8], object: &[u8]) -> Option<(u8, KeyCount)> {
+        let ((database, key), object) = (database_key(key)?, ObjectRef::parse(object).ok()?);
+        internal::counts(key, &object).then_some(())?;
         let deadline_ms = match object.life(0, true) {
             Life::Until(deadline_ms) => deadline_ms,
             Life::Absent | Life::Expired => None,
         };
-        KeyCount {
+        let count = KeyCount {
             keys: 1,
             expiring: deadline_ms.is_some().into(),
             deadline_sum_ms: deadline_ms.unwrap_or(0).into(),
             uncounted_ranges: 0,
-        }
+        };
+        Some((database, count))
     }
 }
 
@@ -94,7 +93,9 @@ pub struct KeyCounter(Mutex<Tally>);
 
 #[derive(Clone, Default)]
 struct Tally {
+    /// The count of database 0.
     count: KeyCount,
+    other_databases: BTreeMap<u8, KeyCount>,
     /// The number of rows scanned so far, of any kind.
     rows: u64,
     /// The cursor of the last row scanned; empty before the first.
@@ -122,9 +123,24 @@ impl KeyCounter {
             },
         }
     }
+
+    /// Like [`read`](Self::read), for the databases other than 0. `None` until the scan is complete.
+    #[doc(hidden)]
+    pub fn other_databases(&self) -> Option<BTreeMap<u8, KeyCount>> {
+        let mut tally = self.0.lock();
+        tally.renew();
+        tally.is_complete.then(|| tally.other_databases.clone())
+    }
 }
 
 impl Tally {
+    fn of(&mut self, database: u8) -> &mut KeyCount {
+        match database {
+            0 => &mut self.count,
+            _ => self.other_databases.entry(database).or_default(),
+        }
+    }
+
     fn renew(&mut self) {
         self.writes_left = UNREAD_WRITES_MAX + self.rows;
     }
@@ -135,12 +151,16 @@ impl Tally {
 
     fn insert(&mut self, key: &[u8], object: &[u8]) {
         self.rows += 1;
-        self.count.add(KeyCount::of_row(key, object));
+        if let Some((database, count)) = KeyCount::of_row(key, object) {
+            self.of(database).add(count);
+        }
     }
 
     fn remove(&mut self, key: &[u8], object: &[u8]) {
         self.rows = self.rows.saturating_sub(1);
-        self.count.subtract(KeyCount::of_row(key, object));
+        if let Some((database, count)) = KeyCount::of_row(key, object) {
+            self.of(database).subtract(count);
+        }
     }
 
     fn step(&mut self, store: &mut dyn Store, (first, last): (u64, u64)) -> Result<(), StoreError> {

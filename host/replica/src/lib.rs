@@ -32,6 +32,7 @@ mod id;
 mod indexes;
 mod internal;
 mod key_counts;
+mod keyspace_counters;
 mod log;
 mod memo;
 mod overwrite;
@@ -59,6 +60,8 @@ pub use self::internal::{is_internal, is_internal_key};
 #[doc(hidden)]
 pub use self::internal::{is_workflow_key, workflow_key};
 pub use self::key_counts::{KeyCount, KeyCounter};
+#[doc(hidden)]
+pub use self::keyspace_counters::{KeyEvent, KeyspaceCounters};
 pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::range_counters::{RangeCounters, RangeOperation, RangeTotals};
 pub use self::read::{Compared, Digests};

@@ -65,6 +65,8 @@ pub use object::{
     merge_encoded,
 };
 pub use preflist::{Replica, ReplicaKind, preflist, preflist_from, primaries};
+#[doc(hidden)]
+pub use private::{database_key, database_row};
 pub use private::{is_private, private_hash, private_prefix};
 pub use quorum::{Answer, Collector, Outcome, Quorum, QuorumError, Requirement, Shortage};
 pub use ring::{NodeName, Ring, RingError};

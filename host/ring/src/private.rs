@@ -26,3 +26,26 @@ pub fn private_hash(key: &[u8]) -> Option<u64> {
 pub fn is_private(key: &[u8]) -> bool {
     private_hash(key).is_some()
 }
+
+/// The key of the row that stores `key`, whose hash is `hash`, in a database other than 0. It is a
+/// private row, so no client can name it.
+#[doc(hidden)]
+#[must_use]
+pub fn database_row(hash: u64, database: u8, key: &[u8]) -> Vec<u8> {
+    [MARKER, &hash.to_be_bytes(), MARKER, &[database], key].concat()
+}
+
+/// The database and the key that a row stores; `None` for a guest's own private row.
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn database_key(row: &[u8]) -> Option<(u8, &[u8])> {
+    let Some((_, rest)) = row
+        .strip_prefix(MARKER)
+        .and_then(<[u8]>::split_first_chunk::<8>)
+    else {
+        return Some((0, row));
+    };
+    let (database, key) = rest.strip_prefix(MARKER)?.split_first()?;
+    Some((*database, key))
+}

@@ -264,9 +264,9 @@ impl RolloutManager {
         settings: &Settings,
         change: &Change,
     ) -> Result<(), DeployError> {
-        let (node, requested) = (guest.engine().limits(), change.limits);
+        let (node, requested) = (guest.node_limits(), change.limits);
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let memory_min = (VALUE_COPIES * node.value_bytes_max) as u64;
+        let memory_min = (VALUE_COPIES * guest.engine().limits().value_bytes_max) as u64;
         let ranges = [
             (
                 "request_timeout",

@@ -19,6 +19,7 @@ mod info_details;
 pub mod login;
 mod node_commands;
 pub mod permissions;
+mod requests;
 mod subscriptions;
 mod transaction;
 mod wait;
@@ -38,6 +39,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant;
 use vnode::request::Consistency;
 use vnode_cluster::stream::PeerStream;
+use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::{self, Args, Progress, ProtocolError};
 use vnode_protocol::resp::session::Session;
 use vnode_ring::PartitionId;
@@ -384,7 +386,21 @@ impl Task {
         let mut broken = None;
         let mut needed = 0;
         while let Some(rest) = buffer.get(consumed..).filter(|rest| !rest.is_empty()) {
-            match codec::parse(rest, limits, args) {
+            let parsed = match codec::parse(rest, limits, args) {
+                // The limits depend on the command, whose name may not have arrived yet.
+                Err(ProtocolError::TooBig(_))
+                    if codec::lacks_name(rest) && self.command_table().has_large_limits() =>
+                {
+                    Ok(Progress::Incomplete {
+                        needed: rest.len() + 1,
+                    })
+                }
+                Err(ProtocolError::TooBig(_)) if let Some(large) = self.large_limits(rest) => {
+                    codec::parse(rest, &large, args)
+                }
+                parsed => parsed,
+            };
+            match parsed {
                 Ok(Progress::Complete { consumed: length }) => {
                     if let Some(spans) = args.spans() {
                         let start = found.ranges.len();
@@ -455,6 +471,18 @@ impl Task {
                     Parse::End
                 }
             }
+        }
+    }
+
+    /// The limits for the request at the start of `buffer`, if it names a command of a guest that
+    /// has large ones. Only a client that has logged in may make the node buffer that much.
+    #[cold]
+    fn large_limits(&self, buffer: &[u8]) -> Option<codec::Limits> {
+        let (table, name) = (self.command_table(), codec::command_name(buffer)?);
+        let is_authenticated = self.connection.state.borrow().session.authenticated;
+        match table.catalog().find(name).filter(|_| is_authenticated)? {
+            Target::Guest(target) => Some(self.runtime.request_limits(&table, target)),
+            Target::Builtin(_) => None,
         }
     }
 

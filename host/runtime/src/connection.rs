@@ -21,7 +21,7 @@ use slab::Slab;
 use tokio::time::Instant;
 use vnode::service::traffic::OVERSHOOT_MAX;
 use vnode_cluster::stream::PeerStream;
-use vnode_protocol::resp::session::{Session, Subscriber};
+use vnode_protocol::resp::session::{Session, Subscriber, Unblock};
 
 use crate::Runtime;
 use crate::connection::state::State;
@@ -32,7 +32,7 @@ use crate::scheduler::inbox::Inbox;
 use crate::signal::Signal;
 
 pub(crate) use crate::connection::reword::reword;
-pub(crate) use crate::connection::state::Pending;
+pub(crate) use crate::connection::state::{Blocking, Pending};
 
 /// Maximum size of one socket read.
 const READ_BYTES: usize = 64 * 1024;
@@ -366,6 +366,18 @@ impl Connections {
                 connection.progress.give();
             }
         }
+    }
+
+    /// Ends the wait of a connection's blocking command. Returns whether it has one.
+    pub(crate) fn unblock(&self, id: u64, how: Unblock) -> bool {
+        (&self.live).into_iter().any(|(_, connection)| {
+            let mut state = connection.state.borrow_mut();
+            let is_blocked = state.session.client.id == id && state.blocking == Blocking::Yes;
+            if is_blocked {
+                state.blocking = Blocking::Ended(how);
+            }
+            is_blocked
+        })
     }
 
     /// Closes the connections whose login was revoked by a change to the user accounts.

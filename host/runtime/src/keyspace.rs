@@ -4,6 +4,8 @@
 //! next replica on failure. [`local`] answers from counters that the replicas keep up to date.
 
 pub mod local;
+#[doc(hidden)]
+pub mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +35,7 @@ pub(crate) type Counts = Vec<(String, KeyCount)>;
 #[derive(Default)]
 pub struct Keyspace {
     counters: local::Counters,
+    baseline: stats::Baseline,
     /// The start time and result of the last key count. The mutex is held while a count runs.
     last: Mutex<Option<(Instant, Counts)>>,
 }

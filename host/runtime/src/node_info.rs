@@ -1,6 +1,8 @@
 //! Information about the node that built-in commands report. The server supplies it to the data
 //! plane.
 
+use std::pin::Pin;
+
 use vnode_protocol::resp::facts::{Counters, Facts};
 use vnode_protocol::resp::session::ClientInfo;
 use vnode_protocol::resp::value::Value;
@@ -18,6 +20,10 @@ pub struct Identity<'a> {
     /// The port of the RESP listener.
     pub tcp_port: u16,
 }
+
+/// The result of [`NodeInfo::configure`].
+#[doc(hidden)]
+pub type Configuring<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + 'a>>;
 
 /// Provides information about the node. The server implements this trait.
 pub trait NodeInfo: Send + Sync {
@@ -38,6 +44,17 @@ pub trait NodeInfo: Send + Sync {
 
     /// The reply to `VNODE.STATUS`.
     fn status(&self) -> Value;
+
+    /// Sets keys of a service's configuration, and waits until every live node uses them.
+    #[doc(hidden)]
+    fn configure<'a>(
+        &'a self,
+        service: &'a str,
+        changes: Vec<(String, String)>,
+    ) -> Configuring<'a> {
+        drop(changes);
+        Box::pin(async move { Err(format!("this node cannot change {service}")) })
+    }
 }
 
 impl dyn NodeInfo {

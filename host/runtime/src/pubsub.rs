@@ -7,12 +7,16 @@
 //! - `subscription` holds one client's topics, and `queue` what waits for a client or a peer.
 //! - `backlog` decides when publishers must wait for a reader.
 //! - `waiters` decides which blocked commands a change wakes, and `dependents` which queries.
+//! - `census` counts the subscribers of all nodes, and `shard` names the shard channels.
 //! - [`relay`] sends notices to the other nodes.
 
 mod backlog;
+#[doc(hidden)]
+pub mod census;
 mod dependents;
 mod queue;
 pub mod relay;
+pub(crate) mod shard;
 mod subscription;
 mod waiters;
 
@@ -200,7 +204,9 @@ fn matching<'a>(
 ) -> impl Iterator<Item = (&'a Topic, &'a Queues)> {
     let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
     let patterns = subscribers.range(Topic::Pattern(Arc::default())..);
-    let patterns = patterns.filter(|(topic, _)| glob::matches_exactly(topic.name(), channel));
+    let (_, is_sharded) = shard::split(channel);
+    let patterns = patterns
+        .filter(move |(topic, _)| !is_sharded && glob::matches_exactly(topic.name(), channel));
     exact.into_iter().chain(patterns)
 }
 

@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 use vnode::request::Consistency;
 use vnode::service::{Ended, Service};
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::codec;
 use vnode_ring::ClusterMap;
 
 use self::command_table::CommandTable;
@@ -28,6 +29,8 @@ pub struct ServiceRegistry {
     initial: Vec<Arc<Service>>,
     command_table: RwLock<Arc<CommandTable>>,
     request_timeout: Duration,
+    /// The size limits of requests to a guest that asks for large limits.
+    pub(crate) large_requests: OnceLock<codec::Limits>,
 }
 
 impl ServiceRegistry {
@@ -43,6 +46,7 @@ impl ServiceRegistry {
             command_table: RwLock::new(Arc::new(CommandTable::new(&services, map))),
             initial: services,
             request_timeout,
+            large_requests: OnceLock::new(),
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) mod slots;
 pub(crate) mod submit;
 pub mod trace;
 pub(crate) mod transaction;
-mod waiting;
+pub(crate) mod waiting;
 pub(crate) mod witness;
 
 use std::ops::Range;

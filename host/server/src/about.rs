@@ -7,8 +7,9 @@ use std::time::Instant;
 
 use vnode_protocol::resp::facts::{ClusterCounters, CommandCounters, Counters, GuestCounters};
 use vnode_protocol::resp::value::Value;
+use vnode_ring::service::Change;
 use vnode_ring::{MemberStatus, PartitionId};
-use vnode_runtime::client::info::{Identity, NodeInfo};
+use vnode_runtime::client::info::{Configuring, Identity, NodeInfo};
 use vnode_runtime::registry::command_table::CommandTable;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::Kind;
@@ -155,6 +156,26 @@ impl NodeInfo for About {
             all.guests.push(guest);
         }
         all
+    }
+
+    fn configure<'a>(
+        &'a self,
+        service: &'a str,
+        changes: Vec<(String, String)>,
+    ) -> Configuring<'a> {
+        let change = Change {
+            config: changes
+                .into_iter()
+                .map(|(name, value)| (name, Some(value)))
+                .collect(),
+            ..Change::default()
+        };
+        Box::pin(async move {
+            let found = self.coordinator.runtime.registry.service(service);
+            let found = found.ok_or_else(|| format!("there is no service {service}"))?;
+            let changed = self.coordinator.rollouts.change(found, change).await;
+            changed.map_err(|error| error.to_string())
+        })
     }
 
     fn status(&self) -> Value {

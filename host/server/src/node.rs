@@ -490,6 +490,7 @@ impl Parts {
                 self.keep_ring,
             ),
         );
+        coordinator.runtime.allow_large_requests(&config);
         coordinator
             .rollouts
             .open_versions(coordinator.runtime.view().map());

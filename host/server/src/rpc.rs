@@ -8,6 +8,7 @@ use vnode_handoff::{partition_sizes, repair, restore, survey};
 use vnode_runtime::keyspace;
 use vnode_runtime::peer::rpc::extension::Extension;
 use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_runtime::pubsub::census;
 use vnode_runtime::replication::{handover, lineage};
 use vnode_runtime::router::coverage;
 
@@ -32,6 +33,10 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Some(Extension::MissedChanges) => {
             runtime.pubsub.recheck_queries();
             return encode_ok(());
+        }
+        Some(Extension::ServerStats) => return encode_ok(keyspace::stats::here(runtime)),
+        Some(Extension::Subscriptions(question)) => {
+            return encode_ok(census::here(runtime, &question));
         }
         None => {}
     }

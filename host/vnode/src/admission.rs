@@ -52,6 +52,7 @@ pub(crate) fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Requ
         Op::Invoke(invocation) | Op::Look(invocation) => {
             request.alone
                 || !invocation.is_plain()
+                || request.words.database() != 0
                 || runner.version().is_typed(command)
                 || trial.needs_typed(runner, command)
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use vnode_protocol::descriptor::server::{in_database, split_database};
 
 /// The name and arguments of a command (its "words"), as ranges of the buffer in which they
 /// arrived. The commands of one read share that buffer. Also carries the name of the sending user.
@@ -99,6 +100,26 @@ impl CommandArgs {
     #[inline]
     pub fn caller(&self) -> Option<&Arc<str>> {
         self.caller.as_ref()
+    }
+
+    /// Directs the command to a database. Call it after [`sent_by`](Self::sent_by), because the
+    /// database travels with the [caller](Self::caller).
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn in_database(mut self, database: u8) -> CommandArgs {
+        if database != 0 {
+            self.caller = Some(in_database(self.caller.as_deref(), database).into());
+        }
+        self
+    }
+
+    /// The database that the command is directed to.
+    #[doc(hidden)]
+    #[inline]
+    pub fn database(&self) -> u8 {
+        let split = self.caller.as_deref().and_then(split_database);
+        split.map_or(0, |(database, _)| database)
     }
 
     /// The number of arguments, including the command name.

@@ -132,6 +132,8 @@ pub(crate) fn write_frame(
             Some(reader) => reader.read_from(state, RowKey { hash, key }, out),
         });
         match read {
+            // A value of one byte is the marker for an absent key.
+            Ok(()) if !spec.writes() => state.count_lookup(frames.bytes().len() > before + 1),
             Ok(()) => {}
             // An unreadable value must not fail a command that only overwrites it.
             Err(Refusal::Join(_) | Refusal::Schema { .. } | Refusal::Migrate { .. }) => {

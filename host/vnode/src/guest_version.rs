@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use vnode_config::Replication;
 use vnode_protocol::app::Policy;
+use vnode_protocol::descriptor::server::Syntax;
 use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
 use vnode_wasm::{Guest, workflow};
@@ -52,7 +53,7 @@ struct CommandInfo {
     may_wait: bool,
     is_procedure: bool,
     policy: Policy,
-    details: Details,
+    syntax: Syntax,
 }
 
 impl GuestVersion {
@@ -75,7 +76,7 @@ impl GuestVersion {
                 may_wait: guest.may_wait(&spec.name),
                 is_procedure: guest.manifest().procedures.contains(&spec.name),
                 policy: guest.manifest().policy(&spec.name),
-                details: guest.details(&spec.name),
+                syntax: guest.syntax(&spec.name).clone(),
             })
         };
         let commands: Vec<Option<CommandInfo>> = known.iter().map(own).collect();
@@ -113,7 +114,7 @@ impl GuestVersion {
                 may_wait: own.may_wait,
                 is_procedure: own.is_procedure,
                 policy: own.policy,
-                details: own.details,
+                syntax: own.syntax.clone(),
             })
         };
         GuestVersion {
@@ -221,7 +222,14 @@ impl GuestVersion {
     /// [`CommandSpec`]. `None` if this version lacks the command.
     #[inline]
     pub fn details(&self, command: u16) -> Option<Details> {
-        self.own(command).map(|own| own.details)
+        self.own(command).map(|own| own.syntax.details)
+    }
+
+    /// Like [`details`](Self::details), with what a server guest declares in addition.
+    #[doc(hidden)]
+    #[inline]
+    pub fn syntax(&self, command: u16) -> Option<&Syntax> {
+        self.own(command).map(|own| &own.syntax)
     }
 
     /// Whether a command goes through the typed interface.

@@ -15,10 +15,10 @@ use crate::failure::Failure;
 pub use crate::op::Origin;
 #[doc(hidden)]
 pub use crate::op::Trigger;
-#[doc(hidden)]
-pub use crate::op::codec::strip_shared;
 pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
+#[doc(hidden)]
+pub use crate::op::codec::{args_of_wait, strip_shared};
 
 impl Trigger {
     /// Checks whether the command must be skipped, because it has already run or its task has
@@ -59,9 +59,10 @@ impl Trigger {
         match self {
             Trigger::Query(_) => return Ok(true),
             Trigger::Waiter(watcher) => {
+                let args = state.take_wait_args();
                 let timeout_ms = state.begin_wait_for(watcher);
                 if let Some(timeout_ms) = timeout_ms {
-                    *reply = wait_reply(timeout_ms);
+                    *reply = wait_reply(timeout_ms, args);
                 }
                 return Ok(timeout_ms.is_none());
             }

@@ -56,6 +56,9 @@ pub struct Service {
     pub expiry: Arc<ExpirySchedule>,
     /// Counts the service's range reads and deletes on this node.
     pub ranges: Arc<RangeCounters>,
+    /// Counts the lookups and removals of keys, if the guest is a server.
+    #[doc(hidden)]
+    pub key_events: Arc<vnode_replica::KeyspaceCounters>,
     /// The timer schedule, which tracks when timers and messages are due in each of the service's
     /// ranges.
     pub agenda: Arc<Agenda>,
@@ -169,13 +172,14 @@ impl Service {
             gaps: Gaps::default(),
             expiry: Arc::default(),
             ranges: Arc::default(),
+            key_events: Arc::default(),
             agenda: Arc::default(),
             tasks: TaskCounters::default(),
             coordination: Coordination::default(),
             log: Arc::default(),
             guest_stats: GuestStats::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
-            traffic: Traffic::new(first.guest.limits().value_bytes_max),
+            traffic: Traffic::new(first.guest.engine().limits().value_bytes_max),
             quota: QuotaMeter::new(spec.executors),
             generation: spec.generation,
             storage_name: storage_name(&known.name, spec.generation),

@@ -17,6 +17,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::failure::Failure;
 pub use crate::op::Transaction;
+use crate::op::codec;
+#[doc(hidden)]
+pub use crate::op::codec::attach_database;
 use crate::request::Request;
 use crate::runner::GuestRunner;
 
@@ -24,6 +27,7 @@ use crate::runner::GuestRunner;
 pub(crate) struct Step {
     /// The command's number in the service.
     pub(crate) number: u16,
+    database: u8,
     calls: Vec<TypedCommand>,
 }
 
@@ -39,14 +43,16 @@ pub(crate) fn steps(
         }
     }
     let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), request.id));
+    let is_server = runner.version().guest.server().is_some();
     let mut steps = Vec::with_capacity(transaction.commands.len());
     for (name, args) in transaction.commands {
-        let number = runner.service().command_number(&name).unwrap_or(u16::MAX);
+        let (name, database) = codec::detach_database(&name);
+        let number = runner.service().command_number(name).unwrap_or(u16::MAX);
         let spec = runner.version().command(number);
-        let spec = spec.filter(|spec| spec.takes(args.len() + 1) && !spec.covers());
+        let spec = spec.filter(|spec| spec.takes(args.len() + 1) && (is_server || !spec.covers()));
         let spec = spec.ok_or_else(|| runner.missing_command())?;
         let call = |(args, request_id)| TypedCommand {
-            name: name.clone(),
+            name: name.to_owned(),
             args,
             request_id,
             fallback: false,
@@ -62,20 +68,28 @@ pub(crate) fn steps(
             .zip(&mut ids)
             .map(call)
             .collect();
-        steps.push(Step { number, calls });
+        steps.push(Step {
+            number,
+            database,
+            calls,
+        });
     }
     Ok(Some(steps))
 }
 
 /// Returns, as a RESP value, the version of a key that `WATCH` compares. If the key has no `{tag}`,
-/// the whole key acts as a tag, and the version covers all rows with that tag.
+/// the whole key acts as a tag, and the version covers all rows with that tag, unless the guest is a
+/// server.
 pub(crate) fn watch_version(
     state: &mut VnodeState,
     key: &[u8],
     now_ms: u64,
 ) -> Result<Vec<u8>, Refusal> {
     let placement = state.placement();
-    let (hash, whole_tag) = (placement.hash_of(key), !placement.has_tag(key));
+    let (hash, whole_tag) = (
+        placement.hash_of(key),
+        !placement.has_tag(key) && !state.is_server(),
+    );
     let row = RowKey { hash, key };
     // Remove the row first if it has expired, because `WATCH` must see expiry as a change.
     state.roll_back();
@@ -115,6 +129,7 @@ pub(crate) fn prepare(
     for step in steps {
         let start = out.len();
         instance.state().set_savepoint();
+        instance.state().select_database(step.database);
         write::array(out, step.calls.len());
         for call in &step.calls {
             let left = budget.left().ok_or(GuestError::Deadline)?;

@@ -58,6 +58,8 @@ pub struct Limits {
 pub struct Engine {
     wasmtime: wasmtime::Engine,
     limits: Arc<Limits>,
+    /// The limits of the guests that ask for large ones.
+    large_limits: Arc<Limits>,
     gc: bool,
     parts: Arc<Parts>,
     _ticker: Arc<Ticker>,
@@ -99,11 +101,28 @@ impl Engine {
         let ticker = Ticker::start(&wasmtime)?;
         Ok(Engine {
             wasmtime,
+            large_limits: Arc::new(limits.clone()),
             limits: Arc::new(limits),
             gc,
             parts: Arc::default(),
             _ticker: Arc::new(ticker),
         })
+    }
+
+    /// Sets the limits of the guests that ask for large ones. Where an instance reserves only
+    /// `memory_bytes_max` of address space, its memory cannot grow beyond that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_large_limits(self, limits: Limits) -> Engine {
+        let large_limits = Arc::new(limits);
+        Engine {
+            large_limits,
+            ..self
+        }
+    }
+
+    pub(crate) fn large_limits(&self) -> &Arc<Limits> {
+        &self.large_limits
     }
 
     /// The limits of the engine's instances.

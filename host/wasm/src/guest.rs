@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use vnode_protocol::app::{Manifest, Visibility, sections};
+use vnode_protocol::descriptor::server::{Server, Syntax};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, Details, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::Release;
@@ -46,14 +47,16 @@ pub mod interface {
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
     pub(crate) const SERVICE: &str = "vnode:host/service@0.1.0";
     pub(crate) const COMMANDS: &str = "vnode:host/commands@0.1.0";
+    pub(crate) const SERVER: &str = "vnode:host/server@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
-    pub(super) const OFFERED: [&str; 10] = [
+    pub(super) const OFFERED: [&str; 11] = [
         SOURCE,
         OUTBOUND,
         EFFECTS,
         EXPIRY,
         "vnode:host/caller@0.1.",
+        "vnode:host/keyspace@0.1.",
         "vnode:host/ranges@0.1.",
         "vnode:host/request@0.1.",
         "vnode:host/types@0.1.",
@@ -90,7 +93,7 @@ pub enum LoadError {
         "the guest imports {import:?}, which this host does not offer; a guest may import \
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
-         vnode:host/source, wasi:config/store and what the standard library needs"
+         vnode:host/source, vnode:host/keyspace, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The name of the import.
@@ -217,12 +220,20 @@ impl Guest {
         let migration = has(interface::MIGRATION)
             .then(|| Migration::probe(engine, &scratch, &descriptor))
             .transpose()?;
-        let declared = Declared::read(engine, &scratch, has)?;
+        let declared = Declared::read(engine, &scratch, has, &descriptor)?;
+        let is_large = declared
+            .server
+            .as_ref()
+            .is_some_and(|server| server.large_limits);
         Ok(Guest {
             origin: None,
             declared,
             app: Arc::new(app),
-            limits: Arc::clone(engine.limits()),
+            limits: Arc::clone(if is_large {
+                engine.large_limits()
+            } else {
+                engine.limits()
+            }),
             config: Arc::default(),
             endpoints: Arc::default(),
             engine: engine.clone(),
@@ -293,7 +304,9 @@ impl Guest {
         names.filter(|name| !self.yields(name)).cloned().collect()
     }
 
-    pub(super) fn config(&self) -> &BTreeMap<String, String> {
+    /// The configuration of the guest's service.
+    #[doc(hidden)]
+    pub fn config(&self) -> &BTreeMap<String, String> {
         &self.config
     }
 
@@ -362,11 +375,32 @@ impl Guest {
     /// The optional metadata that the guest declares for a command in addition to its descriptor
     /// entry.
     pub fn details(&self, command: &str) -> Details {
-        self.declared
-            .details
-            .get(command)
-            .copied()
-            .unwrap_or_default()
+        self.syntax(command).details
+    }
+
+    /// Everything that the guest declares for a command in addition to its descriptor entry.
+    #[doc(hidden)]
+    pub fn syntax(&self, command: &str) -> &Syntax {
+        self.declared.syntax.get(command).unwrap_or(Syntax::PLAIN)
+    }
+
+    /// The guest's declaration, if it stands in for a data server.
+    #[doc(hidden)]
+    #[inline]
+    pub fn server(&self) -> Option<&Server> {
+        self.declared.server.as_ref()
+    }
+
+    /// Whether the guest gets the node's higher limits.
+    #[doc(hidden)]
+    pub fn has_large_limits(&self) -> bool {
+        self.server().is_some_and(|server| server.large_limits)
+    }
+
+    /// The limits that the node gives this guest, before a service lowers them.
+    #[doc(hidden)]
+    pub fn node_limits(&self) -> &Limits {
+        &self.origin.as_deref().unwrap_or(self).limits
     }
 
     /// Whether the guest can set timers and send messages.

@@ -3,6 +3,7 @@
 
 mod effects;
 mod expiry;
+mod keyspace;
 mod output;
 pub(crate) mod procedure;
 mod ranges;
@@ -11,7 +12,7 @@ mod scratch;
 
 use std::collections::BTreeMap;
 
-use vnode_ring::ClientContext;
+use vnode_ring::{ClientContext, is_private};
 use wasmtime::Trap;
 use wasmtime::component::{HasSelf, Linker};
 
@@ -19,7 +20,7 @@ use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::engine::Limits;
-use super::optional_exports::{self, outbound_import};
+use super::optional_exports::{self, keyspace_import, outbound_import};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
@@ -38,6 +39,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
     contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    keyspace_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     outbound_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)
@@ -86,21 +88,39 @@ impl VnodeState {
         }
         Ok(answer.map_err(Error::from))
     }
+
+    /// Like [`answer`](Self::answer), for a call on one key. `request` gets the key of its row.
+    fn answer_for<T>(
+        &mut self,
+        key: &[u8],
+        request: impl FnOnce(&mut VnodeState, &[u8]) -> Result<T, Refusal>,
+    ) -> Answer<T> {
+        let row = self.row_key(key);
+        self.answer(|state| request(state, &row))
+    }
 }
 
 impl contract::types::Host for VnodeState {}
 
 impl contract::store::Host for VnodeState {
     fn get(&mut self, key: Vec<u8>) -> Answer<Option<Vec<u8>>> {
-        self.answer(|state| state.get(&key))
+        self.answer_for(&key, |state, row| {
+            let value = state.get(row)?;
+            if !state.scope().writes && !is_private(&key) {
+                state.count_lookup(value.is_some());
+            }
+            Ok(value)
+        })
     }
 
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Answer<()> {
-        self.answer(|state| state.put(&key, Some(&value), Lifetime::Unlimited).map(drop))
+        self.answer_for(&key, |state, row| {
+            state.put(row, Some(&value), Lifetime::Unlimited).map(drop)
+        })
     }
 
     fn delete(&mut self, key: Vec<u8>) -> Answer<bool> {
-        self.answer(|state| state.put(&key, None, Lifetime::Unlimited))
+        self.answer_for(&key, |state, row| state.put(row, None, Lifetime::Unlimited))
     }
 
     fn scan(
@@ -128,8 +148,8 @@ impl contract::store::Host for VnodeState {
     }
 
     fn get_object(&mut self, key: Vec<u8>) -> Answer<Object> {
-        self.answer(|state| {
-            let (context, values) = state.get_object(&key)?;
+        self.answer_for(&key, |state, row| {
+            let (context, values) = state.get_object(row)?;
             let context = match context.is_empty() {
                 true => Vec::new(),
                 false => ClientContext::from(context).to_token(&key),
@@ -139,13 +159,13 @@ impl contract::store::Host for VnodeState {
     }
 
     fn put_object(&mut self, key: Vec<u8>, value: Vec<u8>, context: Vec<u8>) -> Answer<Vec<u8>> {
-        let written = self.answer(|state| {
+        let written = self.answer_for(&key, |state, row| {
             let seen = if context.is_empty() {
                 ClientContext::default()
             } else {
                 ClientContext::from_token(&context, &key)?
             };
-            state.put_object(&key, &value, &seen)
+            state.put_object(row, &value, &seen)
         })?;
         Ok(written.and_then(|seen| Ok(seen?.to_token(&key))))
     }

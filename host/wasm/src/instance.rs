@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vnode_protocol::descriptor::server::split_database;
 use vnode_store::{Commit, StoreError};
 use wasmtime::Store;
 
@@ -413,9 +414,19 @@ impl Instance {
         caller: Option<&Arc<str>>,
         calls: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        self.state().caller = caller.cloned();
+        let state = self.state();
+        (state.databases.selected, state.caller) = match caller.and_then(|one| split_database(one))
+        {
+            Some((database, user)) => (database, user.map(Arc::from)),
+            None => (0, caller.cloned()),
+        };
         let result = calls(self);
-        self.state().caller = None;
+        let state = self.state();
+        (
+            state.databases.selected,
+            state.databases.current,
+            state.caller,
+        ) = (0, 0, None);
         result
     }
 

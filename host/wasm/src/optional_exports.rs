@@ -40,6 +40,22 @@ mod outbound {
     });
 }
 
+mod keyspace {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world keyspace-import { import vnode:host/keyspace@0.1.0; }",
+        imports: { default: trappable },
+        with: { "vnode:host/types": crate::bindings::vnode::host::types },
+    });
+}
+
+mod server {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world server-export { export vnode:host/server@0.1.0; }",
+    });
+}
+
 mod batch {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -80,10 +96,13 @@ pub(super) use app::vnode::host::request;
 pub(super) use app::{AppExport, AppExportIndices};
 pub(super) use batch::{BatchExport, BatchExportIndices};
 pub(super) use commands::CommandsExportIndices;
+pub(super) use keyspace::vnode::host::keyspace as keyspace_import;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;
 pub(super) use migration::{MigrationExport, MigrationExportIndices};
 pub(super) use outbound::vnode::host::outbound as outbound_import;
+pub(super) use server::ServerExportIndices;
+pub(super) use server::exports::vnode::host::server as server_types;
 pub(super) use service::ServiceExportIndices;
 pub(super) use service::exports::vnode::host::service::Consistency;
 pub(super) use signatures::SignaturesExportIndices;

@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
 
 use vnode_replica::{Replica, cursor};
-use vnode_ring::{Life, is_private};
+use vnode_ring::{Life, database_key};
 use vnode_store::{Page, RowKey, Scan};
 
 use super::refusal::Refusal;
@@ -21,6 +21,8 @@ const TAG_ROWS_MAX: usize = 1000;
 pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, R, V> {
     /// Returns whether a key's object is live, and appends its value if values are requested.
     pub(super) read: R,
+    /// The database whose rows are visited; `None` for all.
+    pub(super) database: Option<u8>,
     /// The running command's uncommitted writes to rows after the start of the page, in order.
     pub(super) written: Peekable<W>,
     /// The cursor of the last stored row that was visited.
@@ -113,7 +115,10 @@ where
     }
 
     fn emit(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
-        if is_private(row.key) || vnode_replica::is_internal(row.key, object) {
+        let is_wanted = |(of, _)| self.database.is_none_or(|wanted| of == wanted);
+        if !database_key(row.key).is_some_and(is_wanted)
+            || vnode_replica::is_internal(row.key, object)
+        {
             return ControlFlow::Continue(());
         }
         self.value.clear();
@@ -169,6 +174,7 @@ mod tests {
             let mut keys = Vec::new();
             let mut rows = Rows {
                 read: |_: &[u8], _: &[u8], _: &mut Vec<u8>| Ok(Life::Until(None)),
+                database: Some(0),
                 expired: Vec::new(),
                 written: written.iter().peekable(),
                 reached,

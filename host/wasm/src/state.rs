@@ -5,6 +5,7 @@
 //! in [`writes`], while the batch interface stages them directly in the replica.
 //!
 //! - [`transaction`] has the store operations of the typed interface.
+//! - [`databases`] gives each numbered database its own keys.
 //! - [`dry_run`] lets a second guest run on the same rows without changing them.
 //! - [`expiry`] implements deadlines.
 //! - [`range`] implements ordered reads within a tag.
@@ -12,6 +13,7 @@
 //! - [`workflow_rows`] reads and writes the logs of workflows.
 //! - [`savepoint`] lets several commands share one commit.
 
+mod databases;
 pub(crate) mod deferred;
 mod dry_run;
 mod expiry;
@@ -26,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_replica::{ALL_TAGS, Replica, Update, cursor};
-use vnode_ring::{HashId, PartitionId, RingSize, is_private, private_hash};
+use vnode_ring::{HashId, PartitionId, RingSize, database_key, is_private, private_hash};
 use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 
 use super::budget::Budget;
@@ -41,6 +43,7 @@ use super::values::Values;
 pub(crate) use self::range::KeyRange;
 pub(crate) use self::writes::Write;
 
+use self::databases::Databases;
 use self::deferred::Deferrals;
 pub use self::deferred::EffectError;
 pub use self::dry_run::Written;
@@ -122,6 +125,7 @@ pub struct VnodeState {
     pub(super) quiet: bool,
     /// The user who sent the running command.
     pub(super) caller: Option<Arc<str>>,
+    pub(super) databases: Databases,
     /// The number of host calls that the running command has made.
     calls: u32,
     /// Size of the largest set of siblings that the running command has read.
@@ -166,6 +170,7 @@ impl VnodeState {
             hash_seed: 0,
             quiet: false,
             caller: None,
+            databases: Databases::default(),
             calls: 0,
             sibling_bytes: 0,
             writes: Writes::default(),
@@ -324,6 +329,7 @@ impl VnodeState {
     pub(super) fn begin_next(&mut self, scope: Scope) {
         self.scope = scope;
         self.random.begin_command();
+        self.databases.current = self.databases.selected;
         self.calls = 0;
         self.sibling_bytes = 0;
     }
@@ -452,7 +458,7 @@ impl VnodeState {
         if !self.scope.writes {
             return Err(Refusal::ReadOnly);
         }
-        self.check_key_size(key.len())?;
+        self.check_key_size(database_key(key).map_or(key, |(_, key)| key).len())?;
         let bytes = value.map_or(0, <[u8]>::len);
         if bytes > limits.value_bytes_max {
             return Err(Refusal::ValueTooBig {

@@ -69,6 +69,17 @@ fn npm_install(manifest: &Path, folder: &Path) {
     }
 }
 
+/// Runs `count` BullMQ jobs through a server, and returns their rate. BullMQ is installed in `folder`.
+pub(crate) fn bullmq_jobs(folder: &Path, server: SocketAddr, count: u64) -> f64 {
+    let sources = tests::root().join("host/benches/bullmq");
+    npm_install(&sources.join("package.json"), folder);
+    tests::copy(&sources, folder);
+    let mut node = program("node", "conda-forge's nodejs");
+    node.arg(folder.join("jobs.mjs"))
+        .args([server.port().to_string(), count.to_string()]);
+    output(&mut node).trim().parse().expect("a rate")
+}
+
 /// Installs the wallet's npm packages in `folder`, and returns one of their binaries.
 fn npm_binary(folder: &Path, name: &str) -> Command {
     npm_install(&source("package.json"), folder);

@@ -155,3 +155,44 @@ fn the_last_admin_cannot_be_removed_unless_access_control_is_turned_off() {
     admin.must(&node, "user remove root --disable-access-control");
     assert_eq!(node.client().run("SET k v"), Reply::ok());
 }
+
+#[test]
+fn a_user_limited_to_a_prefix_reaches_no_other_key_through_scripts_patterns_or_streams() {
+    let cluster = tests::Cluster::of_redis(1, "single", &["--storage", "memory"]);
+    let node = cluster.node(1);
+    let admin = User::first(node);
+    let mut limited = admin
+        .add(node, "app", "--role write --service redis --prefix a:")
+        .resp(node);
+    let refused = [
+        "EVAL return 1 a:1",
+        "FCALL f 0",
+        "FUNCTION FLUSH",
+        "SCRIPT FLUSH",
+        "SORT a:1 GET b:*",
+        "SORT a:1 STORE b:1",
+        "GEORADIUS a:1 0 0 1 m STORE b:1",
+        "XREAD STREAMS a:1 b:1 0 0",
+        "XREADGROUP GROUP STREAMS me STREAMS b:1 >",
+        "XINFO STREAM b:1",
+        "XGROUP CREATE b:1 g 0 MKSTREAM",
+        "OBJECT ENCODING b:1",
+        "BITOP OR a:1 b:1",
+        "SWAPDB 0 1",
+        "CONFIG SET maxmemory 1",
+    ];
+    for command in refused {
+        assert!(limited.run(command).is_error("NOPERM"), "{command}");
+    }
+    for command in [
+        "SELECT 1",
+        "XADD a:1 * k v",
+        "XREAD STREAMS a:1 0",
+        "SORT a:2",
+    ] {
+        assert!(
+            !matches!(limited.run(command), Reply::Error(_)),
+            "{command}"
+        );
+    }
+}

@@ -9,8 +9,15 @@ use tests::{Cluster, Node, eventually, finish, root, text};
 
 use super::{sharded, single};
 
-/// Scenarios whose transactions span several keys, and so need single placement.
-const ACROSS_KEYS: [&str; 2] = ["django-cache", "pipeline"];
+/// Scenarios whose transactions or scripts span several keys, and so need single placement.
+const ACROSS_KEYS: [&str; 6] = [
+    "django-cache",
+    "pipeline",
+    "bullmq",
+    "rq",
+    "django-channels",
+    "rate-limiter",
+];
 const WITHIN_KEYS: [&str; 6] = [
     "django-sessions",
     "flask-session",
@@ -33,10 +40,9 @@ impl Scenario {
             root().join("tests/libraries"),
             root().join("target/libraries"),
         );
-        let mut command;
-        if name == "express-session" {
-            command = Command::new("node");
-            command.arg(scripts.join("express-session.cjs"));
+        let (mut command, for_node) = (Command::new("node"), scripts.join(format!("{name}.cjs")));
+        if for_node.exists() {
+            command.arg(for_node);
             command.env("NODE_PATH", installed.join("node_modules"));
         } else {
             command = Command::new(installed.join("venv/bin/python"));

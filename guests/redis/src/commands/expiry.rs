@@ -4,9 +4,10 @@ use guest_sdk::prelude::*;
 
 use self::Time::{Milliseconds, Seconds, UnixMilliseconds, UnixSeconds};
 use super::flag;
+use crate::notify::{self, Class};
 use crate::number;
 use crate::options::Options;
-use crate::storage::Head;
+use crate::storage::{Head, expiry};
 use crate::table::{Definition, read, write};
 
 pub(super) const COMMANDS: &[Definition] = &[
@@ -28,6 +29,10 @@ pub(super) const COMMANDS: &[Definition] = &[
         "Get a key's expiry time as a Unix timestamp in milliseconds",
     ),
     write("PERSIST", 2, persist).doc("key", "Remove the deadline"),
+    write("PURGE", 4, expiry::purge).doc(
+        "key database key",
+        "Delete what has expired of the second key; called internally by a timer",
+    ),
 ];
 
 /// The ways in which a client expresses a deadline.
@@ -48,7 +53,7 @@ impl Time {
         ("PXAT", UnixMilliseconds),
     ];
 
-    fn unit_ms(self) -> u32 {
+    pub(super) fn unit_ms(self) -> u32 {
         if matches!(self, Seconds | UnixSeconds) {
             1000
         } else {
@@ -56,7 +61,7 @@ impl Time {
         }
     }
 
-    fn origin_ms(self, command: &Command) -> u64 {
+    pub(super) fn origin_ms(self, command: &Command) -> u64 {
         if matches!(self, Seconds | Milliseconds) {
             command.context().now_ms
         } else {
@@ -66,7 +71,7 @@ impl Time {
 
     /// Converts `amount` to a deadline in milliseconds since 1970. A deadline before 1970 becomes
     /// 0.
-    fn deadline(self, command: &Command, amount: i64) -> Result<u64> {
+    pub(super) fn deadline(self, command: &Command, amount: i64) -> Result<u64> {
         let ms = amount.checked_mul(self.unit_ms().into());
         let deadline = ms.and_then(|ms| ms.checked_add_unsigned(self.origin_ms(command)));
         Ok(deadline.ok_or_else(|| invalid_time(command))?.max(0).unsigned_abs())
@@ -81,7 +86,7 @@ impl Time {
     }
 }
 
-fn invalid_time(command: &Command) -> Error {
+pub(super) fn invalid_time(command: &Command) -> Error {
     format!(
         "invalid expire time in '{}' command",
         command.name().to_ascii_lowercase()
@@ -112,7 +117,7 @@ fn expire(command: &Command, time: Time) -> Result<Reply> {
         return Err("GT and LT options at the same time are not compatible".into());
     }
     let (key, deadline) = (command.bytes(1)?, time.deadline(command, command.int(2)?)?);
-    let Some(head) = Head::get(key)? else {
+    let Some(head) = Head::get(command, key)? else {
         return Ok(flag(false));
     };
     let is_refused = match head.deadline {
@@ -120,14 +125,29 @@ fn expire(command: &Command, time: Time) -> Result<Reply> {
         Some(current) => nx || (gt && deadline <= current) || (lt && deadline >= current),
     };
     if !is_refused {
-        head.put_until(key, Some(deadline))?;
+        set_deadline(command, (key, &head), Some(deadline))?;
     }
     Ok(flag(!is_refused))
 }
 
+/// Changes or removes the deadline of a key, and announces that.
+pub(super) fn set_deadline(
+    command: &Command,
+    (key, head): (&[u8], &Head),
+    deadline: Option<u64>,
+) -> Result<()> {
+    let event = match deadline {
+        Some(deadline) if deadline <= command.context().now_ms => "del",
+        Some(_) => "expire",
+        None => "persist",
+    };
+    head.put_until(command, key, deadline)?;
+    notify::event(Class::Generic, event, key)
+}
+
 fn report(command: &Command, time: Time) -> Result<Reply> {
     Ok(Reply::int(
-        match Head::get(command.bytes(1)?)?.map(|head| head.deadline) {
+        match Head::get(command, command.bytes(1)?)?.map(|head| head.deadline) {
             None => -2,
             Some(None) => -1,
             Some(Some(deadline)) => {
@@ -141,9 +161,9 @@ fn report(command: &Command, time: Time) -> Result<Reply> {
 
 fn persist(command: &Command) -> Result<Reply> {
     let key = command.bytes(1)?;
-    let expiring = Head::get(key)?.filter(|head| head.deadline.is_some());
+    let expiring = Head::get(command, key)?.filter(|head| head.deadline.is_some());
     if let Some(head) = &expiring {
-        head.put_until(key, None)?;
+        set_deadline(command, (key, head), None)?;
     }
     Ok(flag(expiring.is_some()))
 }

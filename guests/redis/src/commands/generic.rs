@@ -1,18 +1,17 @@
-//! Commands on keys of any type, and on the whole keyspace.
+//! Commands on keys of any type.
 
-use guest_sdk::Aggregate;
 use guest_sdk::prelude::*;
+use guest_sdk::{Aggregate, Details, server};
 
-use super::scan::Filter;
-use super::{flag, sort, tally};
+use super::{databases, dump, flag, inspect, sort, tally};
+use crate::eviction;
+use crate::notify::{self, Class};
 use crate::options::Options;
-use crate::random::Random;
 use crate::storage::{Collection, Head, Type, reclaim};
-use crate::table::{Definition, paged, read, write};
-use crate::{glob, number};
+use crate::table::{Definition, Handler, read, write};
 
 const KEYS: &str = "key [key ...]";
-const SORT: &str = "key [BY nosort] [LIMIT offset count] [ASC | DESC] [ALPHA]";
+const INSPECTED: Details = Details::NONE.optional_key(2);
 
 pub(super) const COMMANDS: &[Definition] = &[
     write("DEL", -2, del).per_key(1, Aggregate::Sum).doc(KEYS, "Delete keys"),
@@ -26,186 +25,126 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc("key newkey", "Rename a key if the new key does not exist"),
     write("COPY", -3, copy)
         .keys(1, 2, 1)
-        .doc("source destination [DB 0] [REPLACE]", "Copy a value"),
-    read("SORT", -2, sort::run).doc(SORT, "Sort a list, set or sorted set"),
-    read("SORT_RO", -2, sort::run).doc(SORT, "Same as SORT"),
-    read("MEMORY", -3, memory).keys(2, 2, 1).doc(
-        "USAGE key [SAMPLES count]",
-        "Estimate the stored bytes of a key",
+        .doc("source destination [DB database] [REPLACE]", "Copy a value"),
+    write("SORT", -2, sort::run).unlisted_keys_with(&["BY", "GET", "STORE"]).doc(
+        "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]",
+        "Sort a list, set or sorted set",
     ),
-    paged(coverage("KEYS").arity(2).concat(), keys).doc("pattern", "List the keys that match"),
-    paged(coverage("SCAN").arity(-2).cursor(), scan).doc(
-        "cursor [MATCH pattern] [COUNT count] [TYPE type]",
-        "List keys page by page",
+    read("SORT_RO", -2, sort::run).unlisted_keys_with(&["BY", "GET"]).doc(
+        "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]",
+        "Like SORT, without STORE",
     ),
-    paged(coverage("DBSIZE").arity(1).sum(), dbsize).doc("", "Count all keys"),
-    paged(coverage("RANDOMKEY").arity(1).all_ok(), randomkey).doc("", "Get some key"),
-    paged(coverage_write("FLUSHDB").arity(-1).all_ok(), flush)
-        .doc("[ASYNC | SYNC]", "Delete all keys"),
-    paged(coverage_write("FLUSHALL").arity(-1).all_ok(), flush)
-        .doc("[ASYNC | SYNC]", "Same as FLUSHDB"),
+    read("DUMP", 2, dump::dump).doc("key", "Serialize a value that is not a stream"),
+    write("RESTORE", -4, dump::restore).doc(
+        "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+        "Create a key from the result of DUMP",
+    ),
+    Definition::new(any("MIGRATE").arity(-1), Handler::Command(migrate)).doc("", "Not supported"),
+    read("OBJECT", -2, inspect::object).found_by(INSPECTED).doc(
+        "ENCODING key; FREQ key; IDLETIME key; REFCOUNT key",
+        "Inspect a value",
+    ),
+    read("MEMORY", -2, inspect::memory).found_by(INSPECTED).doc(
+        "USAGE key [SAMPLES count]; STATS; DOCTOR; PURGE",
+        "Estimate the stored bytes of a key, or of all keys",
+    ),
+    write("EVICT", 2, |c| eviction::make_room(c).map(flag)).doc(
+        "key",
+        "Evict keys to get below maxmemory; called internally by a timer",
+    ),
     write("RECLAIM", 3, reclaim::run).doc(
         "key prefix",
         "Free the pages of a deleted collection; called internally by a timer",
     ),
 ];
 
-const KEYS_PER_PAGE: u32 = 1000;
-/// The number of keys that RANDOMKEY reads from a ring range before it picks one of them.
-const RANDOM_CANDIDATES: u32 = 100;
+/// Deletes a key and announces that. Returns whether it existed.
+pub(super) fn delete(command: &Command, key: &[u8]) -> Result<bool> {
+    let existed = Head::delete(command, key)?;
+    if existed {
+        notify::event(Class::Generic, "del", key)?;
+    }
+    Ok(existed)
+}
 
 fn del(command: &Command) -> Result<Reply> {
-    tally(command.keys(), |key| Head::delete(command, key))
+    tally(command.keys(), |key| delete(command, key))
+}
+
+fn migrate(_: &Command) -> Result<Reply> {
+    Err(
+        "MIGRATE is not supported, because a guest cannot open connections; use DUMP and RESTORE"
+            .into(),
+    )
 }
 
 fn exists(command: &Command) -> Result<Reply> {
-    tally(command.keys(), |key| Ok(store::get(key)?.is_some()))
+    tally(command.keys(), |key| Head::exists(command, key))
 }
 
 fn type_of(command: &Command) -> Result<Reply> {
     Ok(Reply::simple(
-        Head::get(command.bytes(1)?)?.map_or("none", |head| head.kind.name()),
+        Head::get(command, command.bytes(1)?)?.map_or("none", |head| head.kind.name()),
     ))
+}
+
+fn relocate(command: &Command, head: &Head, (from, to): (&[u8], &[u8])) -> Result<()> {
+    Head::delete(command, to)?;
+    Head::detach(from)?;
+    head.attach(command, to)?;
+    notify::event(Class::Generic, "rename_from", from)?;
+    notify::event(Class::Generic, "rename_to", to)
 }
 
 fn rename(command: &Command) -> Result<Reply> {
     let (from, to) = (command.bytes(1)?, command.bytes(2)?);
-    let head = Head::get(from)?.ok_or("no such key")?;
+    let head = Head::get(command, from)?.ok_or("no such key")?;
     if from != to {
-        Head::delete(command, to)?;
-        head.rename(from, to)?;
+        relocate(command, &head, (from, to))?;
     }
     Ok(Reply::ok())
 }
 
 fn renamenx(command: &Command) -> Result<Reply> {
     let (from, to) = (command.bytes(1)?, command.bytes(2)?);
-    let head = Head::get(from)?.ok_or("no such key")?;
-    let is_free = store::get(to)?.is_none();
+    let head = Head::get(command, from)?.ok_or("no such key")?;
+    let is_free = !Head::exists(command, to)?;
     if is_free {
-        head.rename(from, to)?;
+        relocate(command, &head, (from, to))?;
     }
     Ok(flag(is_free))
 }
 
 fn copy(command: &Command) -> Result<Reply> {
-    let (from, to, mut replaces) = (command.bytes(1)?, command.bytes(2)?, false);
-    let mut options = Options::new(command, 3);
+    let (from, to) = (command.bytes(1)?, command.bytes(2)?);
+    let (mut options, mut replaces, mut database) = (Options::new(command, 3), false, None);
     while options.remain() {
         if options.flag("REPLACE") {
             replaces = true;
         } else {
-            check_database(options.value("DB").ok_or_else(Error::syntax)?)?;
+            database = Some(databases::parse(
+                options.value("DB").ok_or_else(Error::syntax)?,
+            )?);
         }
     }
-    if from == to {
-        return Err("source and destination objects are the same".into());
-    }
-    let head = match Head::get(from)? {
-        Some(head) if replaces || store::get(to)?.is_none() => head,
-        _ => return Ok(flag(false)),
+    let database = match database {
+        Some(database) if database != server::database()? => Some(database),
+        _ if from == to => return Err(databases::SAME_OBJECT.into()),
+        _ => None,
     };
-    Head::delete(command, to)?;
-    match head.kind {
-        Type::String => head.put_until(to, head.deadline)?,
-        _ => Collection::from_head(command, from, &head)?.copy_to(to)?,
-    }
-    Ok(flag(true))
-}
-
-fn check_database(index: &[u8]) -> Result<()> {
-    match i32::try_from(number::integer(index)?) {
-        Ok(0) => Ok(()),
-        Ok(_) => Err("DB index is out of range".into()),
-        Err(_) => Err(number::out_of_range(i32::MIN.into(), i32::MAX.into())),
-    }
-}
-
-fn memory(command: &Command) -> Result<Reply> {
-    if !command.is(1, "USAGE") {
-        return Err("MEMORY USAGE is the only MEMORY subcommand that is supported".into());
-    }
-    let (key, mut options) = (command.bytes(2)?, Options::new(command, 3));
-    while let Some(samples) = options.value("SAMPLES") {
-        if number::integer(samples)? < 0 {
-            return Err(Error::syntax());
+    let Some(head) = Head::get(command, from)? else {
+        return Ok(flag(false));
+    };
+    let store = || {
+        if !replaces && Head::exists(command, to)? {
+            return Ok(flag(false));
         }
-    }
-    options.finish()?;
-    let Some(head) = Head::get(key)? else {
-        return Ok(Reply::Nil);
+        Head::delete(command, to)?;
+        match head.kind {
+            Type::String => head.put_until(command, to, head.deadline)?,
+            _ => Collection::from_head(command, from, &head)?.copy_to(to)?,
+        }
+        notify::event(Class::Generic, "copy_to", to).map(|()| flag(true))
     };
-    let page_bytes = match head.kind {
-        Type::String => 0,
-        _ => Collection::from_head(command, key, &head)?.page_bytes()?,
-    };
-    let bytes = (key.len() + head.body().len()) as u64 + page_bytes;
-    Ok(Reply::int(i64::try_from(bytes).unwrap_or(i64::MAX)))
-}
-
-fn keys(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
-    let pattern = command.bytes(1)?;
-    let scan = store::scan(cursor, KEYS_PER_PAGE, Projection::Keys)?;
-    let keys = scan.rows.into_iter().map(|row| row.key);
-    Ok(Page::new(
-        keys.filter(|key| glob::matches(pattern, key)),
-        scan.next,
-    ))
-}
-
-fn scan(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
-    let filter = Filter::for_keys(command)?;
-    let projection = if filter.kind.is_some() {
-        Projection::Rows
-    } else {
-        Projection::Keys
-    };
-    let scan = store::scan(
-        cursor,
-        filter.count.try_into().unwrap_or(u32::MAX),
-        projection,
-    )?;
-    let has_type = |row: Vec<u8>| {
-        let name = Head::decode(row.into()).map_or("", |head| head.kind.name());
-        filter.kind.is_none_or(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()))
-    };
-    let rows = scan.rows.into_iter().filter(|row| filter.matches(&row.key));
-    Ok(Page::new(
-        rows.filter_map(|row| has_type(row.value).then_some(row.key)),
-        scan.next,
-    ))
-}
-
-fn dbsize(_: &Command, _: Option<&[u8]>) -> Result<Page> {
-    Ok(Page::last([
-        i64::try_from(store::count()?).unwrap_or(i64::MAX)
-    ]))
-}
-
-/// Runs RANDOMKEY on one range of the ring. Each non-empty range returns one random key, and the
-/// host replies with the first key returned.
-fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
-    let scan = store::scan(cursor, RANDOM_CANDIDATES, Projection::Keys)?;
-    let chosen = Random::new(command).below(scan.rows.len());
-    let key = scan.rows.into_iter().nth(chosen).map(|row| row.key);
-    let next = scan.next.filter(|_| key.is_none());
-    // Only partition 0, which the host visits last, replies nil if it has no key. Other empty
-    // partitions reply with nothing, so the client gets nil only if every partition is empty.
-    if key.is_none() && next.is_none() && command.context().partition == 0 {
-        return Ok(Page::last([Reply::Nil]));
-    }
-    Ok(Page::new(key, next))
-}
-
-/// Deletes the main row of each key, but not the page rows of large collections. Each collection's
-/// garbage collection timer deletes its unused pages later.
-fn flush(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
-    let mut options = Options::new(command, 1);
-    options.choice(&[("ASYNC", ()), ("SYNC", ())]);
-    options.finish()?;
-    let scan = store::scan(cursor, KEYS_PER_PAGE, Projection::Keys)?;
-    for row in scan.rows {
-        store::delete(row.key)?;
-    }
-    Ok(Page::new([Reply::ok()], scan.next))
+    database.map_or_else(store, |database| databases::within(database, store))
 }

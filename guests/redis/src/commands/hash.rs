@@ -34,14 +34,17 @@ pub(super) const COMMANDS: &[Definition] = &[
     ),
 ];
 
-fn open<'a>(command: &'a Command) -> Result<Collection<'a>> {
+pub(super) fn open<'a>(command: &'a Command) -> Result<Collection<'a>> {
     Collection::open(command, command.bytes(1)?, Type::Hash)
 }
 
 fn hset(command: &Command) -> Result<Reply> {
     let (pairs, mut hash) = (pairs(command, 2)?, open(command)?);
-    let added = tally(pairs, |[field, value]| hash.members().put(field, value))?;
-    hash.save()?;
+    let added = tally(pairs, |[field, value]| {
+        hash.set_field_deadline(field, None)?;
+        hash.members().put(field, value)
+    })?;
+    hash.save("hset")?;
     Ok(added)
 }
 
@@ -49,14 +52,14 @@ fn hsetnx(command: &Command) -> Result<Reply> {
     let (field, mut hash) = (command.bytes(2)?, open(command)?);
     let is_new =
         !hash.members().contains(field)? && hash.members().put(field, command.bytes(3)?)?;
-    hash.save()?;
+    hash.save("hset")?;
     Ok(flag(is_new))
 }
 
 fn hdel(command: &Command) -> Result<Reply> {
     let mut hash = open(command)?;
-    let removed = tally(command.rest(2), |field| hash.members().remove(field))?;
-    hash.save()?;
+    let removed = tally(command.rest(2), |field| hash.remove_field(field))?;
+    hash.save("hdel")?;
     Ok(removed)
 }
 
@@ -66,7 +69,7 @@ fn hincrby(command: &Command) -> Result<Reply> {
     let current = current.map_err(|_| "hash value is not an integer")?;
     let sum = current.checked_add(increment).ok_or_else(Error::overflow)?;
     hash.members().put(field, sum.to_string().as_bytes())?;
-    hash.save()?;
+    hash.save("hincrby")?;
     Ok(sum.into())
 }
 
@@ -79,7 +82,7 @@ fn hincrbyfloat(command: &Command) -> Result<Reply> {
     let current = hash.members().get(field)?.map_or(Some(LongDouble::ZERO), LongDouble::parse);
     let sum = current.ok_or("hash value is not a float")?.add(increment)?;
     hash.members().put(field, sum.as_bytes())?;
-    hash.save()?;
+    hash.save("hincrbyfloat")?;
     Ok(sum.into())
 }
 

@@ -4,7 +4,7 @@ use guest_sdk::prelude::*;
 
 use crate::number;
 use crate::options::Options;
-use crate::storage::{Head, Type};
+use crate::storage::{Head, Text, Type};
 
 /// The limit on the product of the two string lengths, which bounds time and memory.
 const CELLS_MAX: usize = 4 << 20;
@@ -16,7 +16,7 @@ struct Run {
 }
 
 pub(super) fn run(command: &Command) -> Result<Reply> {
-    let (a, b) = (string(command.bytes(1)?)?, string(command.bytes(2)?)?);
+    let (a, b) = (string(command, 1)?, string(command, 2)?);
     let (mut wants_len, mut wants_runs, mut with_run_len, mut run_len_min) =
         (false, false, false, 0);
     let mut options = Options::new(command, 3);
@@ -55,11 +55,13 @@ pub(super) fn run(command: &Command) -> Result<Reply> {
     ]))
 }
 
-fn string(key: &[u8]) -> Result<Vec<u8>> {
-    match Head::get(key)? {
-        None => Ok(Vec::new()),
-        Some(head) if head.kind == Type::String => Ok(head.body().to_vec()),
-        Some(_) => Err("The specified keys must contain string values".into()),
+fn string(command: &Command, position: usize) -> Result<Bytes> {
+    let key = command.bytes(position)?;
+    match Head::get(command, key)? {
+        Some(head) if !Type::STRINGS.contains(&head.kind) => {
+            Err("The specified keys must contain string values".into())
+        }
+        head => Ok(Text::from_head(command, key, head)?.value()?.unwrap_or_default()),
     }
 }
 

@@ -80,7 +80,7 @@ const MULTI_POP: MultiPop = MultiPop {
     ends: ENDS,
     take: |mut list, end, count| {
         let values = take(&mut list, end, count)?;
-        list.save()?;
+        list.save(popped(end))?;
         Ok(Reply::array(values))
     },
 };
@@ -89,7 +89,16 @@ fn open<'a>(command: &'a Command) -> Result<Collection<'a>> {
     Collection::open(command, command.bytes(1)?, Type::List)
 }
 
-fn element(value: &[u8]) -> Entry<'_> {
+/// The name of the notification about a push.
+fn pushed(end: Direction) -> &'static str {
+    if end == Left { "lpush" } else { "rpush" }
+}
+
+fn popped(end: Direction) -> &'static str {
+    if end == Left { "lpop" } else { "rpop" }
+}
+
+pub(super) fn element(value: &[u8]) -> Entry<'_> {
     Entry { key: &[], value }
 }
 
@@ -146,7 +155,7 @@ fn push(command: &Command, end: Direction) -> Result<Reply> {
     let mut list = open(command)?;
     add(&mut list, end, command.rest(2))?;
     let len = list.len();
-    list.save()?;
+    list.save(pushed(end))?;
     Ok(Reply::count(len))
 }
 
@@ -167,7 +176,7 @@ fn pop(command: &Command, end: Direction) -> Result<Reply> {
         return Ok(Reply::Nil);
     }
     let mut values = take(&mut list, end, count.unwrap_or(1))?;
-    list.save()?;
+    list.save(popped(end))?;
     Ok(if count.is_some() {
         Reply::array(values)
     } else {
@@ -183,7 +192,7 @@ fn blocking_pop(command: &Command, end: Direction) -> Result<Reply> {
         Type::List,
         |mut list| {
             let value = take(&mut list, end, 1)?.pop();
-            list.save()?;
+            list.save(popped(end))?;
             Ok([value.into()])
         },
     )?)
@@ -196,17 +205,20 @@ fn ends(command: &Command) -> Result<(Direction, Direction)> {
 }
 
 fn transfer(command: &Command, (from, to): (Direction, Direction)) -> Result<Reply> {
-    let mut list = open(command)?;
-    let Some(value) = take(&mut list, from, 1)?.pop() else {
+    let mut source = open(command)?;
+    let Some(value) = take(&mut source, from, 1)?.pop() else {
         return Ok(Reply::Nil);
     };
-    let destination = command.bytes(2)?;
-    if destination != command.bytes(1)? {
-        list.save()?;
-        list = Collection::open(command, destination, Type::List)?;
+    let key = command.bytes(2)?;
+    if key == source.key() {
+        add(&mut source, to, &[&value])?;
+        source.save_as(&[pushed(to), popped(from)])?;
+    } else {
+        let mut destination = Collection::open(command, key, Type::List)?;
+        add(&mut destination, to, &[&value])?;
+        destination.save(pushed(to))?;
+        source.save(popped(from))?;
     }
-    add(&mut list, to, &[&value])?;
-    list.save()?;
     Ok(value.into())
 }
 
@@ -272,7 +284,7 @@ fn lset(command: &Command) -> Result<Reply> {
     }
     let rank = number::position(command.int(2)?, list.len()).ok_or("index out of range")?;
     list.elements().put(Target::Rank(rank), element(command.bytes(3)?))?;
-    list.save()?;
+    list.save("lset")?;
     Ok(Reply::ok())
 }
 
@@ -284,7 +296,7 @@ fn linsert(command: &Command) -> Result<Reply> {
     };
     list.elements().insert(pivot + offset, [element(command.bytes(4)?)])?;
     let len = list.len();
-    list.save()?;
+    list.save("linsert")?;
     Ok(Reply::count(len))
 }
 
@@ -301,7 +313,7 @@ fn lrem(command: &Command) -> Result<Reply> {
         let start = run.first().copied().unwrap_or(0);
         list.elements().remove_range(start..start + run.len())?;
     }
-    list.save()?;
+    list.save("lrem")?;
     Ok(Reply::count(found.len()))
 }
 
@@ -318,6 +330,6 @@ fn ltrim(command: &Command) -> Result<Reply> {
         // if it removes nothing.
         list.touch();
     }
-    list.save()?;
+    list.save("ltrim")?;
     Ok(Reply::ok())
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use guest_sdk::prelude::*;
 
-use crate::number;
 use crate::options::Options;
 use crate::storage::{Collection, Direction, Type};
+use crate::{nested, number};
 
 /// The timeout of a blocking command. Zero means no timeout.
 pub(super) struct Timeout(Duration);
@@ -25,9 +25,9 @@ impl Timeout {
 
     /// Returns `reply`, and makes the command wait if the reply is nil. The host then runs the
     /// command again when one of its keys changes. The client receives the nil only after the
-    /// timeout.
+    /// timeout. A script never waits.
     pub(super) fn wait_if_nil(self, reply: Reply) -> Result<Reply> {
-        if reply == Reply::Nil {
+        if reply == Reply::Nil && !nested::is_in_script() {
             effects::wait(self.0)?;
         }
         Ok(reply)

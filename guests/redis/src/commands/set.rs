@@ -1,7 +1,5 @@
 //! The Redis commands for sets.
 
-use std::collections::BTreeSet;
-
 use guest_sdk::prelude::*;
 
 use super::{each, flag, pop, sample, scan, tally};
@@ -92,14 +90,14 @@ fn add(set: &mut Collection, member: &[u8]) -> Result<bool> {
 fn sadd(command: &Command) -> Result<Reply> {
     let mut set = open(command)?;
     let added = tally(command.rest(2), |member| add(&mut set, member))?;
-    set.save()?;
+    set.save("sadd")?;
     Ok(added)
 }
 
 fn srem(command: &Command) -> Result<Reply> {
     let mut set = open(command)?;
     let removed = tally(command.rest(2), |member| set.members().remove(member))?;
-    set.save()?;
+    set.save("srem")?;
     Ok(removed)
 }
 
@@ -113,8 +111,8 @@ fn smove(command: &Command) -> Result<Reply> {
     if is_moved {
         add(&mut destination, member)?;
     }
-    source.save()?;
-    destination.save()?;
+    source.save("srem")?;
+    destination.save("sadd")?;
     Ok(flag(is_moved))
 }
 
@@ -131,7 +129,7 @@ fn spop(command: &Command) -> Result<Reply> {
         set.members().remove(&member)?;
         popped.push(member);
     }
-    set.save()?;
+    set.save("spop")?;
     Ok(if count.is_some() {
         reply(popped)
     } else {
@@ -174,7 +172,7 @@ fn store(command: &Command, operation: Operation) -> Result<Reply> {
     let members = operation(open_all(command, command.rest(2))?)?;
     let mut set = Collection::replace(command, command.bytes(1)?, Type::Set)?;
     set.members().fill(members.iter().map(|key| Entry { key, value: &[] }))?;
-    set.save()?;
+    set.save(&command.name().to_ascii_lowercase())?;
     Ok(Reply::count(members.len()))
 }
 
@@ -187,16 +185,37 @@ fn sintercard(command: &Command) -> Result<Reply> {
         limit = number::count(word, 0, "LIMIT can't be negative")?;
     }
     options.finish()?;
-    let len = intersection(open_all(command, keys)?)?.len();
-    Ok(Reply::count(len.min(number::or_all(limit))))
+    count_common(open_all(command, keys)?, number::or_all(limit))
+}
+
+/// Replies with the number of members that all sets have, and stops counting at `limit`.
+pub(super) fn count_common(mut sets: Vec<Collection>, limit: usize) -> Result<Reply> {
+    const MEMBERS_PER_STEP: usize = 64;
+    sets.sort_by_key(Collection::len);
+    let Some((smallest, others)) = sets.split_first_mut() else {
+        return Ok(Reply::int(0));
+    };
+    let (mut count, mut cursor) = (0, 0);
+    loop {
+        let mut members = Vec::new();
+        cursor = smallest.members().scan(cursor, MEMBERS_PER_STEP, |entry| {
+            members.push(entry.key.to_vec())
+        })?;
+        count += filter(members, others, true)?.len();
+        if cursor == 0 || count >= limit {
+            return Ok(Reply::count(count.min(limit)));
+        }
+    }
 }
 
 fn union(sets: Vec<Collection>) -> Result<Members> {
-    let mut members = BTreeSet::new();
+    let mut members = Vec::new();
     for mut set in sets {
         members.extend(all(&mut set)?);
     }
-    Ok(members.into_iter().collect())
+    members.sort_unstable();
+    members.dedup();
+    Ok(members)
 }
 
 fn intersection(mut sets: Vec<Collection>) -> Result<Members> {
@@ -210,10 +229,15 @@ fn difference(sets: Vec<Collection>) -> Result<Members> {
 
 /// Returns the intersection of `sets` if `is_in_others` is true. Otherwise returns the members of
 /// the first set that are in no other set.
-fn filter_first(sets: Vec<Collection>, is_in_others: bool) -> Result<Members> {
-    let mut sets = sets.into_iter();
-    let mut members = sets.next().map_or(Ok(Vec::new()), |mut first| all(&mut first))?;
-    for mut other in sets {
+fn filter_first(mut sets: Vec<Collection>, is_in_others: bool) -> Result<Members> {
+    match sets.split_first_mut() {
+        Some((first, others)) => filter(all(first)?, others, is_in_others),
+        None => Ok(Vec::new()),
+    }
+}
+
+fn filter(mut members: Members, others: &mut [Collection], is_in_others: bool) -> Result<Members> {
+    for other in others {
         for member in std::mem::take(&mut members) {
             if other.members().contains(&member)? == is_in_others {
                 members.push(member);

@@ -1,14 +1,17 @@
 //! Strings and counters.
 
+use std::ops::Range;
+
 use guest_sdk::Aggregate;
 use guest_sdk::prelude::*;
 
-use super::expiry::Time;
-use super::{each, flag, lcs, pairs};
+use super::expiry::{self, Time};
+use super::{each, flag, generic, lcs, pairs};
 use crate::long_double::LongDouble;
+use crate::notify::{self, Class};
 use crate::number::{self, NOT_A_FLOAT};
 use crate::options::Options;
-use crate::storage::{Head, Type};
+use crate::storage::{Head, Text, Type};
 use crate::table::{Definition, read, write};
 
 pub(super) const COMMANDS: &[Definition] = &[
@@ -55,39 +58,34 @@ pub(super) const COMMANDS: &[Definition] = &[
     ),
 ];
 
-/// The maximum size to which SETRANGE pads a string. The host's limit on value size is usually
-/// lower.
-const PADDED_BYTES_MAX: usize = 8 << 20;
-
-fn load(key: &[u8]) -> Result<Option<Head>> {
-    Head::get_as(key, &[Type::String])
+/// Stores a string, and announces that as `event`.
+pub(super) fn put(
+    command: &Command,
+    (key, value): (&[u8], &[u8]),
+    deadline: Option<u64>,
+    event: &str,
+) -> Result<()> {
+    Head::put(command, key, (Type::String, deadline), value)?;
+    notify::event(Class::String, event, key)
 }
 
-/// Returns the string's bytes, or an empty slice if the string does not exist.
-fn bytes(string: &Option<Head>) -> &[u8] {
-    string.as_ref().map_or(&[], Head::body)
+/// Like [`put`], for a command that sets the deadline too.
+fn put_expiring(command: &Command, (key, value): (&[u8], &[u8]), deadline: u64) -> Result<()> {
+    put(command, (key, value), Some(deadline), "set")?;
+    notify::event(Class::Generic, "expire", key)
 }
 
-fn reply(string: &Option<Head>) -> Reply {
-    string.as_ref().map(Head::body).into()
-}
-
-fn put(key: &[u8], value: &[u8], deadline: Option<u64>) -> Result<()> {
-    Head::put(key, Type::String, deadline, value)
-}
-
-/// Replaces the value of `key`, keeping the deadline of `old`.
-fn update(key: &[u8], old: Option<Head>, value: &[u8]) -> Result<()> {
-    put(key, value, old.and_then(|old| old.deadline))
+pub(super) fn open<'a>(command: &'a Command) -> Result<Text<'a>> {
+    Text::open(command, command.bytes(1)?)
 }
 
 fn get(command: &Command) -> Result<Reply> {
-    Ok(reply(&load(command.bytes(1)?)?))
+    Ok(open(command)?.value()?.into())
 }
 
 /// The expiry option of SET or GETEX.
 #[derive(Clone, Copy)]
-enum Expiry<'a> {
+pub(super) enum Expiry<'a> {
     Default,
     /// The expiry option that takes no argument: KEEPTTL for SET, or PERSIST for GETEX.
     Keyword,
@@ -97,7 +95,7 @@ enum Expiry<'a> {
 impl<'a> Expiry<'a> {
     /// Parses the next expiry option. Repeating an earlier option is allowed, but a conflicting
     /// option is a syntax error.
-    fn read(self, options: &mut Options<'a>, keyword: &str) -> Result<Self> {
+    pub(super) fn read(self, options: &mut Options<'a>, keyword: &str) -> Result<Self> {
         if matches!(self, Self::Default | Self::Keyword) && options.flag(keyword) {
             return Ok(Self::Keyword);
         }
@@ -132,36 +130,39 @@ fn set(command: &Command) -> Result<Reply> {
     }
     let deadline = match expiry {
         Expiry::Default => None,
-        Expiry::Keyword => Head::get(key)?.and_then(|old| old.deadline),
+        Expiry::Keyword => Head::get(command, key)?.and_then(|old| old.deadline),
         Expiry::At(time, word) => Some(time.positive_deadline(command, word)?),
     };
     let old = if returns_old {
-        Some(reply(&load(key)?))
+        Some(get(command)?)
     } else {
         None
     };
-    if (nx || xx) && store::get(key)?.is_some() != xx {
+    if (nx || xx) && Head::exists(command, key)? != xx {
         return Ok(old.into());
     }
-    put(key, value, deadline)?;
+    match (expiry, deadline) {
+        (Expiry::At(..), Some(deadline)) => put_expiring(command, (key, value), deadline)?,
+        _ => put(command, (key, value), deadline, "set")?,
+    }
     Ok(old.unwrap_or_else(Reply::ok))
 }
 
 fn setex(command: &Command, time: Time) -> Result<Reply> {
     let deadline = time.positive_deadline(command, command.bytes(2)?)?;
-    put(command.bytes(1)?, command.bytes(3)?, Some(deadline))?;
+    put_expiring(command, (command.bytes(1)?, command.bytes(3)?), deadline)?;
     Ok(Reply::ok())
 }
 
 fn getset(command: &Command) -> Result<Reply> {
     let old = get(command)?;
-    put(command.bytes(1)?, command.bytes(2)?, None)?;
+    put(command, (command.bytes(1)?, command.bytes(2)?), None, "set")?;
     Ok(old)
 }
 
 fn getdel(command: &Command) -> Result<Reply> {
     let old = get(command)?;
-    Head::delete(command, command.bytes(1)?)?;
+    generic::delete(command, command.bytes(1)?)?;
     Ok(old)
 }
 
@@ -171,37 +172,46 @@ fn getex(command: &Command) -> Result<Reply> {
     while options.remain() {
         expiry = expiry.read(&mut options, "PERSIST")?;
     }
-    let Some(string) = load(key)? else {
+    let Some(head) = Head::get_as(command, key, Type::STRINGS)? else {
         return Ok(Reply::Nil);
     };
+    let value = get(command)?;
     match expiry {
         Expiry::At(time, word) => {
-            string.put_until(key, Some(time.positive_deadline(command, word)?))?;
+            expiry::set_deadline(
+                command,
+                (key, &head),
+                Some(time.positive_deadline(command, word)?),
+            )?;
         }
-        Expiry::Keyword if string.deadline.is_some() => string.put_until(key, None)?,
+        Expiry::Keyword if head.deadline.is_some() => {
+            expiry::set_deadline(command, (key, &head), None)?
+        }
         Expiry::Keyword | Expiry::Default => {}
     }
-    Ok(string.body().into())
+    Ok(value)
+}
+
+/// The value of `key` if it is a string.
+pub(super) fn value_of(command: &Command, key: &[u8]) -> Result<Option<Bytes>> {
+    let head = Head::get(command, key)?.filter(|head| Type::STRINGS.contains(&head.kind));
+    Text::from_head(command, key, head)?.value()
 }
 
 fn mget(command: &Command) -> Result<Reply> {
-    each(command.keys(), |key| {
-        Ok(reply(
-            &Head::get(key)?.filter(|head| head.kind == Type::String),
-        ))
-    })
+    each(command.keys(), |key| value_of(command, key))
 }
 
 fn mset(command: &Command) -> Result<Reply> {
     for [key, value] in pairs(command, 1)? {
-        put(key, value, None)?;
+        put(command, (key, value), None, "set")?;
     }
     Ok(Reply::ok())
 }
 
 fn msetnx(command: &Command) -> Result<Reply> {
     for [key, _] in pairs(command, 1)? {
-        if store::get(key)?.is_some() {
+        if Head::exists(command, key)? {
             return Ok(flag(false));
         }
     }
@@ -210,56 +220,68 @@ fn msetnx(command: &Command) -> Result<Reply> {
 }
 
 fn strlen(command: &Command) -> Result<Reply> {
-    Ok(Reply::count(bytes(&load(command.bytes(1)?)?).len()))
+    Ok(Reply::count(open(command)?.len()))
+}
+
+/// Overwrites part of a string, and replies with its new length.
+fn overwrite(mut string: Text, offset: usize, patch: &[u8], event: &str) -> Result<Reply> {
+    string.write(offset, patch)?;
+    let len = string.len();
+    string.save(event)?;
+    Ok(Reply::count(len))
 }
 
 fn append(command: &Command) -> Result<Reply> {
-    let key = command.bytes(1)?;
-    let old = load(key)?;
-    let value = [bytes(&old), command.bytes(2)?].concat();
-    update(key, old, &value)?;
-    Ok(Reply::count(value.len()))
+    let string = open(command)?;
+    let end = string.len();
+    overwrite(string, end, command.bytes(2)?, "append")
+}
+
+/// The positions from `first` to `last` in a string of `len` units.
+pub(super) fn span(first: i64, last: i64, len: u64) -> Range<u64> {
+    // Unlike in LRANGE, a negative end before the start of the string is clamped to the first unit.
+    let position = |index: i64| {
+        if index < 0 {
+            len.saturating_add_signed(index)
+        } else {
+            index.unsigned_abs()
+        }
+    };
+    let (start, end) = (position(first), (position(last) + 1).min(len));
+    if start >= end || last < 0 && (last + 1..0).contains(&first) {
+        0..0
+    } else {
+        start..end
+    }
 }
 
 fn getrange(command: &Command) -> Result<Reply> {
-    let (first, last) = (command.int(2)?, command.int(3)?);
-    let string = load(command.bytes(1)?)?;
-    let value = bytes(&string);
-    // In GETRANGE, a negative end index that points before the start of the string is clamped to
-    // the first byte. LRANGE would return nothing instead.
-    let is_clamped =
-        last < 0 && number::magnitude(last) > value.len() && !(last + 1..0).contains(&first);
-    let range = number::positions(first, if is_clamped { 0 } else { last }, value.len());
-    Ok(value.get(range).unwrap_or_default().into())
+    let (first, last, mut string) = (command.int(2)?, command.int(3)?, open(command)?);
+    let span = span(first, last, string.len() as u64);
+    Ok(string.read(number::size(span.start)..number::size(span.end))?.into())
 }
 
 fn setrange(command: &Command) -> Result<Reply> {
-    let (key, offset, patch) = (command.bytes(1)?, command.int(2)?, command.bytes(3)?);
+    let (offset, patch) = (command.int(2)?, command.bytes(3)?);
     if offset < 0 {
         return Err("offset is out of range".into());
     }
-    let old = load(key)?;
-    if patch.is_empty() {
-        return Ok(Reply::count(bytes(&old).len()));
+    match open(command)? {
+        string if patch.is_empty() => Ok(Reply::count(string.len())),
+        string => overwrite(string, number::magnitude(offset), patch, "setrange"),
     }
-    let start = number::magnitude(offset);
-    let end = start.saturating_add(patch.len());
-    if end > PADDED_BYTES_MAX {
-        return Err("string exceeds maximum allowed size (proto-max-bulk-len)".into());
-    }
-    let mut value = bytes(&old).to_vec();
-    value.resize(value.len().max(end), 0);
-    value.splice(start..end, patch.iter().copied());
-    update(key, old, &value)?;
-    Ok(Reply::count(value.len()))
 }
 
 fn add(command: &Command, increment: i64) -> Result<Reply> {
-    let key = command.bytes(1)?;
-    let old = load(key)?;
-    let current = old.as_ref().map_or(Ok(0), |old| number::integer(old.body()))?;
+    let mut old = open(command)?;
+    let current = old.value()?.map_or(Ok(0), |old| number::integer(&old))?;
     let sum = current.checked_add(increment).ok_or_else(Error::overflow)?;
-    update(key, old, sum.to_string().as_bytes())?;
+    put(
+        command,
+        (command.bytes(1)?, sum.to_string().as_bytes()),
+        old.deadline(),
+        "incrby",
+    )?;
     Ok(sum.into())
 }
 
@@ -271,11 +293,15 @@ fn decrby(command: &Command) -> Result<Reply> {
 }
 
 fn incrbyfloat(command: &Command) -> Result<Reply> {
-    let key = command.bytes(1)?;
-    let old = load(key)?;
-    let current = old.as_ref().map_or(Some(LongDouble::ZERO), |old| LongDouble::parse(old.body()));
+    let mut old = open(command)?;
+    let current = old.value()?.map_or(Some(LongDouble::ZERO), |old| LongDouble::parse(&old));
     let increment = LongDouble::parse(command.bytes(2)?).ok_or(NOT_A_FLOAT)?;
     let sum = current.ok_or(NOT_A_FLOAT)?.add(increment)?;
-    update(key, old, sum.as_bytes())?;
+    put(
+        command,
+        (command.bytes(1)?, sum.as_bytes()),
+        old.deadline(),
+        "incrbyfloat",
+    )?;
     Ok(sum.into())
 }

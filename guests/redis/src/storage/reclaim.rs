@@ -4,20 +4,29 @@
 //! pages, every collection with pages has an owner row, which records the collection's key. A timer
 //! periodically checks whether that key still refers to the pages.
 
-use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
+use guest_sdk::server;
 use guest_sdk::store::Range;
 
 use super::Head;
 use super::codec::{Reader, corrupt, put_bytes, put_number};
+use super::head::begin_write;
+use crate::{nested, settings};
 
 const CHECK_AFTER_MS_MIN: u64 = 5_000;
 const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
 const PAGES_PER_STEP: u32 = 256;
+const ERASED_PAGES_MAX: u32 = 10_000;
+/// Starts an owner row in a database other than 0. Release 0.1.1 cannot decode such a row, so after a
+/// rollback it leaves those pages alone.
+const IN_DATABASE: &[u8] = &[0xff; 11];
+/// What the host stores for a row besides its key and value.
+const ROW_OVERHEAD_BYTES: usize = 40;
 
 /// The row that records which collection owns a set of pages. The row's key is the common prefix of
 /// the page keys, so the row sorts just before the pages.
 struct Owner {
+    database: u8,
     created_ms: u64,
     /// The key of the collection at the time when the key prefix of its pages was derived. A rename
     /// does not change it.
@@ -31,8 +40,11 @@ struct Owner {
 impl Owner {
     fn get(prefix: &[u8]) -> Result<Option<Self>> {
         Ok(store::get(prefix)?.and_then(|row| {
-            let mut row = Reader(&row);
+            let in_database = row.strip_prefix(IN_DATABASE).and_then(<[u8]>::split_first);
+            let (database, row) = in_database.unwrap_or((&0, &row));
+            let mut row = Reader(row);
             Some(Self {
+                database: *database,
                 created_ms: row.number()?,
                 origin: row.bytes()?.to_vec(),
                 key: row.bytes()?.to_vec(),
@@ -42,7 +54,10 @@ impl Owner {
     }
 
     fn put(&self, prefix: &[u8]) -> Result<()> {
-        let mut row = Vec::new();
+        let mut row = match self.database {
+            0 => Vec::new(),
+            database => [IN_DATABASE, &[database]].concat(),
+        };
         put_number(&mut row, self.created_ms);
         for field in [&self.origin, &self.key, &self.deleted_to] {
             put_bytes(&mut row, field);
@@ -71,6 +86,7 @@ pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
         id = id.wrapping_add(1);
     };
     let owner = Owner {
+        database: server::database()?,
         created_ms: context.now_ms,
         origin: key.to_vec(),
         key: key.to_vec(),
@@ -88,21 +104,41 @@ pub(super) fn unregister(prefix: &[u8]) -> Result<()> {
     effects::cancel_timer(prefix)
 }
 
-/// Records that the collection whose pages have this `prefix` is now stored under `key`.
+/// Records that the collection whose pages have this `prefix` is now stored under `key`, in
+/// the current database.
 pub(super) fn transfer(prefix: &[u8], key: &[u8]) -> Result<()> {
     let owner = Owner::get(prefix)?.ok_or_else(corrupt)?;
     Owner {
+        database: server::database()?,
         key: key.to_vec(),
         ..owner
     }
     .put(prefix)
 }
 
-/// Schedules a RECLAIM timer for the pages under `prefix`. RECLAIM gets the first key of `command`
-/// as its key, because a timer must have the same tag as the command that sets it.
+/// Schedules a RECLAIM timer for the pages under `prefix`.
 pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<()> {
-    let key = command.keys().next().unwrap_or_default();
-    effects::set_timer(prefix, due_ms, Call::new("RECLAIM").arg(key).arg(prefix))
+    effects::set_timer(
+        prefix,
+        due_ms,
+        nested::timer_call(command, "RECLAIM").arg(prefix),
+    )
+}
+
+/// Deletes `key`, and returns roughly how many stored bytes that frees.
+pub(crate) fn erase(command: &Command, key: &[u8]) -> Result<u64> {
+    let row = store::get(key)?.unwrap_or_default();
+    let mut bytes = (key.len() + row.len() + ROW_OVERHEAD_BYTES) as u64;
+    if let Some(prefix) = Head::decode(row).as_ref().and_then(Head::prefix) {
+        begin_write();
+        // The pages are counted as stored until they are gone, which would evict further keys.
+        for page in Range::prefix(prefix).above(prefix).limit(ERASED_PAGES_MAX).rows()? {
+            bytes += (page.key.len() + page.value.len() + ROW_OVERHEAD_BYTES) as u64;
+            store::delete(page.key)?;
+        }
+    }
+    Head::delete(command, key)?;
+    Ok(bytes)
 }
 
 /// `RECLAIM key prefix`, the timer's command. Replies with the number of pages that it deleted.
@@ -117,10 +153,18 @@ pub(crate) fn run(command: &Command) -> Result<Reply> {
         Some(owner) if owner.is_genuine(prefix)? => owner,
         _ => return Ok(Reply::int(0)),
     };
-    if let Some(head) = Head::get(&owner.key)?.filter(|head| head.prefix() == Some(prefix)) {
+    server::select(owner.database)?;
+    if let Some(head) = Head::get(command, &owner.key)?.filter(|head| head.prefix() == Some(prefix))
+    {
         // Check again later whether the collection has been deleted. Older collections are checked
         // less often, because they are less likely to be deleted.
-        let age_ms = now_ms.saturating_sub(owner.created_ms);
+        // Under `maxmemory`, unused pages would take the room of keys.
+        let is_limited = settings::current().maxmemory > 0;
+        let age_ms = if is_limited {
+            0
+        } else {
+            now_ms.saturating_sub(owner.created_ms)
+        };
         let due_ms = now_ms + (age_ms / 2).clamp(CHECK_AFTER_MS_MIN, CHECK_AFTER_MS_MAX);
         schedule(
             command,

@@ -125,6 +125,11 @@ impl<'a> Tree<'a> {
         })
     }
 
+    /// Like [`put`](Self::put), in a tree that is sorted by key.
+    pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> Result<bool> {
+        self.put(Target::Key(key), Entry { key, value })
+    }
+
     /// Inserts entries before the one with this rank.
     pub(crate) fn insert<'e>(
         &mut self,

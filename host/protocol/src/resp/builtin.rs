@@ -10,19 +10,22 @@ mod command;
 mod config;
 mod connection;
 mod info;
+mod pubsub;
 mod slowlog;
 mod table;
 #[cfg(test)]
 mod tests;
 
 pub use connection::{Presented, presented};
+#[doc(hidden)]
+pub use info::needs_server_stats;
 pub use info::{InfoNeeds, info_needs};
 pub use table::TABLE;
 
 use super::catalog::{GuestCommand, Target};
 use super::codec::Words;
 use super::facts::Facts;
-use super::session::Session;
+use super::session::{NodeRequest, Session};
 use super::value::Value;
 use super::{Protocol, write};
 
@@ -85,9 +88,9 @@ pub enum NodeCommand {
     Ring,
     /// `VNODE.STATUS`
     Status,
-    /// `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUNSUBSCRIBE`
+    /// `SUBSCRIBE` and `UNSUBSCRIBE`, with their `P` and `S` forms
     Subscription,
-    /// `PUBLISH channel message`
+    /// `PUBLISH channel message`, `SPUBLISH channel message`
     Publish,
     /// `WATCH key...`
     Watch,
@@ -174,6 +177,12 @@ impl<'a> Call<'a> {
     fn reply(&mut self, value: &Value) -> After {
         value.encode(self.protocol(), self.out);
         After::Continue
+    }
+
+    /// Leaves the command to the node, which replaces the reply.
+    fn ask_node(&mut self, request: NodeRequest) -> After {
+        self.session.request = Some(Box::new(request));
+        self.err("this command is not available in this context")
     }
 
     /// Replies with human-readable, multi-line text.

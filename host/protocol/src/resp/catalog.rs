@@ -8,13 +8,14 @@
     reason = "the HashMap is never iterated, so its order cannot affect behaviour"
 )]
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::builtin::{self, Builtin};
+use crate::descriptor::server::Syntax;
 use crate::descriptor::{CommandSpec, Descriptor};
 
 /// Maximum length of a name that can be looked up. It exceeds the longest `SERVICE.COMMAND` name.
@@ -64,6 +65,19 @@ pub struct Catalog {
     services: Vec<Arc<Descriptor>>,
     /// The command that each lower-case name refers to.
     names: HashMap<Box<[u8]>, Target, BuildHasherDefault<NameHasher>>,
+    /// The syntax of the commands whose keys move, by service and command.
+    movable_keys: BTreeMap<(usize, usize), Syntax>,
+    server: ServerFacts,
+}
+
+/// What the guests that stand in for a data server add to the built-in commands.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ServerFacts {
+    /// The greatest number of databases that a service has; 0 if none declares any.
+    pub databases: u8,
+    /// The settings that `CONFIG` reads and changes, with their values.
+    pub settings: Vec<(String, String)>,
 }
 
 /// A guest command paired with one of the names by which clients can call it.
@@ -72,6 +86,7 @@ pub(super) struct Listed<'a> {
     pub(super) name: String,
     pub(super) service: &'a Descriptor,
     pub(super) command: &'a CommandSpec,
+    pub(super) syntax: &'a Syntax,
 }
 
 impl Catalog {
@@ -99,13 +114,13 @@ impl Catalog {
     ) -> Self {
         let mut catalog = Self {
             services,
-            names: HashMap::default(),
+            ..Self::default()
         };
         // A guest command of the same name takes precedence over these built-ins, because guests
         // written for earlier releases may already use the names.
         let yields = |builtin: &&Builtin| {
             matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
-                || matches!(builtin.name, "slowlog" | "readonly" | "readwrite")
+                || matches!(builtin.name, "slowlog" | "readonly" | "readwrite" | "role")
         };
         for builtin in builtin::TABLE.iter().filter(|builtin| !yields(builtin)) {
             catalog.claim(builtin.name, Target::Builtin(builtin));
@@ -129,6 +144,43 @@ impl Catalog {
             catalog.claim(builtin.name, Target::Builtin(builtin));
         }
         catalog
+    }
+
+    /// Adds what the guests declare besides their descriptors.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_declarations<'a>(
+        mut self,
+        server: ServerFacts,
+        syntax: impl Fn(GuestCommand) -> &'a Syntax,
+    ) -> Self {
+        for (service, descriptor) in self.services.iter().enumerate() {
+            for command in 0..descriptor.commands.len() {
+                let syntax = syntax(GuestCommand { service, command });
+                if syntax.has_movable_keys() {
+                    self.movable_keys.insert((service, command), syntax.clone());
+                }
+            }
+        }
+        Self { server, ..self }
+    }
+
+    /// The database with this index, if any service has it.
+    #[doc(hidden)]
+    pub fn database(&self, index: i64) -> Option<u8> {
+        u8::try_from(index)
+            .ok()
+            .filter(|index| *index < self.server.databases.max(1))
+    }
+
+    pub(super) fn server(&self) -> &ServerFacts {
+        &self.server
+    }
+
+    /// The syntax of a command, as far as it concerns the positions of its keys.
+    pub(super) fn syntax(&self, guest: GuestCommand) -> &Syntax {
+        let found = self.movable_keys.get(&(guest.service, guest.command));
+        found.unwrap_or(Syntax::PLAIN)
     }
 
     fn claim(&mut self, name: &str, target: Target) {
@@ -191,6 +243,7 @@ impl Catalog {
                             name,
                             service,
                             command,
+                            syntax: self.syntax(guest),
                         });
                     }
                 }

@@ -19,6 +19,9 @@ const BULK_MAX: i64 = 512 * 1024 * 1024;
 /// Size in bytes of the shortest argument on the wire: `$0`, CR LF, CR LF.
 const ARGUMENT_MIN: usize = 6;
 
+/// A request's first bytes that can hold the name of a command.
+const NAME_WITHIN: usize = 128;
+
 /// Default maximum size of a whole request, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 
@@ -45,6 +48,29 @@ impl Default for Limits {
             request_bytes_max: REQUEST_BYTES_MAX,
         }
     }
+}
+
+/// The name of the multibulk request at the start of `buffer`, if it has arrived.
+#[doc(hidden)]
+pub fn command_name(buffer: &[u8]) -> Option<&[u8]> {
+    let start = buffer
+        .strip_prefix(b"*")?
+        .get(..NAME_WITHIN.min(buffer.len() - 1))?;
+    let mut lines = start.split_inclusive(|byte| *byte == b'\n');
+    lines.nth(2)?.strip_suffix(b"\r\n")
+}
+
+/// Whether a multibulk request with an acceptable count ends before its [`command_name`].
+#[doc(hidden)]
+pub fn lacks_name(buffer: &[u8]) -> bool {
+    let line = |nth| buffer.split(|byte| *byte == b'\r').nth(nth);
+    let count = line(0).and_then(|line| super::wire::integer(line.strip_prefix(b"*")?));
+    let lines = buffer.iter().filter(|byte| **byte == b'\n');
+    let is_short = |line: &[u8]| line.len() <= b"\n$99".len();
+    buffer.len() < NAME_WITHIN
+        && count.is_some_and(|count| count <= u16::MAX.into())
+        && line(1).is_none_or(is_short)
+        && lines.count() < 3
 }
 
 /// What [`parse`] found at the front of the buffer.

@@ -6,6 +6,7 @@ use super::builtin::{Builtin, Gate, TABLE};
 use super::catalog::{Catalog, Target};
 use super::syntax;
 use super::value::Value;
+use crate::descriptor::server::Syntax;
 use crate::descriptor::{CommandKind, CommandSpec, Descriptor, KeyRange};
 
 /// A command paired with one of the names by which clients can call it.
@@ -36,7 +37,8 @@ struct Keys {
 /// listed once for each of its names.
 pub(super) fn entries(catalog: &Catalog) -> Vec<Entry<'_>> {
     let guests = catalog.listed().into_iter();
-    let guests = guests.map(|listed| Entry::guest(listed.name, listed.service, listed.command));
+    let guests = guests
+        .map(|listed| Entry::guest(listed.name, listed.service, (listed.command, listed.syntax)));
     TABLE.iter().map(Entry::builtin).chain(guests).collect()
 }
 
@@ -58,7 +60,7 @@ pub(super) fn entry<'a>(catalog: &'a Catalog, name: &[u8]) -> Option<Entry<'a>> 
         Target::Guest(guest) => {
             let (service, spec) = catalog.guest(guest)?;
             let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-            Some(Entry::guest(name, service, spec))
+            Some(Entry::guest(name, service, (spec, catalog.syntax(guest))))
         }
     }
 }
@@ -88,12 +90,17 @@ impl<'a> Entry<'a> {
         }
     }
 
-    fn guest(name: String, service: &'a Descriptor, command: &'a CommandSpec) -> Self {
-        let flags = match command.kind {
+    fn guest(
+        name: String,
+        service: &'a Descriptor,
+        (command, syntax): (&'a CommandSpec, &Syntax),
+    ) -> Self {
+        let mut flags = match command.kind {
             CommandKind::Read | CommandKind::Coverage => vec!["readonly"],
             CommandKind::Write | CommandKind::Each | CommandKind::CoverageWrite => vec!["write"],
             CommandKind::Any => Vec::new(),
         };
+        flags.extend(syntax.has_movable_keys().then_some("movablekeys"));
         let keys = |keys: &KeyRange| Keys {
             first: keys.first.into(),
             last: keys.last.into(),
@@ -108,7 +115,11 @@ impl<'a> Entry<'a> {
             syntax: &command.syntax,
             since: Some(&service.version),
             flags,
-            keys: command.keys.as_ref().map(keys),
+            keys: command
+                .keys
+                .as_ref()
+                .filter(|keys| keys.last != 0)
+                .map(keys),
             subcommands: &[],
         }
     }

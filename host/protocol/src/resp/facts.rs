@@ -4,6 +4,8 @@
 //! commands that need them. A command cannot change the node through these values. It can only
 //! request a change by returning [`super::builtin::Next`].
 
+use std::collections::BTreeMap;
+
 use super::catalog::Catalog;
 use super::session::ClientInfo;
 
@@ -185,4 +187,24 @@ pub struct ServiceKeys {
     pub keys: u64,
     /// Number of ranges whose keys were counted only partly or not at all.
     pub uncounted_ranges: u64,
+}
+
+/// The cluster's statistics of the guests that stand in for a data server.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ServerStats {
+    /// Lookups by read-only commands that found their key.
+    pub hits: u64,
+    /// Lookups by read-only commands that did not.
+    pub misses: u64,
+    /// Keys that were deleted to make room.
+    pub evicted: u64,
+    /// Keys that were freed after their deadline.
+    pub expired: u64,
+    /// The size of one copy of the rows.
+    pub stored_bytes: u64,
+    /// The keys, the expiring keys and their mean time to live, in the databases other than 0.
+    pub databases: BTreeMap<u8, [u64; 3]>,
+    /// This node's counters at its last `CONFIG RESETSTAT`.
+    pub baseline: Counters,
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Protocol;
 use super::catalog::Target;
-use super::facts::Details;
+use super::facts::{Details, ServerStats};
 
 /// The connection state that [`super::builtin::dispatch`] needs.
 #[derive(Clone, Debug)]
@@ -33,8 +33,56 @@ pub struct Session {
     /// Whether the client has asked for the hash slots, or sent `READONLY` or `READWRITE`.
     #[doc(hidden)]
     pub is_slot_aware: bool,
+    /// The database that the client has selected.
+    #[doc(hidden)]
+    pub database: u8,
+    /// The databases of the other connections, by connection id; supplied like `other_users`.
+    #[doc(hidden)]
+    pub other_databases: BTreeMap<u64, u8>,
+    /// The statistics of the server guests, which the node supplies before an `INFO` runs.
+    #[doc(hidden)]
+    pub server_stats: Option<Box<ServerStats>>,
+    /// What the last built-in needs from the node. Its reply applies only if no node takes this.
+    #[doc(hidden)]
+    pub request: Option<Box<NodeRequest>>,
     pub(super) replies: Replies,
     pub(super) info_details: Option<Box<Details>>,
+}
+
+/// A built-in command with valid arguments that only the node can execute.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeRequest {
+    /// `CONFIG SET`, with the names and values of declared settings.
+    Configure(Vec<(String, String)>),
+    /// `CONFIG RESETSTAT`
+    ResetStats,
+    /// `CLIENT UNBLOCK`
+    Unblock(u64, Unblock),
+    /// `PUBSUB`. The flag is set for sharded channels.
+    Census(Census, bool),
+}
+
+/// How `CLIENT UNBLOCK` ends a blocked command.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unblock {
+    /// As if its timeout had passed.
+    Timeout,
+    /// With the error `UNBLOCKED`.
+    Error,
+}
+
+/// What `PUBSUB` asks about the subscriptions of the cluster.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Census {
+    /// The channels that match a pattern.
+    Channels(Vec<u8>),
+    /// The number of subscribers of each of these channels.
+    Subscribers(Vec<Vec<u8>>),
+    /// The number of distinct patterns.
+    Patterns,
 }
 
 /// What CLIENT LIST shows of one connection.
@@ -74,6 +122,8 @@ pub struct ClientInfo {
 pub struct Subscriber {
     /// The number of subscribed channels.
     pub channels: usize,
+    /// The number of subscribed shard channels.
+    pub shard_channels: usize,
     /// The number of subscribed patterns.
     pub patterns: usize,
     /// The size of the publications that wait for the client.
@@ -114,6 +164,10 @@ impl Session {
             other_users: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             is_slot_aware: false,
+            database: 0,
+            other_databases: BTreeMap::new(),
+            server_stats: None,
+            request: None,
             replies: Replies::All,
             info_details: None,
         }
@@ -131,6 +185,18 @@ impl Session {
             false => self.other_users.get(&id),
         };
         user.map_or("default", |user| user)
+    }
+
+    pub(super) fn database_of(&self, id: u64) -> u8 {
+        let other = self
+            .other_databases
+            .get(&id)
+            .filter(|_| id != self.client.id);
+        other.copied().unwrap_or(if id == self.client.id {
+            self.database
+        } else {
+            0
+        })
     }
 
     /// Supplies the details that the next `INFO` shows in addition to the
@@ -166,5 +232,6 @@ impl Session {
         self.follows_multi = false;
         self.user = None;
         self.is_slot_aware = false;
+        self.database = 0;
     }
 }

@@ -314,7 +314,8 @@ fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError>
 }
 
 /// Parses a decimal integer by Redis' rules: no plus sign, no leading zeros, no `-0`.
-pub(crate) fn integer(text: &[u8]) -> Option<i64> {
+#[doc(hidden)]
+pub fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     if !(1..=19).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;

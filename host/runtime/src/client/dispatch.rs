@@ -14,13 +14,13 @@ use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::builtin::{self, After, Next, NodeCommand};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::codec;
-use vnode_protocol::resp::session::ClientInfo;
+use vnode_protocol::resp::session::{ClientInfo, NodeRequest};
 
 use crate::client::info_details::is_info;
 use crate::client::transaction::Taken;
 use crate::client::{Parsed, ParsedRequests, Place, Task, Time, needs_client_list, node_commands};
 use crate::connection::key_order::KeyUse;
-use crate::connection::{self, Pending};
+use crate::connection::{self, Blocking, Pending};
 use crate::executor::query_executors;
 use crate::observe::hot_keys;
 use crate::observe::slow_log::SlowTimer;
@@ -32,6 +32,7 @@ use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
 use crate::router::slots;
 use crate::router::submit::Submission;
+use crate::router::waiting::Interrupt;
 use crate::scheduler::inbox::Message;
 
 /// The result of dispatching a request.
@@ -59,6 +60,8 @@ enum Waits {
     Transaction,
     /// `AUTH` or `HELLO`: waits for the credentials to be verified.
     Login(Box<Credentials>),
+    /// A built-in command that only the node can execute.
+    Request(Box<NodeRequest>),
 }
 
 fn is_wait(words: codec::Words<'_>) -> bool {
@@ -155,6 +158,13 @@ impl Task {
             }
             Next::Replied(after) => {
                 let mut state = self.connection.state.borrow_mut();
+                if let Some(request) = state.session.request.take() {
+                    return Dispatched::Waits(
+                        Waits::Request(request),
+                        CommandArgs::default(),
+                        silent,
+                    );
+                }
                 if !silent {
                     state.reply(|out| out.extend_from_slice(&reply));
                 }
@@ -243,7 +253,7 @@ impl Task {
             Waits::Vnodes(NodeCommand::Watch) => self.watch(&words).await,
             Waits::Vnodes(command @ (NodeCommand::Publish | NodeCommand::SlowLog)) => {
                 if matches!(command, NodeCommand::Publish) {
-                    self.await_room_on(words.get(1)).await;
+                    self.await_room_on(&node_commands::channel_of(&words)).await;
                 }
                 let reply = node_commands::run(&self.runtime, &*self.info, command, &words);
                 Reply::Whole(reply)
@@ -253,6 +263,7 @@ impl Task {
                 Box::pin(self.exec(silent)).await;
                 return self.stop_timer(*timer);
             }
+            Waits::Request(request) => self.meanwhile(Box::pin(self.serve_request(*request))).await,
             Waits::Login(credentials) => {
                 return Box::pin(self.log_in(&credentials, &words, silent)).await;
             }
@@ -285,8 +296,8 @@ impl Task {
         }
         let wants_trace = command.traced;
         let form = command_table
-            .details(command.target)
-            .resp2_form(command.words.len());
+            .syntax(command.target)
+            .reply_form(command.words.len());
         // Box the timer, to keep the future of every connection's task small.
         let timer = Box::new(SlowTimer::start(
             &self.runtime,
@@ -298,8 +309,12 @@ impl Task {
             is_slot_aware: self.is_slot_aware(),
             ..Client::default()
         };
-        let call = call::execute_for(&self.runtime, command, token, (client, || self.has_left()));
+        if command_table.may_wait(command.target) {
+            self.connection.state.borrow_mut().blocking = Blocking::Yes;
+        }
+        let call = call::execute_for(&self.runtime, command, token, (client, || self.interrupt()));
         let (mut reply, steps) = self.meanwhile(call).await;
+        self.connection.state.borrow_mut().blocking = Blocking::No;
         if let Reply::Whole(reply) = &mut reply {
             self.reword(reply);
         }
@@ -318,6 +333,20 @@ impl Task {
                 state.reply(|out| form.transcode(&reply, protocol, out));
             }
             reply => self.answer(reply, silent),
+        }
+    }
+
+    /// Why this connection's blocked command must stop waiting, if it must.
+    fn interrupt(&self) -> Option<Interrupt> {
+        if self.has_left() {
+            // As in Redis, the command gets no reply. A client that has only closed its sending side
+            // would report one as an error.
+            self.connection.state.borrow_mut().dead = true;
+            return Some(Interrupt::Left);
+        }
+        match self.connection.state.borrow().blocking {
+            Blocking::Ended(how) => Some(Interrupt::Unblocked(how)),
+            Blocking::No | Blocking::Yes => None,
         }
     }
 
@@ -376,13 +405,19 @@ impl Task {
         }
         let asked = query_executors(&self.runtime, |executor| {
             let mut here = Vec::new();
-            executor
-                .connections()
-                .sessions(|session| here.push((session.client.clone(), session.user.clone())));
+            executor.connections().sessions(|session| {
+                here.push((
+                    session.client.clone(),
+                    session.user.clone(),
+                    session.database,
+                ))
+            });
             here
         });
-        let (mut clients, mut users) = (Vec::new(), BTreeMap::new());
-        for (client, user) in asked.await.concat() {
+        let (mut clients, mut users, mut databases) =
+            (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        for (client, user, database) in asked.await.concat() {
+            databases.insert(client.id, database);
             users.extend(user.map(|user| (client.id, user)));
             clients.push(client);
         }
@@ -392,6 +427,7 @@ impl Task {
         let subscribers = subscribers.await.into_iter().flatten().collect();
         let session = &mut self.connection.state.borrow_mut().session;
         (session.other_users, session.subscribers) = (users, subscribers);
+        session.other_databases = databases;
         clients.sort_by_key(|client| client.id);
         clients
     }
@@ -474,7 +510,7 @@ impl Task {
                 false => service.traffic.reply_reservation(),
             },
             silent,
-            form: command_table.details(target).resp2_form(words.len()),
+            form: command_table.syntax(target).reply_form(words.len()),
         });
         self.connection
             .state

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vnode::service::Service;
-use vnode_protocol::resp::builtin::{InfoNeeds, info_needs};
+use vnode_protocol::resp::builtin::{InfoNeeds, info_needs, needs_server_stats};
 use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::facts::{Details, KeyspaceDetails, ServiceCopies, ServiceKeys};
 use vnode_replica::KeyCount;
@@ -30,6 +30,11 @@ impl Task {
             // pipeline.
             self.settled().await;
             keyspace = Some(self.meanwhile(keyspace_details(runtime)).await);
+        }
+        if needs_server_stats(words) {
+            self.settled().await;
+            let stats = self.meanwhile(keyspace::stats::gather(runtime)).await;
+            self.connection.state.borrow_mut().session.server_stats = Some(Box::new(stats));
         }
         let details = Details {
             keyspace,

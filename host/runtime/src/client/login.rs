@@ -109,7 +109,10 @@ impl Task {
     /// Attaches this connection's user name to a command's arguments.
     #[inline]
     pub(super) fn with_caller(&self, words: CommandArgs) -> CommandArgs {
-        words.sent_by(self.connection.state.borrow().login.name())
+        let state = self.connection.state.borrow();
+        words
+            .sent_by(state.login.name())
+            .in_database(state.session.database)
     }
 
     /// Parses and checks the command inside `VNODE.WITH` or `VNODE.TRACE`.

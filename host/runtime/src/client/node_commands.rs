@@ -13,6 +13,7 @@ use vnode_ring::ReplicaKind;
 
 use crate::Runtime;
 use crate::node_info::NodeInfo;
+use crate::pubsub::shard;
 use crate::replication::replicas;
 use crate::router::slots;
 
@@ -64,6 +65,11 @@ pub(super) fn service_of<'a>(
     })
 }
 
+/// The channel of `PUBLISH` or `SPUBLISH`.
+pub(super) fn channel_of(words: &CommandArgs) -> Arc<[u8]> {
+    shard::channel(words.get(1), words.get(0).eq_ignore_ascii_case(b"spublish"))
+}
+
 /// Runs a node command that can be answered immediately. Returns a RESP3 value, which may be an
 /// error.
 pub(crate) fn run(
@@ -83,7 +89,7 @@ pub(crate) fn run(
             "this built-in command is not allowed in this context".into(),
         )),
         NodeCommand::Publish => {
-            let receivers = runtime.pubsub.publish_one(words.get(1), words.get(2));
+            let receivers = runtime.pubsub.publish_one(&channel_of(words), words.get(2));
             Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))
         }
         NodeCommand::Ring => Ok(ring(runtime)),

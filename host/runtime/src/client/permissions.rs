@@ -23,6 +23,7 @@ const FOR_ANY_USER: &[&str] = &[
     "command|getkeys", "command|help", "config|get", "config|help", "cluster|info",
     "cluster|slots", "cluster|shards", "cluster|nodes", "cluster|myid", "cluster|keyslot",
     "readonly", "readwrite", "vnode.preflist", "vnode.ring", "vnode.status", "vnode.help",
+    "sunsubscribe", "pubsub|numpat", "pubsub|help", "role",
 ];
 
 /// Authorizes a request whose arity has been checked.
@@ -58,9 +59,15 @@ fn check_builtin(
     let copied = || CommandArgs::copy(words.iter().collect::<Vec<_>>());
     match builtin.name {
         name if FOR_ANY_USER.contains(&name) => Ok(()),
-        "subscribe" => args.try_for_each(|channel| read(Resource::Channel(channel))),
+        "subscribe" | "ssubscribe" => args.try_for_each(|channel| read(Resource::Channel(channel))),
         "psubscribe" => args.try_for_each(|pattern| read(Resource::Pattern(pattern))),
-        "publish" => authorize(Role::Write, Resource::Channel(first)),
+        "pubsub|numsub" | "pubsub|shardnumsub" => args
+            .skip(1)
+            .try_for_each(|channel| read(Resource::Channel(channel))),
+        "pubsub|channels" | "pubsub|shardchannels" => {
+            read(Resource::Pattern(args.nth(1).unwrap_or(b"*")))
+        }
+        "publish" | "spublish" => authorize(Role::Write, Resource::Channel(first)),
         "watch" => args.try_for_each(|key| read(Resource::AnyKey(key))),
         "vnode.replicas" => match node_commands::service_of(runtime, &copied()) {
             Ok(service) => read(Resource::Key(service.name(), first)),

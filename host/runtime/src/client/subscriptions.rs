@@ -1,4 +1,5 @@
-//! Redis-compatible `(P)SUBSCRIBE` and `(P)UNSUBSCRIBE`, and the delivery of published messages.
+//! Redis-compatible `(P|S)SUBSCRIBE` and `(P|S)UNSUBSCRIBE`, and the delivery of published
+//! messages.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,15 +9,17 @@ use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::{Protocol, write};
 
 use crate::client::Task;
-use crate::pubsub::{self, Received, Subscription, Topic};
+use crate::pubsub::{self, Received, Subscription, Topic, shard};
 
 /// The commands that a subscribed RESP2 client may send. Others are refused, because the client
 /// could not distinguish their replies from published messages.
-const ALLOWED: [&str; 6] = [
+const ALLOWED: [&str; 8] = [
     "subscribe",
     "psubscribe",
     "unsubscribe",
     "punsubscribe",
+    "ssubscribe",
+    "sunsubscribe",
     "quit",
     "reset",
 ];
@@ -73,8 +76,8 @@ impl Task {
             }
             _ => {
                 let why = format!(
-                    "Can't execute '{name:.64}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT \
-                     / RESET are allowed in this context"
+                    "Can't execute '{name:.64}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / \
+                     QUIT / RESET are allowed in this context"
                 );
                 write::error(out, "ERR", &why);
             }
@@ -82,20 +85,24 @@ impl Task {
         true
     }
 
-    /// Runs `(P)SUBSCRIBE` or `(P)UNSUBSCRIBE`, and confirms each topic separately.
+    /// Runs `(P|S)SUBSCRIBE` or `(P|S)UNSUBSCRIBE`, and confirms each topic separately.
     pub(super) fn change_subscription(&self, words: &CommandArgs) {
         let name = words.get(0).to_ascii_lowercase();
         let (is_pattern, adds) = (name.starts_with(b"p"), !name.ends_with(b"unsubscribe"));
+        let is_sharded = matches!(&*name, b"ssubscribe" | b"sunsubscribe");
         let subscription = self.subscription();
         let subscription = subscription.unwrap_or_else(|| Subscription::new(&self.runtime).into());
         let topic = |name: &[u8]| match is_pattern {
             true => Topic::Pattern(name.into()),
-            false => Topic::Channel(name.into()),
+            false => Topic::Channel(shard::channel(name, is_sharded)),
         };
         let mut topics: Vec<_> = words.args().map(topic).collect();
         if topics.is_empty() {
             topics = subscription.topics();
-            topics.retain(|topic| matches!(topic, Topic::Pattern(_)) == is_pattern);
+            topics.retain(|topic| {
+                matches!(topic, Topic::Pattern(_)) == is_pattern
+                    && shard::split(topic.name()).1 == is_sharded
+            });
         }
         let mut state = self.connection.state.borrow_mut();
         let protocol = state.session.protocol();
@@ -103,10 +110,18 @@ impl Task {
             write::push(out, 3, protocol);
             write::bulk(out, &name);
             match topic {
-                Some(topic) => write::bulk(out, topic.name()),
+                Some(topic) => write::bulk(out, shard::split(topic.name()).0),
                 None => write::nil(out, protocol),
             }
-            write::count(out, subscription.count());
+            let all = subscription.describe();
+            write::count(
+                out,
+                if is_sharded {
+                    all.shard_channels
+                } else {
+                    all.channels + all.patterns
+                },
+            );
         };
         if topics.is_empty() {
             state.reply(|out| confirm(out, None));
@@ -152,15 +167,14 @@ impl Task {
 }
 
 fn push(out: &mut Vec<u8>, received: &Received, protocol: Protocol) {
+    let (channel, is_sharded) = shard::split(&received.channel);
     let head: &[&[u8]] = match &received.topic {
+        Topic::Channel(_) if is_sharded => &[b"smessage"],
         Topic::Channel(_) => &[b"message"],
         Topic::Pattern(pattern) => &[b"pmessage", pattern],
     };
     write::push(out, head.len() + 2, protocol);
-    for word in head
-        .iter()
-        .chain([&&*received.channel, &&*received.message])
-    {
+    for word in head.iter().chain([&channel, &&*received.message]) {
         write::bulk(out, word);
     }
 }

@@ -10,7 +10,7 @@ use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::builtin::{self, Next};
 use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::Words;
-use vnode_protocol::resp::write;
+use vnode_protocol::resp::{wire, write};
 
 use crate::client::{Task, login, node_commands};
 use crate::registry::command_table::CommandTable;
@@ -27,12 +27,13 @@ const WORD_BYTES: usize = 32;
 
 /// The built-in commands that may be queued in a transaction. They run after the transaction's
 /// guest commands have committed.
-const BUILTINS: [&str; 12] = [
+const BUILTINS: [&str; 13] = [
     "ping",
     "echo",
     "select",
     "time",
     "publish",
+    "spublish",
     "unwatch",
     "client|id",
     "client|getname",
@@ -47,6 +48,8 @@ const BUILTINS: [&str; 12] = [
 pub(super) struct Queue {
     commands: Vec<(Target, CommandArgs)>,
     bytes: usize,
+    /// The database of the next command, if a `SELECT` is queued.
+    database: Option<u8>,
     /// A command was rejected, so the whole transaction must abort.
     has_failed: bool,
     watches: Vec<Watch>,
@@ -68,7 +71,7 @@ impl Queue {
         &mut self,
         target: Target,
         words: Words<'_>,
-        caller: Option<&Arc<str>>,
+        (caller, database): (Option<&Arc<str>>, u8),
     ) -> Result<(), Failure> {
         self.bytes += words
             .iter()
@@ -81,8 +84,9 @@ impl Queue {
         }
         if !self.has_failed {
             let words: Vec<_> = words.iter().collect();
+            let words = CommandArgs::copy(words).sent_by(caller);
             self.commands
-                .push((target, CommandArgs::copy(words).sent_by(caller)));
+                .push((target, words.in_database(self.database.unwrap_or(database))));
         }
         Ok(())
     }
@@ -172,14 +176,19 @@ impl Task {
                     .service_at(target.service)
                     .zip(table.spec(target));
                 found.map_or(Ok(()), |(service, spec)| {
-                    transaction::check(service, spec, table.is_procedure(target))
+                    transaction::check((service, &table), target, spec)
                 })
             }
         };
         let queued = allowed.and_then(|()| {
-            self.transaction
-                .borrow_mut()
-                .push(target, words, state.login.name())
+            let mut queue = self.transaction.borrow_mut();
+            if matches!(target, Target::Builtin(builtin) if builtin.name == "select") {
+                let index = words.get(1).and_then(wire::integer);
+                queue.database = index
+                    .and_then(|index| table.catalog().database(index))
+                    .or(queue.database);
+            }
+            queue.push(target, words, (state.login.name(), state.session.database))
         });
         queued.map_err(|failure| reply::encode(&failure))
     }
@@ -194,9 +203,15 @@ impl Task {
     /// Adds keys to the connection's `WATCH` list. A key that is already watched keeps the version
     /// that was first recorded for it.
     async fn add_watches(&self, words: &CommandArgs) -> Result<(), Failure> {
+        let database = words.database();
         let (mut keys, watched) = {
             let queue = self.transaction.borrow();
-            let is_new = |key: &&[u8]| queue.watches.iter().all(|watch| watch.key != *key);
+            let is_new = |key: &&[u8]| {
+                queue
+                    .watches
+                    .iter()
+                    .all(|watch| (watch.database, &*watch.key) != (database, *key))
+            };
             (
                 words.args().filter(is_new).collect::<Vec<_>>(),
                 queue.watched_keys,
@@ -208,7 +223,7 @@ impl Task {
             let why = format!("cannot watch more than {WATCHED_MAX} keys; UNWATCH first");
             return Err(Failure::TooBig(why));
         }
-        let stamped = Box::pin(transaction::watch(&self.runtime, &keys));
+        let stamped = Box::pin(transaction::watch(&self.runtime, database, &keys));
         let watches = self.meanwhile(stamped).await?;
         let mut queue = self.transaction.borrow_mut();
         queue.watches.extend(watches);
@@ -220,8 +235,8 @@ impl Task {
     pub(super) async fn exec(&self, silent: bool) {
         let (queue, table) = (self.end_transaction(), self.command_table());
         for (target, words) in &queue.commands {
-            if matches!(target, Target::Builtin(builtin) if builtin.name == "publish") {
-                self.await_room_on(words.get(1)).await;
+            if matches!(target, Target::Builtin(builtin) if builtin.name.ends_with("publish")) {
+                self.await_room_on(&node_commands::channel_of(words)).await;
             }
         }
         let protocol = self.connection.state.borrow().session.protocol();
@@ -236,7 +251,7 @@ impl Task {
                     match target {
                         Target::Builtin(_) => self.run_builtin(words, &table, &mut out),
                         Target::Guest(target) => {
-                            let form = table.details(*target).resp2_form(words.len());
+                            let form = table.syntax(*target).reply_form(words.len());
                             let reply = replies.next();
                             form.transcode(
                                 reply.as_deref().unwrap_or(b"_\r\n"),

@@ -8,9 +8,9 @@ use vnode::service::Ended;
 use vnode::service::traffic::outcome_of;
 use vnode_access::AccessControl;
 use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::descriptor::server::ReplyForm;
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_protocol::resp::session::Session;
-use vnode_protocol::resp::wire::Resp2Form;
+use vnode_protocol::resp::session::{Session, Unblock};
 use vnode_protocol::resp::{Protocol, wire, write};
 
 use crate::Limits;
@@ -48,7 +48,7 @@ pub(crate) struct Pending {
     pub(crate) reserved_bytes: usize,
     /// The client does not want the reply.
     pub(crate) silent: bool,
-    pub(crate) form: Resp2Form,
+    pub(crate) form: ReplyForm,
 }
 
 /// One position in the queue of replies.
@@ -66,9 +66,20 @@ enum Content {
     Large(Vec<u8>),
 }
 
+/// Whether a connection runs a command that can block.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Blocking {
+    #[default]
+    No,
+    Yes,
+    /// `CLIENT UNBLOCK` has ended the wait.
+    Ended(Unblock),
+}
+
 pub(crate) struct State {
     pub(crate) session: Session,
     pub(crate) login: Login,
+    pub(crate) blocking: Blocking,
     pub(crate) writes: WriteSet,
     pub(crate) pipeline: Pipeline,
     pub(crate) timings: Timings,
@@ -104,6 +115,7 @@ impl State {
         State {
             session,
             login: Login::default(),
+            blocking: Blocking::No,
             writes: WriteSet::default(),
             pipeline: Pipeline::default(),
             timings: Timings::default(),
@@ -333,7 +345,7 @@ mod tests {
                     request_bytes: 0,
                     reserved_bytes: 0,
                     silent: false,
-                    form: Resp2Form::default(),
+                    form: ReplyForm::default(),
                 });
             }
             state.end_batch();

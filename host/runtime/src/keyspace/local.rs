@@ -108,6 +108,15 @@ fn read(
     Some((place, count))
 }
 
+/// The key counts of a replica's databases other than 0, if its keys have been counted.
+pub(super) fn other_databases(runtime: &Runtime, place: Place) -> BTreeMap<u8, KeyCount> {
+    let known = runtime.keyspace.counters.known.lock();
+    let counter = known.get(&place).and_then(Weak::upgrade);
+    counter
+        .and_then(|counter| counter.other_databases())
+        .unwrap_or_default()
+}
+
 /// Counts the keys of the requested ranges by scanning them round-robin. Runs until the node stops.
 pub async fn scan(runtime: Arc<Runtime>) {
     let counters = &runtime.keyspace.counters;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use vnode_protocol::resp::session::Subscriber;
 
 use super::queue::Queue;
+use super::shard;
 use crate::Runtime;
 
 /// The limits on one client's channels and patterns.
@@ -110,10 +111,15 @@ impl Subscription {
         let topics = self.topics.lock();
         let channels = topics
             .iter()
-            .filter(|topic| matches!(topic, Topic::Channel(_)))
+            .filter(|topic| matches!(topic, Topic::Channel(_)));
+        let shard_channels = channels
+            .clone()
+            .filter(|topic| shard::split(topic.name()).1)
             .count();
+        let channels = channels.count();
         Subscriber {
-            channels,
+            channels: channels - shard_channels,
+            shard_channels,
             patterns: topics.len() - channels,
             queued_bytes: self.queue.bytes(),
         }

@@ -14,8 +14,9 @@ use vnode::guest_version::GuestVersion;
 use vnode::request::Consistency;
 use vnode::service::Service;
 use vnode_protocol::app::{Policy, Visibility};
+use vnode_protocol::descriptor::server::{Server, Syntax};
 use vnode_protocol::descriptor::{CommandSpec, Descriptor, Details};
-use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
+use vnode_protocol::resp::catalog::{Catalog, GuestCommand, ServerFacts};
 use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 
 /// The commands of all services.
@@ -25,6 +26,8 @@ pub struct CommandTable {
     offers: Vec<Offer>,
     /// Whether each service is served, that is, neither removed nor purged.
     served: Vec<bool>,
+    /// The service whose settings `CONFIG` reads and changes.
+    configured: Option<usize>,
     size: RingSize,
 }
 
@@ -97,9 +100,13 @@ impl CommandTable {
             }
         };
         let catalog = Catalog::naming(described.collect(), offered, may_shorten);
+        let served: Vec<bool> = services.iter().map(serves).collect();
+        let (configured, facts) = server_facts(&catalog, &offers, &served);
+        let syntax = |target: GuestCommand| Offer::syntax(offers.get(target.service), target);
         CommandTable {
-            catalog,
-            served: services.iter().map(serves).collect(),
+            catalog: catalog.with_declarations(facts, syntax),
+            served,
+            configured,
             offers,
             size,
         }
@@ -173,17 +180,16 @@ impl CommandTable {
     /// its replies convert to RESP2.
     #[inline]
     pub fn details(&self, target: GuestCommand) -> Details {
-        let mut versions = self
-            .offers
-            .get(target.service)
-            .into_iter()
-            .flat_map(Offer::versions);
-        let details = versions.find_map(|version| version.details(number(target)));
-        details.unwrap_or_default()
+        self.syntax(target).details
     }
 
-    /// All keys of a command: those at fixed argument positions, and those whose number is given by
-    /// a count argument.
+    /// Like [`details`](Self::details), with what a server guest declares in addition.
+    #[inline]
+    pub(crate) fn syntax(&self, target: GuestCommand) -> &Syntax {
+        Offer::syntax(self.offers.get(target.service), target)
+    }
+
+    /// The keys that decide where a command runs.
     #[inline]
     pub(crate) fn keys<'a>(
         &self,
@@ -192,8 +198,42 @@ impl CommandTable {
         words: &'a CommandArgs,
     ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let word = |position| Some(words.get(position));
-        let positions = self.details(target).key_positions(spec, words.len(), word);
-        positions.map(|position| words.get(position))
+        self.syntax(target).keys(spec, words.len(), word)
+    }
+
+    /// The declaration of a service that stands in for a data server. During a rollout, both
+    /// versions must be servers.
+    pub(crate) fn server(&self, service: usize) -> Option<&Server> {
+        self.offers.get(service)?.server()
+    }
+
+    /// Whether any service accepts larger requests than the others.
+    pub(crate) fn has_large_limits(&self) -> bool {
+        self.offers
+            .iter()
+            .filter_map(Offer::server)
+            .any(|server| server.large_limits)
+    }
+
+    /// The service whose settings `CONFIG` reads and changes.
+    pub(crate) fn configured(&self) -> Option<usize> {
+        self.configured
+    }
+
+    /// Refuses a command for a database that its service does not have.
+    #[inline]
+    pub(crate) fn check_database(&self, target: GuestCommand, database: u8) -> Result<(), Failure> {
+        let server = || {
+            self.server(target.service)
+                .filter(|_| !self.is_procedure(target))
+        };
+        if database == 0 || server().is_some_and(|server| database < server.databases) {
+            return Ok(());
+        }
+        Err(Failure::Usage(format!(
+            "not run: the connection has selected database {database}, which this command's service \
+             does not have; send SELECT 0 first"
+        )))
     }
 
     /// Whether a command may block until a row with its tag changes.
@@ -246,6 +286,44 @@ impl CommandTable {
     }
 }
 
+/// What the server guests add to the built-in commands, and the service whose settings those are.
+/// If several have settings, it is the one that clients reach without a prefix.
+fn server_facts(
+    catalog: &Catalog,
+    offers: &[Offer],
+    served: &[bool],
+) -> (Option<usize>, ServerFacts) {
+    let offered = offers
+        .iter()
+        .enumerate()
+        .zip(served)
+        .filter(|(_, is_served)| **is_served);
+    let servers =
+        offered.filter_map(|((service, offer), _)| Some((service, offer, offer.server()?)));
+    let databases = servers.clone().map(|(.., server)| server.databases).max();
+    let is_prefixed = |service: usize| {
+        let commands = catalog
+            .services()
+            .get(service)
+            .map_or(0, |one| one.commands.len());
+        !(0..commands).any(|command| catalog.has_short_name(GuestCommand { service, command }))
+    };
+    let configured = servers.filter(|(.., server)| !server.settings.is_empty());
+    let configured = configured.min_by_key(|(service, ..)| is_prefixed(*service));
+    let settings = configured.into_iter().flat_map(|(_, offer, server)| {
+        let config = offer.guest_version.guest.config();
+        server
+            .settings
+            .iter()
+            .map(|one| (one.name.clone(), one.shown(config)))
+    });
+    let facts = ServerFacts {
+        databases: databases.unwrap_or(0),
+        settings: settings.collect(),
+    };
+    (configured.map(|(service, ..)| service), facts)
+}
+
 fn number(target: GuestCommand) -> u16 {
     u16::try_from(target.command).unwrap_or(u16::MAX)
 }
@@ -292,6 +370,18 @@ impl Offer {
     fn of(&self, command: u16) -> Option<&Arc<GuestVersion>> {
         self.versions()
             .find(|guest_version| guest_version.position(command).is_some())
+    }
+
+    #[inline]
+    fn syntax(offer: Option<&Offer>, target: GuestCommand) -> &Syntax {
+        let mut versions = offer.into_iter().flat_map(Offer::versions);
+        let syntax = versions.find_map(|version| version.syntax(number(target)));
+        syntax.unwrap_or(Syntax::PLAIN)
+    }
+
+    fn server(&self) -> Option<&Server> {
+        let servers = self.versions().map(|version| version.guest.server());
+        servers.reduce(|active, next| next.and(active)).flatten()
     }
 
     fn policy(&self, command: u16) -> Option<Policy> {

@@ -26,6 +26,7 @@ use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit_on};
 use crate::router::trace::{self, Recorder};
 use crate::router::transaction::{self, Plan};
+use crate::router::waiting::Interrupt;
 use crate::router::{coverage, procedure, retry, waiting};
 use crate::{Runtime, join_all};
 
@@ -92,7 +93,7 @@ pub async fn execute_on(
         executor,
         ..Client::default()
     };
-    execute_for(runtime, command, token, (client, || false)).await
+    execute_for(runtime, command, token, (client, || None)).await
 }
 
 /// Runs a command that a procedure calls. The procedure has derived `token`, so it needs a
@@ -109,17 +110,17 @@ pub(super) async fn execute_step(
         has_unique_token: !may_run_again,
         ..Client::default()
     };
-    let (reply, _) = execute_for(runtime, command, token, (client, || false)).await;
+    let (reply, _) = execute_for(runtime, command, token, (client, || None)).await;
     reply.into_bytes()
 }
 
-/// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `has_left`
-/// reports that the client has disconnected.
+/// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `interrupt`
+/// gives a reason.
 pub(crate) async fn execute_for(
     runtime: &Arc<Runtime>,
     command: WithOptions,
     token: Option<Token>,
-    (client, has_left): (Client, impl Fn() -> bool),
+    (client, interrupt): (Client, impl Fn() -> Option<Interrupt>),
 ) -> (Reply, Vec<Step>) {
     let _guard = runtime.router.begin_call();
     let call = Call {
@@ -128,7 +129,7 @@ pub(crate) async fn execute_for(
         token,
         client,
     };
-    let reply = dispatch(runtime, command.target, command.words, &call, has_left).await;
+    let reply = dispatch(runtime, command.target, command.words, &call, interrupt).await;
     let reply = reply.unwrap_or_else(Reply::from);
     let refusals = &runtime.observations.refusals;
     refusals.count_reply(reply.error().unwrap_or_default());
@@ -164,7 +165,7 @@ async fn dispatch(
     target: GuestCommand,
     words: CommandArgs,
     call: &Call,
-    has_left: impl Fn() -> bool,
+    interrupt: impl Fn() -> Option<Interrupt>,
 ) -> Result<Reply, Failure> {
     let command_table = runtime.registry.command_table();
     let (Some(service), Some(spec)) = (
@@ -180,6 +181,7 @@ async fn dispatch(
         )));
     }
     if command_table.is_procedure(target) {
+        command_table.check_database(target, words.database())?;
         return run_procedure(runtime, target, &words, call).await;
     }
     let plan = match call.client.is_procedure {
@@ -217,13 +219,12 @@ async fn dispatch(
             let run = |words| running.on_vnode((partition, hash), 0, words);
             let keys = command_table.keys(target, spec, &words);
             let tags = keys.map(|key| service.placement.hash_of(key)).collect();
-            let identity = waiting::identity(target, &words, consistency);
             let waited = Box::pin(waiting::until_final(
                 runtime,
-                identity,
+                (target, consistency),
                 (tags, words),
                 run,
-                has_left,
+                interrupt,
             ));
             Ok(Reply::Whole(waited.await))
         }

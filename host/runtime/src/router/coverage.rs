@@ -19,7 +19,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
-use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
+use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
 use crate::replication::{anti_entropy, replicas};
@@ -327,7 +327,13 @@ fn plan(
     let size = runtime.ring_size();
     let view = runtime.view();
     let is_own = extent.own_slots.then(|| slots::own_ranges(runtime, &view));
-    let is_wanted = |range: &PartitionId| is_own.as_ref().is_none_or(|is_own| is_own(*range));
+    let only = only_range(runtime, target);
+    // A cluster client that asks a node without that range still needs the reply of some page.
+    let only = only.filter(|only| is_own.as_ref().is_none_or(|is_own| is_own(*only)));
+    let is_wanted = |range: &PartitionId| {
+        only.is_none_or(|only| only == *range)
+            && is_own.as_ref().is_none_or(|is_own| is_own(*range))
+    };
     for range in size.partitions().filter(is_wanted) {
         match replica_for(runtime, target, range) {
             Some(one) => covered.push(one),
@@ -339,6 +345,19 @@ fn plan(
     }
     covered.sort_by_key(|covered| size.hash_range(covered.range).0);
     Ok(covered)
+}
+
+/// The range that has all keys of a server guest with single placement. Other guests expect to be
+/// called for the empty ranges too.
+fn only_range(runtime: &Runtime, target: GuestCommand) -> Option<PartitionId> {
+    let placement = &runtime.service_at(target.service)?.placement;
+    let is_server = runtime
+        .registry
+        .command_table()
+        .server(target.service)
+        .is_some();
+    (is_server && placement.hash == HashId::Single)
+        .then(|| runtime.ring_size().range_of(placement.hash_of(b"")))
 }
 
 /// Runs anti-entropy on the ranges in `plan` if the command has a read quorum. Otherwise the

@@ -32,8 +32,8 @@ pub fn check_command(
     )
 }
 
-/// Authorizes a guest command. A command without keys, or a coverage command, needs permission for
-/// the whole service, since it may access any key.
+/// Authorizes a guest command. A command that may access any key needs permission for the whole
+/// service: one without keys, a coverage command, or one whose arguments do not list its keys.
 #[inline]
 pub(crate) fn check_guest<'a>(
     runtime: &Runtime,
@@ -52,10 +52,17 @@ pub(crate) fn check_guest<'a>(
         Role::Read
     };
     let whole = Resource::Service(service.name());
-    if caller.grant().prefixes.is_empty() || spec.covers() {
+    let syntax = table.syntax(target);
+    if syntax.runs_code() && spec.writes() {
+        authorize(role, Resource::Pattern(b"*"))?;
+    }
+    if caller.grant().prefixes.is_empty()
+        || spec.covers()
+        || syntax.has_unlisted_keys((1..count).filter_map(word))
+    {
         return authorize(role, whole);
     }
-    let positions = table.details(target).key_positions(spec, count, word);
+    let positions = syntax.key_positions(spec, count, word);
     let mut keys = positions.map(|at| word(at).unwrap_or_default()).peekable();
     match keys.peek() {
         Some(_) => keys.try_for_each(|key| {

@@ -97,6 +97,7 @@ pub fn locate(
     words: &CommandArgs,
 ) -> Result<Route, Failure> {
     check_membership(runtime)?;
+    command_table.check_database(target, words.database())?;
     let route = route_any(runtime, command_table, target, words)?;
     let range = match route {
         Route::One { partition, .. } => Some(partition),
@@ -201,8 +202,8 @@ pub(crate) fn cross_slot(of: &str) -> Failure {
     Failure::Refused {
         code: "CROSSSLOT".into(),
         message: format!(
-            "the keys of {of} have different tags; use the same {{tag}} in all keys, or deploy \
-             the service with placement = \"single\""
+            "the keys of {of} have different tags, and the service is sharded; use the same \
+             {{tag}} in all keys, or deploy the service with placement = \"single\""
         ),
     }
 }

@@ -7,12 +7,12 @@ use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
 use vnode::service::traffic::outcome_of;
-use vnode::transaction::Transaction;
+use vnode::transaction::{Transaction, attach_database};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::wire;
-use vnode_ring::PartitionId;
 use vnode_ring::service::Mode;
+use vnode_ring::{HashId, PartitionId, database_row};
 
 use super::aggregation::Aggregation;
 use super::reply::{self, Reply};
@@ -29,10 +29,21 @@ pub(crate) type Command = (GuestCommand, CommandArgs);
 /// A key that a client is watching in one service, with the key's version at the time of `WATCH`.
 pub(crate) struct Watch {
     service: usize,
+    pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
     /// The vnode's reply to `WATCH`, which holds the key's version. If the reply is an error, the
     /// key counts as changed.
     stamp: Vec<u8>,
+}
+
+impl Watch {
+    /// The key of the row that the service stores the watched key in.
+    fn row(&self, service: &Service) -> Vec<u8> {
+        match self.database {
+            0 => self.key.clone(),
+            database => database_row(service.placement.hash_of(&self.key), database, &self.key),
+        }
+    }
 }
 
 /// The request for a transaction.
@@ -44,9 +55,9 @@ pub(super) struct Plan {
 
 /// Rejects a command that cannot be part of a transaction.
 pub(crate) fn check(
-    service: &Service,
+    (service, table): (&Service, &CommandTable),
+    target: GuestCommand,
     spec: &CommandSpec,
-    is_procedure: bool,
 ) -> Result<(), Failure> {
     let name = service.name();
     if service.mode() == Mode::Causal {
@@ -56,9 +67,11 @@ pub(crate) fn check(
              --consistency strong`"
         )));
     }
-    let why = match (is_procedure, spec.covers()) {
+    let is_in_one_range =
+        service.placement.hash == HashId::Single && table.server(target.service).is_some();
+    let why = match (table.is_procedure(target), spec.covers()) {
         (true, _) => "is a procedure",
-        (_, true) => "runs on the whole ring",
+        (_, true) if !is_in_one_range => "runs on the whole ring",
         _ => return Ok(()),
     };
     Err(Failure::Usage(format!(
@@ -95,7 +108,8 @@ pub(super) fn plan(
             return Err(Failure::Refused { code, message });
         }
         let spec = table.spec(*target).ok_or_else(unknown)?;
-        check(service, spec, table.is_procedure(*target))?;
+        check((service, table), *target, spec)?;
+        table.check_database(*target, words.database())?;
         keys.extend(table.keys(*target, spec, words));
         specs.push(spec);
     }
@@ -114,13 +128,13 @@ pub(super) fn plan(
     }
     let command = |(spec, (_, words)): (&CommandSpec, &Command)| {
         (
-            spec.name.clone(),
+            attach_database(&spec.name, words.database()),
             words.args().map(<[u8]>::to_vec).collect(),
         )
     };
     let transaction = Transaction {
         watched: watches()
-            .map(|watch| (watch.key.clone(), watch.stamp.clone()))
+            .map(|watch| (watch.row(service), watch.stamp.clone()))
             .collect(),
         commands: specs.into_iter().zip(commands).map(command).collect(),
     };
@@ -156,9 +170,7 @@ pub(crate) async fn execute(
     let _guard = runtime.router.begin_call();
     check_serving(runtime)?;
     if commands.is_empty() {
-        let now = watches
-            .iter()
-            .map(|watch| stamp(runtime, watch.service, &watch.key));
+        let now = watches.iter().map(|watch| stamp(runtime, watch));
         let now = join_all(now.collect()).await;
         let is_same = |(watch, now): (&Watch, &Vec<u8>)| watch.stamp == *now && is_stamp(now);
         return Ok(watches.iter().zip(&now).all(is_same).then(Vec::new));
@@ -174,9 +186,10 @@ pub(crate) async fn execute(
     // If the service was deployed after the `WATCH`, no version was recorded for the watched key.
     // Treat such a key as changed.
     let is_stamped = |watch: &Watch| {
-        watches
-            .iter()
-            .any(|own| own.service == plan.lead.service && own.key == watch.key)
+        watches.iter().any(|own| {
+            own.service == plan.lead.service
+                && (own.database, &own.key) == (watch.database, &watch.key)
+        })
     };
     if !watches
         .iter()
@@ -238,7 +251,11 @@ pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u
 }
 
 /// Gets the watch versions of keys in every strong service, since `WATCH` does not name a service.
-pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<Watch>, Failure> {
+pub(crate) async fn watch(
+    runtime: &Arc<Runtime>,
+    database: u8,
+    keys: &[&[u8]],
+) -> Result<Vec<Watch>, Failure> {
     let _guard = runtime.router.begin_call();
     check_serving(runtime)?;
     let (mut services, mut watches) = (runtime.served(&runtime.view()), Vec::new());
@@ -252,12 +269,14 @@ pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<
         let of_service = |service: &&Arc<Service>| {
             let service = usize::from(service.index);
             async move {
-                let stamp = stamp(runtime, service, key).await;
-                Watch {
+                let mut watch = Watch {
                     service,
+                    database,
                     key: key.to_vec(),
-                    stamp,
-                }
+                    stamp: Vec::new(),
+                };
+                watch.stamp = stamp(runtime, &watch).await;
+                watch
             }
         };
         let stamped = join_all(services.iter().map(of_service).collect()).await;
@@ -273,12 +292,15 @@ pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<
 
 /// Fetches the version of a key that `WATCH` compares. Returns it, or an error, as an encoded
 /// reply.
-async fn stamp(runtime: &Runtime, index: usize, key: &[u8]) -> Vec<u8> {
-    let Some(service) = runtime.service_at(index) else {
+async fn stamp(runtime: &Runtime, watch: &Watch) -> Vec<u8> {
+    let Some(service) = runtime.service_at(watch.service) else {
         return reply::encode(&Failure::Usage("no such service".into()));
     };
-    let hash = service.placement.hash_of(key);
-    let (range, words) = (runtime.ring_size().range_of(hash), CommandArgs::copy([key]));
+    let hash = service.placement.hash_of(&watch.key);
+    let (range, words) = (
+        runtime.ring_size().range_of(hash),
+        CommandArgs::one(watch.row(service).into()),
+    );
     let submission = Submission {
         hash,
         ..Submission::internal(runtime, service, range, Work::Watch, words)

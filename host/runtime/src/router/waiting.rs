@@ -11,10 +11,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, Trigger, timeout_of_wait};
+use vnode::origin::{Origin, Trigger, args_of_wait, timeout_of_wait};
 use vnode::request::Consistency;
 use vnode_cluster::FeatureLevel;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::session::Unblock;
 use vnode_replica::Watcher;
 use vnode_ring::strong::encode;
 
@@ -29,28 +30,49 @@ const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause before retrying an error that a failover may have caused.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+/// Why a command must stop waiting before its timeout.
+pub(crate) enum Interrupt {
+    /// The client has disconnected.
+    Left,
+    Unblocked(Unblock),
+}
+
 /// Calls `run` repeatedly until the command no longer blocks or its timeout expires. Between calls,
 /// it waits for a wake-up, a view change or a periodic recheck. `hashes` are the hashes of the
 /// command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
-    identity: Identity,
-    (hashes, words): (BTreeSet<u64>, CommandArgs),
+    (target, consistency): (GuestCommand, Consistency),
+    (hashes, mut words): (BTreeSet<u64>, CommandArgs),
     run: impl Fn(CommandArgs) -> F,
-    has_left: impl Fn() -> bool,
+    interrupt: impl Fn() -> Option<Interrupt>,
 ) -> Vec<u8> {
     let begun = Instant::now();
-    let as_waiter = match runtime.cluster.feature_level() >= FeatureLevel::V3 {
-        true => Trigger::Waiter(Watcher::of(runtime.view().me())).words(words.args()),
-        false => Origin::Waiter.words(words.args()),
+    let enlist = |words: &CommandArgs| {
+        let as_waiter = match runtime.cluster.feature_level() >= FeatureLevel::V3 {
+            true => Trigger::Waiter(Watcher::of(runtime.view().me())).words(words.args()),
+            false => Origin::Waiter.words(words.args()),
+        };
+        let identity = identity(target, words, consistency);
+        (
+            as_waiter.sent_by(words.caller()),
+            runtime.pubsub.watch_tags(identity, hashes.clone()),
+        )
     };
-    let as_waiter = as_waiter.sent_by(words.caller());
     // Subscribe before the first run, so that no later change is missed.
-    let mut waiter = runtime.pubsub.watch_tags(identity, hashes);
+    let (mut as_waiter, mut waiter) = enlist(&words);
     let mut views = runtime.router.views();
     let mut timeout = None;
     while !runtime.router.is_draining() {
         let reply = run(as_waiter.clone()).await;
+        // Only the first run may change the arguments, so that a guest cannot cause a busy loop.
+        if let Some(args) = args_of_wait(&reply).filter(|_| timeout.is_none()) {
+            let renewed = std::iter::once(words.get(0)).chain(args.iter().map(Vec::as_slice));
+            words = CommandArgs::copy(renewed).sent_by(words.caller());
+            (as_waiter, waiter) = enlist(&words);
+            timeout = timeout_of_wait(&reply).map(Duration::from_millis);
+            continue;
+        }
         let pause = match timeout_of_wait(&reply) {
             Some(ms) => {
                 timeout = Some(Duration::from_millis(ms));
@@ -78,8 +100,19 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             };
             // Before each rerun, check that the client is still connected. Otherwise the command
             // could consume data that no client would receive.
-            if has_left() {
-                return reply::encode(&Failure::Usage("the connection is being closed".into()));
+            match interrupt() {
+                None => {}
+                Some(Interrupt::Left) => {
+                    return reply::encode(&Failure::Usage("the connection is being closed".into()));
+                }
+                Some(Interrupt::Unblocked(Unblock::Timeout)) => break true,
+                Some(Interrupt::Unblocked(Unblock::Error)) => {
+                    let (code, message) = (
+                        "UNBLOCKED".into(),
+                        "client unblocked via CLIENT UNBLOCK".into(),
+                    );
+                    return reply::encode(&Failure::Refused { code, message });
+                }
             }
             if let Some(is_last) = is_last {
                 break is_last;
@@ -93,7 +126,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
 }
 
 /// Encodes everything that a blocking command's result depends on, apart from the data.
-pub(super) fn identity(target: GuestCommand, words: &CommandArgs, wanted: Consistency) -> Identity {
+fn identity(target: GuestCommand, words: &CommandArgs, wanted: Consistency) -> Identity {
     let caller = words.caller().map(|name| name.as_bytes());
     let args = Vec::from_iter(words.args());
     let quorums = [

@@ -112,7 +112,9 @@ pub(super) async fn run(
         .await
         .map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
     let target = target(node, service, command)?;
-    let limits = &node.runtime().limits.requests;
+    let limits = &node
+        .runtime()
+        .request_limits(&node.runtime().registry.command_table(), target);
     let words = arguments::into_command_args(command, std::mem::take(&mut call.args), limits)?;
     if let Some(caller) = identity.caller() {
         permissions::check_command(node.runtime(), caller, target, &words)?;

@@ -131,7 +131,16 @@ async fn deploy(
         }
         web::apply(node, &name, mount).await?;
     }
-    let defaults = settings::from_flags(&node.config, &name, &guest);
+    let mut defaults = settings::from_flags(&node.config, &name, &guest);
+    if !node.config.placement.contains_key(&name) {
+        // The request may choose another mode, and the ring may hash differently than the flags say.
+        let (mode, ring) = (change.mode.unwrap_or(defaults.mode), view.ring().hash());
+        defaults.placement =
+            match settings::is_single_by_default(&guest, mode, ring == vnode_ring::HashId::Slots) {
+                true => Placement::Single,
+                false => Placement::Sharded,
+            };
+    }
     let deployed = node
         .rollouts()
         .deploy(&name, (guest, bytes), &defaults, &change);

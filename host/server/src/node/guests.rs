@@ -173,9 +173,9 @@ pub fn component(source: &GuestSource) -> Result<Vec<u8>, GuestError> {
     }
 }
 
-fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
+fn limits_of(config: &Config) -> Limits {
     let limits = &config.limits;
-    let limits = Limits {
+    Limits {
         memory_bytes_max: config.memory_per_vnode,
         table_elements_max: limits.table_elements_max,
         stack_bytes_max: limits.stack_bytes_max,
@@ -185,7 +185,10 @@ fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
         component_bytes_max: limits.component_bytes_max,
         key_bytes_max: limits.key_bytes_max,
         value_bytes_max: limits.value_bytes_max,
-    };
+    }
+}
+
+fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
     let instances_max = match Capacity::of_process().limits_address_space() {
         // The process has an address space limit, so declare an unlimited number of instances. The
         // engine then reserves no more address space per instance than the instance's memory limit.
@@ -193,7 +196,8 @@ fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
         // Allow for the largest ring, because the ring may be resized while the node runs.
         false => config.vnodes.len().max(1) * RingSize::MAX as usize,
     };
-    Engine::with_gc(limits, instances_max, gc)
+    Engine::with_gc(limits_of(config), instances_max, gc)
+        .map(|engine| engine.with_large_limits(limits_of(&config.with_large_limits())))
         .map_err(|error| GuestError::Engine(format!("{error:#}")))
 }
 

@@ -48,8 +48,14 @@ pub(super) fn at_start(
     (components, engine): (&ComponentStore, &Engine),
 ) -> Vec<Arc<Service>> {
     let (map, mut services) = (view.map(), Vec::new());
-    let mut add = |name: &str, guest: &Arc<Guest>, flags: Option<Settings>| {
+    let mut add = |name: &str, guest: &Arc<Guest>, mut flags: Option<Settings>| {
         let entry = map.services().get(name);
+        if let Some((flags, entry)) = flags.as_mut().zip(entry)
+            && !config.placement.contains_key(name)
+        {
+            // A guest's default placement is no wish of the operator that could be overridden.
+            flags.placement = entry.settings.placement;
+        }
         if entry.is_some_and(|entry| !entry.is_hosted()) {
             tracing::info!(
                 "{name} was purged from the cluster, so --vnode does not deploy it again; use \

@@ -7,7 +7,9 @@
 //! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
 //! | a command's name | `0xfd`, then bincode | a [`Trigger`] |
 //! | a coverage command's name | a space, then text | the user who sent the command |
+//! | a command's name in a transaction | a space, then a number | its database |
 //! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
+//! | after that | bincode | the arguments of its later runs, if they change |
 //! | a reply | `+\n`, then the reply | the read of a live query has not asked who its user is |
 //!
 //! A marker can replace a command's name, because the request also carries the command's number. No
@@ -256,15 +258,39 @@ pub(crate) fn detach(name: &str) -> (&str, Option<Arc<str>>) {
     parts.map_or((name, None), |(name, caller)| (name, Some(caller.into())))
 }
 
+/// Appends the database, unless it is 0, to the name of a transaction's command.
+#[doc(hidden)]
+pub fn attach_database(name: &str, database: u8) -> String {
+    match database {
+        0 => name.to_owned(),
+        _ => format!("{name}{CALLER}{database}"),
+    }
+}
+
+/// Splits the result of [`attach_database`].
+pub(crate) fn detach_database(name: &str) -> (&str, u8) {
+    let parts = name.split_once(CALLER);
+    let parts = parts.and_then(|(name, database)| Some((name, database.parse().ok()?)));
+    parts.unwrap_or((name, 0))
+}
+
 /// The reply to a blocking command that must wait.
-pub(crate) fn wait_reply(timeout_ms: u64) -> Vec<u8> {
-    [WAITS, &timeout_ms.to_le_bytes()].concat()
+pub(crate) fn wait_reply(timeout_ms: u64, args: Option<Vec<Vec<u8>>>) -> Vec<u8> {
+    let args = args.as_ref().map(encode).unwrap_or_default();
+    [WAITS, &timeout_ms.to_le_bytes(), &args].concat()
+}
+
+/// The arguments with which a blocking command wants to run again, if it has changed them.
+#[doc(hidden)]
+pub fn args_of_wait(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
+    decode(reply.strip_prefix(WAITS)?.get(size_of::<u64>()..)?)
 }
 
 /// Returns the timeout if `reply` indicates that a blocking command must wait.
 pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
-    let timeout_ms = reply.strip_prefix(WAITS)?.try_into().ok()?;
-    Some(u64::from_le_bytes(timeout_ms))
+    Some(u64::from_le_bytes(
+        *reply.strip_prefix(WAITS)?.first_chunk()?,
+    ))
 }
 
 /// Marks the reply to the read of a live query as the same for every user.
@@ -416,7 +442,7 @@ mod tests {
         assert!(invocation(b"GET", false).is_plain());
         assert_eq!(attach("KEYS", Some(&"ann".into())), "KEYS ann");
         assert_eq!(detach("KEYS ann"), ("KEYS", Some("ann".into())));
-        assert_eq!(wait_reply(5), b"+\r\x05\0\0\0\0\0\0\0");
-        assert_eq!(timeout_of_wait(&wait_reply(5)), Some(5));
+        assert_eq!(wait_reply(5, None), b"+\r\x05\0\0\0\0\0\0\0");
+        assert_eq!(timeout_of_wait(&wait_reply(5, None)), Some(5));
     }
 }

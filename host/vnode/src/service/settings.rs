@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use vnode_config::{Config, Consistency, Demands, Replication};
-
+use vnode_config::{Config, Consistency, Demands, HashId, Replication};
 use vnode_ring::service::{Mode, N_MAX, Placement, Settings};
 use vnode_wasm::Guest;
 
@@ -20,10 +19,22 @@ pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     if wanted.map_or(guest.is_strong(), |wanted| *wanted == Consistency::Strong) {
         settings.mode = Mode::Strong;
     }
-    if config.placement.get(service) == Some(&vnode_config::Placement::Single) {
+    let is_single = match config.placement.get(service) {
+        Some(wanted) => *wanted == vnode_config::Placement::Single,
+        None => is_single_by_default(guest, settings.mode, config.hash == HashId::Slots),
+    };
+    if is_single {
         (settings.mode, settings.placement) = (Mode::Strong, Placement::Single);
     }
     settings
+}
+
+/// Whether a new service has single placement if the operator does not choose one. Clients of a ring
+/// with hash slots expect their keys to be spread.
+#[doc(hidden)]
+pub fn is_single_by_default(guest: &Guest, mode: Mode, has_slots: bool) -> bool {
+    let is_preferred = guest.server().is_some_and(|server| server.single_placement);
+    is_preferred && mode == Mode::Strong && !has_slots
 }
 
 /// The number of partitions that store each key under these settings; see

@@ -11,10 +11,12 @@ impl wit::Host for VnodeState {
             wit::Lifetime::Until(deadline_ms) => Lifetime::Until(deadline_ms),
             wit::Lifetime::Unchanged => Lifetime::Unchanged,
         };
-        self.answer(|state| state.put(&key, Some(&value), lifetime).map(drop))
+        self.answer_for(&key, |state, row| {
+            state.put(row, Some(&value), lifetime).map(drop)
+        })
     }
 
     fn deadline(&mut self, key: Vec<u8>) -> Answer<Option<u64>> {
-        self.answer(|state| state.deadline(&key))
+        self.answer_for(&key, VnodeState::deadline)
     }
 }

@@ -10,7 +10,10 @@ impl wit::Host for VnodeState {
         self.answer(|state| {
             let (keys, values) = (range.check(state)?, projection == Projection::Rows);
             let (rows, rest) = state.read_range(&keys, limit as usize, values)?;
-            let rows = rows.into_iter().map(|(key, value)| Row { key, value });
+            let rows = rows.into_iter().map(|(row, value)| Row {
+                key: keys.key_of(row),
+                value,
+            });
             Ok(Page {
                 rows: rows.collect(),
                 rest: rest.map(|rest| range.narrowed(rest)),
@@ -40,8 +43,8 @@ impl Range {
 
     fn narrowed(self, to: KeyRange) -> Range {
         Range {
-            start: Some(to.start),
-            end: Some(to.end),
+            start: Some(to.key_of(to.start.clone())),
+            end: Some(to.key_of(to.end.clone())),
             ..self
         }
     }

@@ -18,6 +18,7 @@ use crate::{CommandRef, Refusal};
 
 /// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
+const LARGE_EFFECTS_MAX: usize = 1 << 18;
 /// The maximum length of a queue, including its dead letters. A queue holds one tag's messages to
 /// one receiver, or its HTTP requests to one URL.
 const QUEUE_MAX: usize = 1000;
@@ -77,6 +78,8 @@ pub(super) struct Deferrals {
     /// The hashes of the command's keys; empty unless the command may block.
     awaitable: Vec<u64>,
     wait_ms: Option<u64>,
+    /// The arguments of the later runs of a command that waits, if they change.
+    wait_args: Option<Vec<Vec<u8>>>,
     ran_for: Option<TaskVersion>,
     /// The message that caused the command.
     cause: Option<Cause>,
@@ -172,14 +175,15 @@ impl VnodeState {
         };
         let words = command.args.len() + 1;
         let word = |position: usize| command.args.get(position.checked_sub(1)?).copied();
-        let mut hash = |position| Some(self.last_tag.of(&self.placement, word(position)?));
+        let keys = || guest.syntax(&spec.name).keys(spec, words, word);
+        let mut hash = |key| self.last_tag.of(&self.placement, key);
         let is_write = spec.kind == CommandKind::Write;
         if is_write {
-            self.deferrals.owner = spec.key_positions(words).next().and_then(&mut hash);
+            let fixed = spec.key_positions(words).next().and_then(word);
+            self.deferrals.owner = fixed.or_else(|| keys().next()).map(&mut hash);
         }
         if (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name) {
-            let keys = guest.details(&spec.name).key_positions(spec, words, word);
-            self.deferrals.awaitable.extend(keys.filter_map(hash));
+            self.deferrals.awaitable.extend(keys().map(hash));
         }
     }
 
@@ -301,8 +305,30 @@ impl VnodeState {
                        (in Rust, by listing it in WAITS)";
             return Err(EffectError::Invalid(why.into()).into());
         }
-        self.deferrals.wait_ms = Some(timeout_ms);
+        (self.deferrals.wait_ms, self.deferrals.wait_args) = (Some(timeout_ms), None);
         Ok(())
+    }
+
+    pub(crate) fn request_wait_with(
+        &mut self,
+        timeout_ms: u64,
+        args: Vec<Vec<u8>>,
+    ) -> Result<(), Refusal> {
+        let bytes = args.iter().map(|arg| arg.len() + 1).sum();
+        check_size(
+            "the size of the arguments",
+            bytes,
+            self.limits().value_bytes_max,
+        )?;
+        self.request_wait(timeout_ms)?;
+        self.deferrals.wait_args = Some(args);
+        Ok(())
+    }
+
+    /// Takes the arguments with which a command that waits wants to run again, if they change.
+    #[doc(hidden)]
+    pub fn take_wait_args(&mut self) -> Option<Vec<Vec<u8>>> {
+        self.deferrals.wait_args.take()
     }
 
     /// If the command has asked to wait: discards its writes, watches its tags for the next change,
@@ -435,7 +461,11 @@ impl VnodeState {
             return Err(Refusal::ExpiryUnavailable);
         }
         let count = self.deferrals.pending.len() + 1;
-        check_size("the number of effects in one command", count, EFFECTS_MAX)?;
+        let most = match self.guest().has_large_limits() {
+            true => LARGE_EFFECTS_MAX,
+            false => EFFECTS_MAX,
+        };
+        check_size("the number of effects in one command", count, most)?;
         let max = self.limits().value_bytes_max;
         check_size("an effect's size (value_bytes_max)", bytes, max)?;
         self.count_written(bytes)?;

@@ -19,6 +19,8 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRange {
     hash: u64,
+    /// The number of bytes that the current database puts before each key.
+    database_bytes: usize,
     pub(crate) start: Vec<u8>,
     pub(crate) end: Vec<u8>,
     reverse: bool,
@@ -28,6 +30,12 @@ pub(crate) struct KeyRange {
 pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl KeyRange {
+    /// The key that the guest sees for a row or a bound of this range.
+    pub(crate) fn key_of(&self, mut row: Vec<u8>) -> Vec<u8> {
+        row.drain(..self.database_bytes.min(row.len()));
+        row
+    }
+
     /// Splits the range after `key`, in the direction of reading. The first part includes `key`.
     fn split_after(&self, key: &[u8]) -> (KeyRange, KeyRange) {
         let (mut first, mut rest) = (self.clone(), self.clone());
@@ -75,10 +83,13 @@ impl VnodeState {
             return Err(Refusal::NoTag { prefix });
         }
         let above = after_prefix(prefix);
+        let row = self.row_key(prefix);
+        let database = row.strip_suffix(prefix).unwrap_or_default();
         Ok(KeyRange {
             hash: self.row(prefix)?.hash,
-            start: start.map_or(prefix, |start| start.max(prefix)).to_vec(),
-            end: end.map_or(&*above, |end| end.min(&above)).to_vec(),
+            database_bytes: database.len(),
+            start: [database, start.map_or(prefix, |start| start.max(prefix))].concat(),
+            end: [database, end.map_or(&*above, |end| end.min(&above))].concat(),
             reverse,
         })
     }

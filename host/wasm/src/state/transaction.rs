@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::{Update, cursor};
-use vnode_ring::{ClientContext, Context, Dot, Life, Object, is_private};
+use vnode_ring::{ClientContext, Context, Dot, Life, Object, database_key};
 use vnode_store::{KEY_BYTES_MAX, Liveness, RowKey};
 
 use super::{Lifetime, VnodeState, Write};
@@ -125,6 +125,22 @@ impl VnodeState {
         from: Option<&[u8]>,
         limit: usize,
         values: bool,
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        self.scan_rows(
+            (from, limit),
+            (Some(self.databases.current), values),
+            |row, value| {
+                visit(database_key(row).map_or(row, |(_, key)| key), value);
+            },
+        )
+    }
+
+    /// Like [`scan`](Self::scan), for one database or for all. `visit` gets the keys of the rows.
+    pub(super) fn scan_rows(
+        &mut self,
+        (from, limit): (Option<&[u8]>, usize),
+        (database, values): (Option<u8>, bool),
         visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let (first, last) = self.ring_size().hash_range(self.scope.range);
@@ -143,6 +159,7 @@ impl VnodeState {
                 true => self.values.read(key, object, self.scope.now_ms, out),
                 false => self.values.life(object, self.scope.now_ms),
             },
+            database,
             written: written.peekable(),
             reached: from.to_vec(),
             value: Vec::new(),
@@ -163,11 +180,8 @@ impl VnodeState {
 
     /// The number of live rows in the command's range.
     pub(crate) fn count(&mut self) -> Result<u64, Refusal> {
-        if let Some(committed) = self.replica.live_rows(self.scope.range) {
-            let writes = self.writes.rows().iter();
-            let keys = writes.filter(|(at, _)| !is_private(cursor::row(at).key));
-            let added = keys.map(|(_, write)| write.live.delta()).sum();
-            return Ok(committed.saturating_add_signed(added));
+        if let Some(committed) = self.committed_keys()? {
+            return Ok(committed.saturating_add_signed(self.added_keys()));
         }
         let mut live = 0;
         let mut from = None;

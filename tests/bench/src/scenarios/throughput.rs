@@ -1,15 +1,18 @@
 //! Commands per second.
 
 use std::cell::LazyCell;
+use std::net::TcpStream;
 
 use tests::arg;
+use tests::resp::Client;
 
 use super::{DEPOSIT, DEPOSIT_IN_VALKEY, GET, SET, SIZES, deposit_over_http};
 use crate::Bench;
-use crate::load::Load;
+use crate::load::{Load, Target};
 use crate::nodes::{Build, Hosts, Nodes};
-use crate::peers::Peer;
+use crate::peers::{Peer, bullmq_jobs};
 use crate::system::{of_process, output};
+use crate::wire::Protocol;
 
 /// Writes every key, so that reads find a value.
 fn filled(load: Load, nodes: Nodes) -> Nodes {
@@ -114,6 +117,35 @@ pub(super) fn redis(bench: &Bench) {
         bench
             .row(name, |build| load.measure(hosts.of(build).resp(command)))
             .peer("Valkey", || load.measure(valkey.target(command)))
+            .run();
+    }
+
+    let streams = |server| {
+        let mut client = Client::new(TcpStream::connect(server).expect("a server"));
+        client.run("DEL stream");
+        client.run("XGROUP CREATE stream group 0 MKSTREAM");
+        let commands = [
+            "XADD stream * field {value}",
+            "XREADGROUP GROUP group me COUNT 1 STREAMS stream >",
+        ];
+        bench.load(1, 2).measure(Target::any_of(
+            Protocol::Resp,
+            server,
+            commands.map(String::from).into(),
+        ))
+    };
+    let jobs = |server| {
+        vec![(
+            "per second",
+            bullmq_jobs(&bench.dir.join("bullmq"), server, bench.size(6000, 100)),
+        )]
+    };
+    let loads: [(_, &dyn Fn(_) -> _); 2] =
+        [("XADD with XREADGROUP", &streams), ("BullMQ jobs", &jobs)];
+    for (name, measure) in loads {
+        bench
+            .row(name, |build| measure(hosts.of(build)[0].resp))
+            .peer("Valkey", || measure(valkey.address()))
             .run();
     }
 

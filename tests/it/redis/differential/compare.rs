@@ -1,7 +1,7 @@
 //! Sends each command to both servers and compares the replies, ignoring details that Redis leaves
 //! unspecified.
 
-use super::generator::{KEYS, Words};
+use super::generator::{KEYS, RELAY, Words};
 use super::wire::Value;
 
 /// The allowed difference between the two servers' expiry times, in seconds.
@@ -20,7 +20,8 @@ pub(super) struct Pair<'a> {
 impl Pair<'_> {
     /// Runs a command on both servers. The error describes how their replies differ.
     pub(super) fn check(&mut self, words: &[Vec<u8>]) -> Result<(), String> {
-        let name = String::from_utf8_lossy(&words[0]).into_owned();
+        let is_relayed = words.get(1).is_some_and(|script| script == RELAY);
+        let name = String::from_utf8_lossy(&words[if is_relayed { 3 } else { 0 }]).into_owned();
         let (ours, redis) = match name.as_str() {
             "SCAN" => (scan(self.ours, words, 1, 1), scan(self.redis, words, 1, 1)),
             "SSCAN" => (scan(self.ours, words, 2, 1), scan(self.redis, words, 2, 1)),
@@ -60,9 +61,10 @@ impl Pair<'_> {
             "LRANGE 0 -1",
             "SMEMBERS",
             "ZRANGE 0 -1 WITHSCORES",
+            "XRANGE - +",
             "TTL",
         ];
-        for key in KEYS.into_iter().chain([&b"lex"[..]]) {
+        for key in KEYS.into_iter().chain([&b"lex"[..], b"stream", b"shops"]) {
             for command in commands {
                 let mut words: Words = command.split(' ').map(Vec::from).collect();
                 words.insert(1, key.to_vec());
@@ -130,12 +132,20 @@ fn agree(name: &str, ours: &Value, redis: &Value) -> bool {
         "KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SUNION" | "SINTER" | "SDIFF" => {
             sorted(ours, 1) == sorted(redis, 1)
         }
+        "LCS" if matches!(ours, Value::Scalar(b'-', error) if error.starts_with(b"TOOBIG")) => true,
         "HGETALL" => sorted(ours, 2) == sorted(redis, 2),
         "RANDOMKEY" | "HRANDFIELD" | "SRANDMEMBER" | "ZRANDMEMBER" => {
             alike(ours, redis, &|kind, _, _| matches!(kind, b'$' | b','))
         }
         "TTL" | "EXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, tolerance)),
         "PTTL" | "PEXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, 1000.0 * tolerance)),
+        // Redis prints 17 decimals of a coordinate.
+        _ if name.starts_with("GEO") => alike(&timeless(ours), &timeless(redis), &|_, a, b| {
+            number(a)
+                .zip(number(b))
+                .is_some_and(|(a, b)| (a - b).abs() < 1e-12)
+        }),
+        _ if name.starts_with('X') => timeless(ours) == timeless(redis),
         // Compare numerically: Redis prints 17 digits, and the guest the shortest form of the same
         // number.
         _ if has_doubles => alike(ours, redis, &|_, a, b| {
@@ -160,6 +170,41 @@ fn alike(ours: &Value, redis: &Value, excuse: Excuse) -> bool {
         }
         _ => ours == redis,
     }
+}
+
+/// A reply without times, the sizes of Redis's own tree, and the type of a nested
+/// nil.
+fn timeless(reply: &Value) -> Value {
+    const IGNORED: [&[u8]; 4] = [
+        b"idle",
+        b"seen-time",
+        b"radix-tree-keys",
+        b"radix-tree-nodes",
+    ];
+    let Value::Aggregate(kind, items) = reply else {
+        return reply.clone();
+    };
+    // A pending entry starts with its ID, and ends with a time and a count.
+    let is_pending = matches!(
+        &items[..],
+        [
+            Value::Scalar(b'$', _),
+            ..,
+            Value::Scalar(b':', _),
+            Value::Scalar(b':', _)
+        ]
+    );
+    let items = items.iter().enumerate().map(|(at, item)| {
+        let label = at.checked_sub(1).and_then(|before| items[before].bulk());
+        match is_pending && at + 2 == items.len()
+            || label.is_some_and(|label| IGNORED.contains(&label))
+            || matches!(item, Value::Nil(_))
+        {
+            true => Value::Nil(b'_'),
+            false => timeless(item),
+        }
+    });
+    Value::Aggregate(*kind, items.collect())
 }
 
 fn sorted(reply: &Value, width: usize) -> Value {

@@ -20,6 +20,9 @@ pub(super) const KEYS: [&[u8]; 10] = [
     b"zset",
 ];
 
+/// A script that runs its arguments as a command.
+pub(super) const RELAY: &[u8] = b"return redis.pcall(unpack(ARGV))";
+
 /// Arguments used to corrupt a command. None of them is valid as a short TTL.
 const JUNK: &str = "x||0|-1|1.5|01|+1|nan|inf|(|NX|COUNT|LIMIT|WITHSCORES|9223372036854775807|\
                     -9223372036854775807|9223372036854775808";
@@ -29,12 +32,15 @@ const MANY: usize = 4000;
 
 pub(super) struct Generator {
     dice: Dice,
+    /// The time part of the newest stream ID.
+    stream_ms: u64,
 }
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             dice: Dice::new(seed),
+            stream_ms: 0,
         }
     }
 
@@ -46,6 +52,19 @@ impl Generator {
             16..70 => self.transaction(),
             70..73 => vec![self.expand("RANDOMKEY")],
             73..150 => vec![self.command(UNQUEUED)],
+            150..250 => {
+                // Redis 7.0 refuses the commands with a timeout in scripts, and overflows when it
+                // converts the largest integers.
+                let templates = KEYED
+                    .iter()
+                    .copied()
+                    .filter(|one| !one.contains("$timeout") && !one.contains("$integer"));
+                let (script, command) = (
+                    [&b"EVAL"[..], RELAY, b"0"],
+                    self.command(&Vec::from_iter(templates)),
+                );
+                vec![script.map(Vec::from).into_iter().chain(command).collect()]
+            }
             _ => vec![self.command(KEYED)],
         }
     }
@@ -74,13 +93,8 @@ impl Generator {
         if self.dice.percent(30) {
             commands.push(vec![b"DEL".to_vec(), start[1].clone()]);
         }
-        // Split the largest size into several requests, because a request may have at most 1024
-        // arguments.
-        let (requests, items) = [(1, 30), (1, 300), (4, 500)][self.dice.index(3)];
-        for _ in 0..requests {
-            let items = (0..items).flat_map(|_| self.expand(item));
-            commands.push(start.iter().cloned().chain(items).collect());
-        }
+        let items = (0..[30, 300, 2000][self.dice.index(3)]).flat_map(|_| self.expand(item));
+        commands.push(start.into_iter().chain(items).collect());
         commands
     }
 
@@ -129,6 +143,25 @@ impl Generator {
             "$list" => return self.key(2),
             "$set" => return self.key(3),
             "$zset" => return self.key(4),
+            "$stream" => return self.word("stream|stream|stream|stream|log|log|zset"),
+            "$sketch" => return self.word("visitors|visitors|guests|guests|zset"),
+            "$places" => return self.word("shops|shops|shops|towns|{t}list"),
+            "$bit" => return self.word("0|7|8|77|$count|$count|$far|140001|900000"),
+            "$width" => return self.word("u1|u8|i8|i5|u31|u63|i64|u64"),
+            "$unit" => return self.word("km|km|KM|mi|m|ft"),
+            "$length" => return self.word("0|90|700|700|3000|3000|30000"),
+            "$degrees" if self.dice.percent(50) => format!("{}.{}", number % 9, number % 99_991),
+            "$degrees" => format!("{}.{}", (number % 169).cast_signed() - 84, number % 99_991),
+            "$newid" => {
+                self.stream_ms += number % 2;
+                format!("{}-*", self.stream_ms)
+            }
+            "$id" => format!(
+                "{}{}",
+                self.stream_ms.saturating_sub(number % 12),
+                ["", "-0", "-1"][self.dice.index(3)]
+            ),
+            "\\$" => "$".into(),
             "$member" => return self.word("a|b|ab|é||1|2|10|-3|1.5|$many|$many|$many"),
             "$value" => return self.word("$member|$integer|$float|ohmytext|mynewtext"),
             "$integer" => {

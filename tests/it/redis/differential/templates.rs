@@ -1,8 +1,9 @@
 //! The commands that the generator chooses from.
 //!
 //! `a|b` is one of the words, `[a b]` is optional, and `{a b}` is repeated one to three times.
-//! `$name` is a random word of that kind; see `Generator::word`. A template that starts with `!` is
-//! never garbled, because the result could block forever or be undefined in Redis.
+//! `$name` is a random word of that kind; see `Generator::word`. `\$` is a dollar sign. A template
+//! that starts with `!` is never garbled, because the result could block forever or be undefined in
+//! Redis.
 
 /// Commands that may also be queued in a transaction.
 pub(super) const KEYED: &[&str] = &[
@@ -31,7 +32,10 @@ pub(super) const KEYED: &[&str] = &[
     "PEXPIREAT $key $unixms [NX|XX|GT|LT]",
     "RENAME|RENAMENX|COPY $hash $hash",
     "RENAME|RENAMENX|COPY $list $list",
-    "COPY $zset $zset [DB 0|-1] [REPLACE]",
+    "COPY $zset $zset [DB 0|1|-1] [REPLACE]",
+    "MOVE $key 0|1|1|16",
+    "!SORT $list|$zset [BY weight*|weights->x|w*->1] [GET #] [GET w*] [DESC] [STORE $list]",
+    "!SET w1|w2|weight1|weight2|weighta $index",
     "SORT|SORT_RO $list|$set|$zset [LIMIT $index $index] [ASC|DESC] [ALPHA]",
     "!SORT lex BY nosort [LIMIT $count $index] [DESC]",
     // Hashes
@@ -74,7 +78,8 @@ pub(super) const KEYED: &[&str] = &[
     "ZADD $zset [NX|XX|GT|LT] INCR $score $member",
     "ZINCRBY $zset $score $member",
     "ZREM|ZMSCORE $zset {$member}",
-    "ZSCORE|ZRANK|ZREVRANK $zset $member",
+    "ZSCORE $zset $member",
+    "!ZRANK|ZREVRANK $zset $member",
     "ZCARD $zset",
     "!ZRANDMEMBER $zset [$index|x [WITHSCORES|x]]",
     "ZRANGE $zset $index $index [REV] [WITHSCORES]",
@@ -99,12 +104,60 @@ pub(super) const KEYED: &[&str] = &[
     "ZRANGEBYLEX|ZREVRANGEBYLEX lex $lex $lex [LIMIT $count $index]",
     "ZRANGE lex $lex $lex BYLEX [REV] [LIMIT $count $index] [WITHSCORES]",
     "ZLEXCOUNT|ZLEXCOUNT|ZREMRANGEBYLEX lex $lex $lex",
+    // Bitmaps
+    "!SETBIT $string $bit 0|1|1|1|2",
+    "GETBIT $string $bit",
+    "BITCOUNT $string [$index $index|$bit [BIT|BYTE]]",
+    "BITPOS $string 0|1 [$index [$index|$bit [BIT|BYTE]]]",
+    "BITOP AND|OR|XOR|NOT $string {$string}",
+    "!BITFIELD $string {[OVERFLOW WRAP|SAT|FAIL] SET|INCRBY $width $bit|#3 $index}",
+    "!BITFIELD|BITFIELD_RO $string {GET $width $bit|#3} [SET u8 0 1] [x]",
+    // HyperLogLog. Its keys are apart, because Redis's PFCOUNT changes a value's header.
+    "PFADD $sketch [{$many}]",
+    "PFCOUNT|PFCOUNT|PFMERGE {$sketch}",
+    // Geospatial indexes
+    "GEOADD $places [NX|XX] [CH] {$degrees $degrees $member}",
+    "GEOPOS|GEOHASH $places {$member}",
+    "GEODIST $places $member $member [$unit]",
+    "GEORADIUS|GEORADIUS_RO $places $degrees $degrees $length $unit [WITHDIST] [WITHHASH] [WITHCOORD]",
+    "GEORADIUSBYMEMBER $places $member $length $unit [ASC|DESC] [COUNT 2|3 ANY] [WITHDIST]",
+    "GEORADIUS $places $degrees $degrees $length $unit STORE $places [COUNT 3 ANY]",
+    "GEOSEARCH $places FROMLONLAT $degrees $degrees BYBOX $length $length $unit [WITHDIST]",
+    "GEOSEARCH $places FROMMEMBER $member BYRADIUS $length $unit [COUNT 2 ANY] [WITHCOORD]",
+    "GEOSEARCHSTORE $zset $places FROMLONLAT $degrees $degrees BYRADIUS $length $unit",
+    // Streams. No ID and no idle time depends on the clock.
+    "XADD $stream $newid {$member $value}",
+    "XADD $stream $newid {$member $value}",
+    "XADD $stream [NOMKSTREAM] [MAXLEN [=] 3|10|400] $newid|$id {$member $value}",
+    "XTRIM $stream MINID [=] $id [LIMIT $count]",
+    "XDEL $stream {$id}",
+    "XLEN $stream",
+    "XRANGE $stream -|$id|(3 +|$id|(9 [COUNT $index]",
+    "XREVRANGE $stream +|$id -|$id [COUNT $count]",
+    "XREAD [COUNT $count] STREAMS $stream $stream $id|0 $id|\\$|>",
+    "!XGROUP CREATE $stream g|h $id|0|\\$ [MKSTREAM] [ENTRIESREAD $count]",
+    "!XGROUP SETID $stream g|h $id|0|\\$ [ENTRIESREAD $count]",
+    "!XGROUP CREATECONSUMER|CREATECONSUMER|DELCONSUMER $stream g|h a|b",
+    "!XGROUP DESTROY $stream h",
+    "!XREADGROUP GROUP g|h a|b [COUNT $count] [NOACK] STREAMS $stream >|>|>|0|$id|\\$",
+    "XACK $stream g|h {$id}",
+    "!XPENDING $stream g|h [[IDLE 0|999999999] -|$id +|$id $count [a|b]]",
+    "!XCLAIM $stream g|h a|b 0|0|999999999|x {$id} [RETRYCOUNT 7] [FORCE] [JUSTID] [LASTID $id]",
+    "!XAUTOCLAIM $stream g|h a|b 0|0|999999999 0|$id [COUNT $count] [JUSTID]",
+    "XSETID $stream $id [ENTRIESADDED $count] [MAXDELETEDID $id]",
+    "!XINFO STREAM $stream [FULL [COUNT $count]]",
+    "!XINFO GROUPS $stream",
+    "!XINFO CONSUMERS $stream g|h",
 ];
 
 /// Commands that are sent only outside of transactions.
 pub(super) const UNQUEUED: &[&str] = &[
     "KEYS $pattern",
     "DBSIZE",
+    "SELECT 0|0|0|0|0|0|1|16",
+    "SWAPDB 0|1 0|1|1|x",
+    "!XREAD BLOCK 1|1|-1|x STREAMS $stream $id|\\$",
+    "DEL $stream|$sketch|$places",
     // MSET is not sent in transactions. If its last key has no value, the host refuses the command
     // when it is queued, whereas Redis refuses it only when it runs.
     "MSET {$string $value}",
@@ -128,6 +181,8 @@ pub(super) const BULK: &[(&str, &str, &str)] = &[
     ("SADD", "$set", "$many"),
     ("ZADD", "$zset", "$score $many"),
     ("ZADD", "lex", "0 $many"),
+    ("PFADD", "$sketch", "$many"),
+    ("GEOADD", "$places", "$degrees $degrees $many"),
     ("HDEL", "$hash", "$many"),
     ("SREM", "$set", "$many"),
     ("ZREM", "$zset", "$many"),

@@ -8,6 +8,7 @@ use guest_sdk::prelude::*;
 use self::Operation::{Difference, Intersection, Union};
 use super::reply;
 use super::sorted_set::{Scored, SortedSet, decode_score};
+use crate::commands::set;
 use crate::number;
 use crate::options::Options;
 use crate::storage::{Collection, Head, Type};
@@ -47,7 +48,7 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn open(command: &'a Command, key: &'a [u8]) -> Result<Self> {
-        let head = Head::get_as(key, &[Type::Set, Type::SortedSet])?;
+        let head = Head::get_as(command, key, &[Type::Set, Type::SortedSet])?;
         let kind = head.map_or(Type::Set, |head| head.kind);
         Ok(Self {
             collection: Collection::open(command, key, kind)?,
@@ -183,11 +184,16 @@ pub(super) fn get(command: &Command, operation: Operation) -> Result<Reply> {
 
 pub(super) fn store(command: &Command, operation: Operation) -> Result<Reply> {
     let members = Request::parse(command, operation, Output::Stored)?.run()?;
-    SortedSet::store(command, command.bytes(1)?, &members)
+    SortedSet::store(
+        command,
+        command.bytes(1)?,
+        &members,
+        &command.name().to_ascii_lowercase(),
+    )
 }
 
 pub(super) fn count(command: &Command) -> Result<Reply> {
     let request = Request::parse(command, Intersection, Output::Count)?;
-    let limit = number::or_all(request.limit);
-    Ok(Reply::count(request.run()?.len().min(limit)))
+    let sets = request.sources.into_iter().map(|source| source.collection).collect();
+    set::count_common(sets, number::or_all(request.limit))
 }

@@ -8,7 +8,8 @@ use guest_sdk::prelude::*;
 
 use self::combine::Operation::{Difference, Intersection, Union};
 use self::range::By;
-use self::sorted_set::{Scored, SortedSet, decode_score};
+use self::sorted_set::decode_score;
+pub(super) use self::sorted_set::{Scored, SortedSet};
 use super::pop::{self, MultiPop, Timeout};
 use super::{each, sample, scan, tally};
 use crate::number::{self, NOT_A_FLOAT};
@@ -18,6 +19,7 @@ use crate::storage::{Collection, Type};
 use crate::table::{Definition, read, write};
 
 const MEMBERS: &str = "key member [member ...]";
+const RANK: &str = "key member [WITHSCORE]";
 const BLOCKING_POP: &str = "key [key ...] timeout";
 const COMBINE: &str =
     "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]";
@@ -34,9 +36,12 @@ pub(super) const COMMANDS: &[Definition] = &[
     read("ZCARD", 2, |c| Ok(Reply::count(open(c)?.len()))).doc("key", "Count the members"),
     read("ZSCORE", 3, zscore).doc("key member", "Get a member's score"),
     read("ZMSCORE", -3, zmscore).doc(MEMBERS, "Get the scores of several members"),
-    read("ZRANK", 3, |c| zrank(c, Forward)).doc("key member", "Get a rank, lowest score first"),
-    read("ZREVRANK", 3, |c| zrank(c, Backward))
-        .doc("key member", "Get a rank, highest score first"),
+    read("ZRANK", -3, |c| zrank(c, Forward))
+        .null_array_from(4)
+        .doc(RANK, "Get a rank, lowest score first"),
+    read("ZREVRANK", -3, |c| zrank(c, Backward))
+        .null_array_from(4)
+        .doc(RANK, "Get a rank, highest score first"),
     read("ZRANDMEMBER", -2, zrandmember)
         .flat_pairs()
         .doc("key [count [WITHSCORES]]", "Get random members"),
@@ -227,7 +232,7 @@ impl AddOptions {
     }
 }
 
-fn zadd(command: &Command, increments: bool) -> Result<Reply> {
+pub(super) fn zadd(command: &Command, increments: bool) -> Result<Reply> {
     let mut how = AddOptions {
         increments,
         ..AddOptions::default()
@@ -249,7 +254,7 @@ fn zadd(command: &Command, increments: bool) -> Result<Reply> {
             count += usize::from(old.is_none() || how.counts_changes);
         }
     }
-    set.save()?;
+    set.save(if how.increments { "zincr" } else { "zadd" })?;
     Ok(if how.increments {
         new.into()
     } else {
@@ -260,7 +265,7 @@ fn zadd(command: &Command, increments: bool) -> Result<Reply> {
 fn zrem(command: &Command) -> Result<Reply> {
     let mut set = open(command)?;
     let removed = tally(command.rest(2), |member| set.remove(member))?;
-    set.save()?;
+    set.save("zrem")?;
     Ok(removed)
 }
 
@@ -274,16 +279,25 @@ fn zmscore(command: &Command) -> Result<Reply> {
 }
 
 fn zrank(command: &Command, direction: Direction) -> Result<Reply> {
+    let with_score = command.is(3, "WITHSCORE");
+    if command.words() > 3 + usize::from(with_score) {
+        return Err(command.wrong_arity());
+    }
     let (member, mut set) = (command.bytes(2)?, open(command)?);
     let Some(score) = set.score(member)? else {
         return Ok(Reply::Nil);
     };
     let rank = set.count_below(score, member)?;
-    Ok(Reply::count(if direction == Forward {
+    let rank = Reply::count(if direction == Forward {
         rank
     } else {
         set.len() - 1 - rank
-    }))
+    });
+    Ok(if with_score {
+        Reply::array([rank, score.into()])
+    } else {
+        rank
+    })
 }
 
 fn zrandmember(command: &Command) -> Result<Reply> {
@@ -309,7 +323,7 @@ fn take(mut set: SortedSet, end: Direction, count: usize) -> Result<Vec<Scored>>
     let ranks = end.first(count, set.len());
     let members = set.range(ranks.clone(), end)?;
     set.remove_range(ranks)?;
-    set.save()?;
+    set.save(if end == Forward { "zpopmin" } else { "zpopmax" })?;
     Ok(members)
 }
 

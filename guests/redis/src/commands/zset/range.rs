@@ -154,7 +154,7 @@ pub(super) fn get(command: &Command, fixed: Option<(By, Direction)>) -> Result<R
 
 pub(super) fn store(command: &Command) -> Result<Reply> {
     let (members, _) = query(command, 2, None, false)?;
-    SortedSet::store(command, command.bytes(1)?, &members)
+    SortedSet::store(command, command.bytes(1)?, &members, "zrangestore")
 }
 
 pub(super) fn count(command: &Command, by: By) -> Result<Reply> {
@@ -168,6 +168,6 @@ pub(super) fn remove(command: &Command, by: By) -> Result<Reply> {
     let (bounds, mut set) = (Bounds::parse(command, 2, by, Forward)?, open(command)?);
     let ranks = bounds.ranks(&mut set, Forward)?;
     set.remove_range(ranks.clone())?;
-    set.save()?;
+    set.save(&command.name().to_ascii_lowercase())?;
     Ok(Reply::count(ranks.len()))
 }

@@ -11,70 +11,82 @@ use guest_sdk::prelude::*;
 use crate::storage::{Collection, Direction, Entry, Target, Type};
 
 const SCORE_BYTES: usize = 8;
+/// Removing fewer members than this never rebuilds a set.
+const REBUILD_MIN: usize = 1000;
 const SIGN: u64 = 1 << 63;
 
-pub(super) struct Scored {
-    pub(super) member: Vec<u8>,
-    pub(super) score: f64,
+pub(in crate::commands) struct Scored {
+    pub(in crate::commands) member: Vec<u8>,
+    pub(in crate::commands) score: f64,
 }
 
 impl Scored {
-    pub(super) fn pair(self) -> [Reply; 2] {
+    pub(in crate::commands) fn pair(self) -> [Reply; 2] {
         [self.member.into(), self.score.into()]
     }
 }
 
-pub(super) struct SortedSet<'a>(pub(super) Collection<'a>);
+pub(in crate::commands) struct SortedSet<'a>(pub(in crate::commands) Collection<'a>);
 
 impl<'a> SortedSet<'a> {
-    pub(super) fn open(command: &'a Command, key: &'a [u8]) -> Result<Self> {
+    pub(in crate::commands) fn open(command: &'a Command, key: &'a [u8]) -> Result<Self> {
         Collection::open(command, key, Type::SortedSet).map(Self)
     }
 
     /// Overwrites `key` with a sorted set of `members`, which must be distinct. Replies with the
     /// member count.
-    pub(super) fn store(command: &Command, key: &[u8], members: &[Scored]) -> Result<Reply> {
-        let mut keys: Vec<_> = members.iter().map(|one| rank_key(one.score, &one.member)).collect();
-        keys.sort_unstable();
-        let mut set = Collection::replace(command, key, Type::SortedSet)?;
-        set.ranking().insert(0, keys.iter().map(|key| Entry { key, value: &[] }))?;
-        let parts = keys.iter().map(|key| key.split_at(SCORE_BYTES));
-        set.members().fill(parts.map(|(value, key)| Entry { key, value }))?;
-        set.save()?;
+    pub(in crate::commands) fn store(
+        command: &Command,
+        key: &[u8],
+        members: &[Scored],
+        event: &str,
+    ) -> Result<Reply> {
+        let mut set = SortedSet(Collection::replace(command, key, Type::SortedSet)?);
+        set.fill(members)?;
+        set.save(event)?;
         Ok(Reply::count(members.len()))
     }
 
-    pub(super) fn save(self) -> Result<()> {
-        self.0.save()
+    /// Adds distinct members to an empty set.
+    pub(in crate::commands) fn fill(&mut self, members: &[Scored]) -> Result<()> {
+        let mut keys: Vec<_> = members.iter().map(|one| rank_key(one.score, &one.member)).collect();
+        keys.sort_unstable();
+        self.0.index().insert(0, keys.iter().map(|key| Entry { key, value: &[] }))?;
+        let parts = keys.iter().map(|key| key.split_at(SCORE_BYTES));
+        self.0.members().fill(parts.map(|(value, key)| Entry { key, value }))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::commands) fn save(self, event: &str) -> Result<()> {
+        self.0.save(event)
+    }
+
+    pub(in crate::commands) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(super) fn score(&mut self, member: &[u8]) -> Result<Option<f64>> {
+    pub(in crate::commands) fn score(&mut self, member: &[u8]) -> Result<Option<f64>> {
         Ok(self.0.members().get(member)?.map(decode_score))
     }
 
     /// The number of members that sort before this score and name.
-    pub(super) fn count_below(&mut self, score: f64, member: &[u8]) -> Result<usize> {
-        self.0.ranking().rank(&rank_key(score, member))
+    pub(in crate::commands) fn count_below(&mut self, score: f64, member: &[u8]) -> Result<usize> {
+        self.0.index().rank(&rank_key(score, member))
     }
 
     /// How many members have this score or a lower one.
-    pub(super) fn count_up_to(&mut self, score: f64) -> Result<usize> {
-        self.0.ranking().rank(&(encode_score(score) + 1).to_be_bytes())
+    pub(in crate::commands) fn count_up_to(&mut self, score: f64) -> Result<usize> {
+        self.0.index().rank(&(encode_score(score) + 1).to_be_bytes())
     }
 
     /// The number of members that sort lexicographically before `member`. Assumes that the set's
     /// score order is also its lexicographic order.
-    pub(super) fn count_named_below(&mut self, member: &[u8]) -> Result<usize> {
+    pub(in crate::commands) fn count_named_below(&mut self, member: &[u8]) -> Result<usize> {
         // Redis documents that lexicographic ranges need equal scores, but they also work when the
         // scores increase in lexicographic order. A binary search by rank handles both cases.
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
-            if self.0.ranking().at(middle)?.key.get(SCORE_BYTES..) < Some(member) {
+            if self.0.index().at(middle)?.key.get(SCORE_BYTES..) < Some(member) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -83,44 +95,54 @@ impl<'a> SortedSet<'a> {
         Ok(low)
     }
 
-    pub(super) fn range(
+    pub(in crate::commands) fn range(
         &mut self,
         ranks: Range<usize>,
         direction: Direction,
     ) -> Result<Vec<Scored>> {
-        self.0.ranking().collect(ranks, direction, |entry| Scored {
+        self.0.index().collect(ranks, direction, |entry| Scored {
             member: entry.key.get(SCORE_BYTES..).unwrap_or_default().to_vec(),
             score: decode_score(entry.key),
         })
     }
 
     /// Sets a member's score. `old` is its current score, if any.
-    pub(super) fn put(&mut self, member: &[u8], old: Option<f64>, score: f64) -> Result<()> {
+    pub(in crate::commands) fn put(
+        &mut self,
+        member: &[u8],
+        old: Option<f64>,
+        score: f64,
+    ) -> Result<()> {
         if let Some(old) = old {
-            self.0.ranking().remove(Target::Key(&rank_key(old, member)))?;
+            self.0.index().remove(Target::Key(&rank_key(old, member)))?;
         }
         let key = &rank_key(score, member);
-        self.0.ranking().put(Target::Key(key), Entry { key, value: &[] })?;
+        self.0.index().put(Target::Key(key), Entry { key, value: &[] })?;
         self.0.members().put(member, &encode_score(score).to_be_bytes()).map(drop)
     }
 
     /// Removes `member`, and returns whether it existed.
-    pub(super) fn remove(&mut self, member: &[u8]) -> Result<bool> {
+    pub(in crate::commands) fn remove(&mut self, member: &[u8]) -> Result<bool> {
         let Some(score) = self.score(member)? else {
             return Ok(false);
         };
-        self.0.ranking().remove(Target::Key(&rank_key(score, member)))?;
+        self.0.index().remove(Target::Key(&rank_key(score, member)))?;
         self.0.members().remove(member)
     }
 
-    pub(super) fn remove_range(&mut self, ranks: Range<usize>) -> Result<()> {
-        if ranks.len() == self.len() {
-            return self.0.clear();
+    pub(in crate::commands) fn remove_range(&mut self, ranks: Range<usize>) -> Result<()> {
+        // Building a set costs about a third as much for each member as removing one.
+        let len = self.len();
+        if ranks.len() == len || ranks.len() > REBUILD_MIN && ranks.len() > len / 4 {
+            let mut kept = self.range(0..ranks.start, Direction::Forward)?;
+            kept.extend(self.range(ranks.end..len, Direction::Forward)?);
+            self.0.clear()?;
+            return self.fill(&kept);
         }
         for scored in self.range(ranks.clone(), Direction::Forward)? {
             self.0.members().remove(&scored.member)?;
         }
-        self.0.ranking().remove_range(ranks)
+        self.0.index().remove_range(ranks)
     }
 }
 
@@ -136,7 +158,7 @@ fn encode_score(score: f64) -> u64 {
 }
 
 /// Decodes the score at the start of `bytes`.
-pub(super) fn decode_score(bytes: &[u8]) -> f64 {
+pub(in crate::commands) fn decode_score(bytes: &[u8]) -> f64 {
     let bits = bytes.first_chunk().map_or(SIGN, |bytes| u64::from_be_bytes(*bytes));
     f64::from_bits(if bits & SIGN == 0 {
         !bits

@@ -2,7 +2,7 @@
 
 use super::{After, Call, integer};
 use crate::resp::catalog::Target;
-use crate::resp::session::{ClientInfo, Replies, Session, Subscriber};
+use crate::resp::session::{ClientInfo, NodeRequest, Replies, Session, Subscriber, Unblock};
 use crate::resp::{Protocol, write};
 
 pub(super) fn id(call: &mut Call<'_>) -> After {
@@ -156,6 +156,19 @@ fn after(victims: &[ClientInfo]) -> After {
     }
 }
 
+pub(super) fn unblock(call: &mut Call<'_>) -> After {
+    let how = match call.words.len() {
+        3 => Unblock::Timeout,
+        4 if call.is(3, "TIMEOUT") => Unblock::Timeout,
+        4 if call.is(3, "ERROR") => Unblock::Error,
+        _ => return call.err("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
+    };
+    match integer(call.word(2)) {
+        Some(id) => call.ask_node(NodeRequest::Unblock(id.cast_unsigned(), how)),
+        None => call.err("value is not an integer or out of range"),
+    }
+}
+
 pub(super) fn no_evict(call: &mut Call<'_>) -> After {
     match switch(call) {
         Some(on) => call.session.client.no_evict = on,
@@ -221,6 +234,8 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "    Set the client library's name or version.",
             "SETNAME <name>",
             "    Assign the name <name> to the current connection.",
+            "UNBLOCK <clientid> [TIMEOUT|ERROR]",
+            "    End the blocked command of a connection to this node.",
         ],
     )
 }
@@ -300,12 +315,13 @@ fn line(client: &ClientInfo, call: &Call<'_>) -> String {
     };
     let Subscriber {
         channels,
+        shard_channels,
         patterns,
         queued_bytes,
     } = subscriber.unwrap_or_default();
     format!(
-        "id={} addr={} laddr={} name={} age={} idle={} flags={} db=0 sub={channels} \
-         psub={patterns} ssub=0 multi=-1 omem={queued_bytes} events=r cmd={last} user={user} \
+        "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={channels} \
+         psub={patterns} ssub={shard_channels} multi=-1 omem={queued_bytes} events=r cmd={last} user={user} \
          redir=-1 resp={resp} lib-name={} lib-ver={}\n",
         client.id,
         client.addr,
@@ -314,6 +330,7 @@ fn line(client: &ClientInfo, call: &Call<'_>) -> String {
         seconds_since(client.created_ms),
         seconds_since(client.active_ms),
         if flags.is_empty() { "N" } else { &flags },
+        call.session.database_of(client.id),
         client.lib_name,
         client.lib_ver,
     )

@@ -89,7 +89,9 @@ pub(super) fn getkeys(call: &mut Call<'_>) -> After {
         Target::Guest(guest) => match call.facts.catalog.guest(guest) {
             Some((_, spec)) => (
                 spec.takes(words.len()),
-                spec.key_positions(words.len()).collect(),
+                (call.facts.catalog.syntax(guest))
+                    .key_positions(spec, words.len(), |at| words.get(at))
+                    .collect(),
             ),
             None => (false, Vec::new()),
         },

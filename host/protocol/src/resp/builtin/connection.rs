@@ -59,11 +59,23 @@ pub(super) fn cluster_mode(call: &mut Call<'_>) -> After {
 }
 
 pub(super) fn select(call: &mut Call<'_>) -> After {
-    match integer(call.word(1)) {
-        Some(0) => call.ok(),
-        Some(_) => call.err("DB index is out of range"),
-        None => call.err("value is not an integer or out of range"),
+    let Some(index) = integer(call.word(1)) else {
+        return call.err("value is not an integer or out of range");
+    };
+    match call.facts.catalog.database(index) {
+        Some(database) => call.session.database = database,
+        None => return call.err("DB index is out of range"),
     }
+    call.ok()
+}
+
+/// Every node accepts writes, and none is a replica in Redis's sense.
+pub(super) fn role(call: &mut Call<'_>) -> After {
+    call.reply(&Value::Array(vec![
+        "master".into(),
+        Value::Int(0),
+        Value::Array(Vec::new()),
+    ]))
 }
 
 pub(super) fn time(call: &mut Call<'_>) -> After {

@@ -2,13 +2,21 @@
 
 use super::{After, Call};
 use crate::resp::codec::Words;
-use crate::resp::facts::{CommandCounters, Counters, Details, Facts, KeyspaceDetails, ServiceKeys};
+use crate::resp::facts::{
+    CommandCounters, Counters, Details, Facts, KeyspaceDetails, ServerStats, ServiceKeys,
+};
 
 /// The Redis version whose commands and replies this module follows. Clients use it to detect
 /// features.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
-type Section = fn(&mut String, &Facts<'_>, &Counters, &Details);
+type Section = fn(&mut String, &Facts<'_>, &Counters, &Gathered);
+
+/// What the node has gathered before the command runs.
+struct Gathered {
+    details: Details,
+    server: ServerStats,
+}
 
 const SECTIONS: &[(&str, Section)] = &[
     ("Server", server),
@@ -40,6 +48,14 @@ pub fn info_needs(words: Words<'_>) -> InfoNeeds {
     }
 }
 
+/// Whether an INFO request shows any of the [`ServerStats`].
+#[doc(hidden)]
+pub fn needs_server_stats(words: Words<'_>) -> bool {
+    ["Memory", "Stats", "Commandstats", "Keyspace"]
+        .iter()
+        .any(|name| shows(words, name))
+}
+
 /// Whether an INFO request asks for the section with this name.
 fn shows(words: Words<'_>, name: &str) -> bool {
     let requested = words.skip(1);
@@ -56,7 +72,10 @@ fn shows(words: Words<'_>, name: &str) -> bool {
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> After {
-    let details = call.session.info_details.take().unwrap_or_default();
+    let gathered = Gathered {
+        details: *call.session.info_details.take().unwrap_or_default(),
+        server: *call.session.server_stats.take().unwrap_or_default(),
+    };
     let sections = SECTIONS.iter().filter(|(name, _)| shows(call.words, name));
     let sections: Vec<_> = sections.collect();
     let mut text = String::new();
@@ -67,7 +86,7 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {name}"));
-            section(&mut text, call.facts, &counters, &details);
+            section(&mut text, call.facts, &counters, &gathered);
         }
     }
     call.text(&text)
@@ -79,7 +98,7 @@ fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     text.push_str("\r\n");
 }
 
-fn server(text: &mut String, facts: &Facts<'_>, _: &Counters, _: &Details) {
+fn server(text: &mut String, facts: &Facts<'_>, _: &Counters, _: &Gathered) {
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("redis_mode:standalone"));
     line(text, format_args!("vnode_host_version:{}", facts.version));
@@ -100,7 +119,12 @@ fn server(text: &mut String, facts: &Facts<'_>, _: &Counters, _: &Details) {
     );
 }
 
-fn clients(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
+fn clients(
+    text: &mut String,
+    _: &Facts<'_>,
+    counters: &Counters,
+    Gathered { details, .. }: &Gathered,
+) {
     line(text, format_args!("connected_clients:{}", counters.clients));
     line(
         text,
@@ -109,20 +133,39 @@ fn clients(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Deta
     line(text, format_args!("maxclients:{}", counters.clients_max));
 }
 
-fn memory(text: &mut String, facts: &Facts<'_>, counters: &Counters, _: &Details) {
-    let (used, peak) = (counters.memory_bytes, counters.memory_peak_bytes);
+fn memory(
+    text: &mut String,
+    facts: &Facts<'_>,
+    counters: &Counters,
+    Gathered { server, .. }: &Gathered,
+) {
+    let settings = super::config::all(facts);
+    let setting = |name: &str| {
+        let found = settings.iter().find(|(known, _)| known == name);
+        found.map_or("", |(_, value)| value.as_str())
+    };
+    let max: u64 = setting("maxmemory").parse().unwrap_or(0);
+    let (resident, peak) = (counters.memory_bytes, counters.memory_peak_bytes);
+    // Tools compare `used_memory` with `maxmemory`, so it must be what that limit applies to.
+    let used = match super::config::of_guest(facts, "maxmemory") {
+        Some(_) => server.stored_bytes,
+        None => resident,
+    };
     line(text, format_args!("used_memory:{used}"));
     line(text, format_args!("used_memory_human:{}", human(used)));
-    line(text, format_args!("used_memory_rss:{used}"));
+    line(text, format_args!("used_memory_rss:{resident}"));
     line(text, format_args!("used_memory_peak:{peak}"));
     line(text, format_args!("used_memory_peak_human:{}", human(peak)));
-    let max = (facts.settings)()
-        .into_iter()
-        .find(|(name, _)| name == "maxmemory");
-    let max: u64 = max.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(0);
+    line(
+        text,
+        format_args!("used_memory_dataset:{}", server.stored_bytes),
+    );
     line(text, format_args!("maxmemory:{max}"));
     line(text, format_args!("maxmemory_human:{}", human(max)));
-    line(text, format_args!("maxmemory_policy:noeviction"));
+    line(
+        text,
+        format_args!("maxmemory_policy:{}", setting("maxmemory-policy")),
+    );
 }
 
 /// Formats a byte count like Redis' `_human` fields.
@@ -139,7 +182,12 @@ fn human(bytes: u64) -> String {
 
 /// Writes the Persistence section of INFO. The journal is reported as Redis's append-only file.
 /// Background saves and rewrites are never in progress, because the node has none.
-fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Details) {
+fn persistence(
+    text: &mut String,
+    facts: &Facts<'_>,
+    _: &Counters,
+    Gathered { details, .. }: &Gathered,
+) {
     let settings = (facts.settings)();
     let setting = |name: &str| {
         let found = settings.iter().find(|(known, _)| known == name);
@@ -170,7 +218,12 @@ fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Det
 
 /// Writes the Replication section of INFO. The role is always `master`, because every node accepts
 /// writes and no node is a replica in Redis's sense.
-fn replication(text: &mut String, _: &Facts<'_>, _: &Counters, details: &Details) {
+fn replication(
+    text: &mut String,
+    _: &Facts<'_>,
+    _: &Counters,
+    Gathered { details, .. }: &Gathered,
+) {
     for fixed in [
         "role:master",
         "connected_slaves:0",
@@ -194,32 +247,68 @@ fn replication(text: &mut String, _: &Facts<'_>, _: &Counters, details: &Details
     }
 }
 
-fn stats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
+fn stats(
+    text: &mut String,
+    _: &Facts<'_>,
+    counters: &Counters,
+    Gathered { server, .. }: &Gathered,
+) {
+    let since_reset = |of: fn(&Counters) -> u64| of(counters).saturating_sub(of(&server.baseline));
     let rows = [
-        ("total_connections_received", counters.connections_total),
-        ("total_commands_processed", counters.commands_total),
+        (
+            "total_connections_received",
+            since_reset(|all| all.connections_total),
+        ),
+        (
+            "total_commands_processed",
+            since_reset(|all| all.commands_total),
+        ),
         ("instantaneous_ops_per_sec", counters.commands_per_second),
-        ("total_net_input_bytes", counters.input_bytes_total),
-        ("total_net_output_bytes", counters.output_bytes_total),
-        ("rejected_connections", counters.connections_rejected_total),
-        ("total_error_replies", counters.errors_total),
+        (
+            "total_net_input_bytes",
+            since_reset(|all| all.input_bytes_total),
+        ),
+        (
+            "total_net_output_bytes",
+            since_reset(|all| all.output_bytes_total),
+        ),
+        (
+            "rejected_connections",
+            since_reset(|all| all.connections_rejected_total),
+        ),
+        ("total_error_replies", since_reset(|all| all.errors_total)),
+        ("expired_keys", server.expired),
+        ("evicted_keys", server.evicted),
+        ("keyspace_hits", server.hits),
+        ("keyspace_misses", server.misses),
     ];
     for (name, value) in rows {
         line(text, format_args!("{name}:{value}"));
     }
 }
 
-fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
-    for CommandCounters {
-        name,
-        calls,
-        usec,
-        rejected,
-        failed,
-    } in &counters.commands
-    {
-        let hundredths = (u128::from(*usec) * 100)
-            .checked_div(u128::from(*calls))
+fn commandstats(
+    text: &mut String,
+    _: &Facts<'_>,
+    counters: &Counters,
+    Gathered { server, .. }: &Gathered,
+) {
+    for now in &counters.commands {
+        let name = &now.name;
+        let before = server
+            .baseline
+            .commands
+            .iter()
+            .find(|one| one.name == *name);
+        let since_reset =
+            |of: fn(&CommandCounters) -> u64| of(now).saturating_sub(before.map_or(0, of));
+        let (calls, usec) = (since_reset(|one| one.calls), since_reset(|one| one.usec));
+        let (rejected, failed) = (
+            since_reset(|one| one.rejected),
+            since_reset(|one| one.failed),
+        );
+        let hundredths = (u128::from(usec) * 100)
+            .checked_div(u128::from(calls))
             .unwrap_or(0);
         let (whole, rest) = (hundredths / 100, hundredths % 100);
         line(
@@ -232,7 +321,12 @@ fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Detai
     }
 }
 
-fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
+fn cluster_section(
+    text: &mut String,
+    _: &Facts<'_>,
+    counters: &Counters,
+    Gathered { details, .. }: &Gathered,
+) {
     let cluster = &counters.cluster;
     line(
         text,
@@ -263,7 +357,7 @@ fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters, detail
     );
 }
 
-fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
+fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Gathered) {
     let sum = |count: fn(&_) -> u64| counters.guests.iter().map(count).sum::<u64>();
     line(text, format_args!("guests:{}", counters.guests.len()));
     line(
@@ -291,7 +385,12 @@ fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
 }
 
 /// Reports the total as Redis' `db0`, for tools that read it, and then each service separately.
-fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
+fn keyspace(
+    text: &mut String,
+    _: &Facts<'_>,
+    counters: &Counters,
+    Gathered { details, server }: &Gathered,
+) {
     let local = local_keyspace(counters);
     let KeyspaceDetails {
         services,
@@ -304,6 +403,12 @@ fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Det
         line(
             text,
             format_args!("db0:keys={sum},expires={expires},avg_ttl={avg_ttl_ms}"),
+        );
+    }
+    for (database, [keys, expires, avg_ttl_ms]) in &server.databases {
+        line(
+            text,
+            format_args!("db{database}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms}"),
         );
     }
     for service in services {

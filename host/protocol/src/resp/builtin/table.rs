@@ -1,6 +1,8 @@
 //! The table of built-in commands, used both by `dispatch` and by COMMAND.
 
-use super::{Builtin, Gate, NodeCommand, Run, client, command, config, connection, info, slowlog};
+use super::{
+    Builtin, Gate, NodeCommand, Run, client, command, config, connection, info, pubsub, slowlog,
+};
 
 const BASE: Builtin = Builtin {
     name: "",
@@ -55,12 +57,12 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "auth", arity: -2, syntax: "[username] password", summary: "Authenticate to the server", run: Run::Local(connection::auth), ..OPEN },
     Builtin { name: "quit", arity: -1, summary: "Close the connection", run: Run::Local(connection::quit), ..OPEN },
     Builtin { name: "reset", arity: 1, summary: "Reset the connection", run: Run::Local(connection::reset), ..OPEN },
-    Builtin { name: "select", arity: 2, syntax: "index", summary: "Select a database; only database 0 exists", run: Run::Local(connection::select), ..BASE },
+    Builtin { name: "select", arity: 2, syntax: "index", summary: "Select a database, in a service that has several", run: Run::Local(connection::select), ..BASE },
     Builtin { name: "client", arity: -2, summary: "Inspect and manage connections", subcommands: CLIENT, ..BASE },
     Builtin { name: "command", arity: -1, summary: "Get details about all commands", subcommands: COMMAND, run: Run::Local(command::all), ..SERVER },
     Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Local(info::info), ..SERVER },
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Local(connection::time), ..SERVER },
-    Builtin { name: "config", arity: -2, summary: "Inspect the node's settings", subcommands: CONFIG, ..SERVER },
+    Builtin { name: "config", arity: -2, summary: "Inspect and change settings", subcommands: CONFIG, ..SERVER },
     Builtin { name: "slowlog", arity: -2, summary: "Inspect the node's slow log", subcommands: SLOWLOG, ..SERVER },
     Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until this connection's writes are replicated, and return the number of replicas", run: Run::Local(connection::wait), ..BASE },
     Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Subscribe to the given channels", ..PUBSUB },
@@ -68,6 +70,11 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "unsubscribe", arity: -1, syntax: "[channel [channel ...]]", summary: "Unsubscribe from the given channels, or from all channels", ..PUBSUB },
     Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Unsubscribe from the given patterns, or from all patterns", ..PUBSUB },
     Builtin { name: "publish", arity: 3, syntax: "channel message", summary: "Send a message to the subscribers of all nodes", run: Run::Node(NodeCommand::Publish), ..PUBSUB },
+    Builtin { name: "ssubscribe", arity: -2, syntax: "shardchannel [shardchannel ...]", summary: "Subscribe to the given shard channels", ..PUBSUB },
+    Builtin { name: "sunsubscribe", arity: -1, syntax: "[shardchannel [shardchannel ...]]", summary: "Unsubscribe from the given shard channels, or from all", ..PUBSUB },
+    Builtin { name: "spublish", arity: 3, syntax: "shardchannel message", summary: "Like PUBLISH, for a shard channel", run: Run::Node(NodeCommand::Publish), ..PUBSUB },
+    Builtin { name: "pubsub", arity: -2, summary: "Inspect the subscriptions on all nodes", subcommands: CENSUS, run: Run::Subcommand, ..PUBSUB },
+    Builtin { name: "role", summary: "The node's role, which is always master", run: Run::Local(connection::role), ..SERVER },
     Builtin { name: "multi", arity: 1, summary: "Start a transaction in a strong service", run: Run::Local(connection::multi), ..TRANSACTIONS },
     Builtin { name: "exec", arity: 1, summary: "Run the queued commands atomically", run: Run::Local(connection::without_multi), ..TRANSACTIONS },
     Builtin { name: "discard", arity: 1, summary: "Drop the queued commands", run: Run::Local(connection::without_multi), ..TRANSACTIONS },
@@ -97,6 +104,7 @@ static CLIENT: &[Builtin] = &[
     Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Do nothing; the node never evicts connections", run: Run::Local(client::no_evict), ..BASE },
     Builtin { name: "client|no-touch", arity: 3, syntax: "<ON | OFF>", summary: "Has no effect, because keys have no LRU age", run: Run::Local(client::no_touch), ..BASE },
     Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Turn replies on or off for this connection, or skip the next reply", run: Run::Local(client::reply), ..BASE },
+    Builtin { name: "client|unblock", arity: -3, syntax: "client-id [TIMEOUT | ERROR]", summary: "End the blocked command of a connection to this node", run: Run::Local(client::unblock), ..BASE },
     Builtin { name: "client|help", arity: 2, summary: "Show the subcommands", run: Run::Local(client::help), ..BASE },
 ];
 
@@ -113,10 +121,20 @@ static COMMAND: &[Builtin] = &[
 #[rustfmt::skip]
 static CONFIG: &[Builtin] = &[
     Builtin { name: "config|get", arity: -3, syntax: "parameter [parameter ...]", summary: "The values of settings", run: Run::Local(config::get), ..SERVER },
-    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Not supported: settings are fixed when the node starts", run: Run::Local(config::refuse), ..SERVER },
-    Builtin { name: "config|resetstat", arity: 2, summary: "Not supported: counters cannot be reset", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Change the settings that a guest declares", run: Run::Local(config::set), ..SERVER },
+    Builtin { name: "config|resetstat", arity: 2, summary: "Reset the statistics that INFO shows on this node", run: Run::Local(config::reset_stats), ..SERVER },
     Builtin { name: "config|rewrite", arity: 2, summary: "Not supported: the node never writes its configuration file", run: Run::Local(config::refuse), ..SERVER },
     Builtin { name: "config|help", arity: 2, summary: "Show the subcommands", run: Run::Local(config::help), ..SERVER },
+];
+
+#[rustfmt::skip]
+static CENSUS: &[Builtin] = &[
+    Builtin { name: "pubsub|channels", arity: -2, syntax: "[pattern]", summary: "The channels that have subscribers", run: Run::Local(pubsub::channels::<false>), ..PUBSUB },
+    Builtin { name: "pubsub|numsub", arity: -2, syntax: "[channel [channel ...]]", summary: "The number of subscribers of each channel", run: Run::Local(pubsub::subscribers::<false>), ..PUBSUB },
+    Builtin { name: "pubsub|numpat", arity: 2, summary: "The number of distinct patterns", run: Run::Local(pubsub::patterns), ..PUBSUB },
+    Builtin { name: "pubsub|shardchannels", arity: -2, syntax: "[pattern]", summary: "The shard channels that have subscribers", run: Run::Local(pubsub::channels::<true>), ..PUBSUB },
+    Builtin { name: "pubsub|shardnumsub", arity: -2, syntax: "[shardchannel [shardchannel ...]]", summary: "The number of subscribers of each shard channel", run: Run::Local(pubsub::subscribers::<true>), ..PUBSUB },
+    Builtin { name: "pubsub|help", arity: 2, summary: "Show the subcommands", run: Run::Local(pubsub::help), ..PUBSUB },
 ];
 
 #[rustfmt::skip]

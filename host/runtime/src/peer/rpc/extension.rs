@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::NodeName;
 
 use super::{call_encoded, from_bytes, to_bytes};
-use crate::Runtime;
+use crate::pubsub::census::Question;
+use crate::replication::state::peers_up;
+use crate::{Runtime, join_all};
 
 /// The first byte of an extension request. No `Rpc` variant uses this value, so older hosts respond
 /// with an error.
@@ -23,6 +25,10 @@ pub enum Extension {
     Congested(Vec<Vec<u8>>),
     /// Tells the node that its live queries may have missed a change.
     MissedChanges,
+    /// Requests the node's [share](crate::keyspace::stats::Share) of the statistics in `INFO`.
+    ServerStats,
+    /// Asks for the node's [subscriptions](crate::pubsub::census::here).
+    Subscriptions(Question),
 }
 
 impl Extension {
@@ -44,6 +50,22 @@ impl Extension {
         within: Duration,
     ) -> Result<Option<T>, String> {
         call_encoded(runtime, node, self.encode(), within).await
+    }
+
+    /// Sends the RPC to all other members that are up, and returns the responses that arrive.
+    pub(crate) async fn call_peers<T: DeserializeOwned>(
+        &self,
+        runtime: &Runtime,
+        within: Duration,
+    ) -> Vec<T> {
+        let view = runtime.view();
+        let calls = peers_up(&view).map(|node| self.call(runtime, node, within));
+        join_all(calls.collect())
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 }
 

@@ -1,0 +1,192 @@
+//! Tests what clients expect of a Redis server beyond its data types: databases, settings, eviction,
+//! notifications and large values.
+
+use tests::resp::{Client, line};
+use tests::{Cluster, Starter, eventually};
+
+use super::{primary, run, serving, shown, single};
+use crate::strong::{SMALL, await_in_sync, retry};
+
+#[test]
+fn a_new_redis_service_is_single_unless_the_cluster_hashes_by_slots() {
+    for (flags, placement) in [(&[][..], "single"), (&["--hash", "slots"], "sharded")] {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        tests::bring_guest(&data, &tests::guest("redis"));
+        let node = Starter::new(&[&["--vnode", "redis"], flags].concat())
+            .data(&data)
+            .start();
+        assert_eq!(
+            node.json("/v1/services/redis")["placement"]
+                .as_str()
+                .unwrap_or("sharded"),
+            placement
+        );
+    }
+}
+
+#[test]
+fn databases_stay_apart_through_a_join_a_resize_and_a_failover() {
+    let big = vec![b'v'; 5_000_000];
+    for placement in ["single", "sharded"] {
+        let mut cluster = serving(Cluster::of_redis(2, placement, SMALL));
+        let client = &mut cluster.node(1).client();
+        let members = Vec::from_iter((0..5000).map(|nth| nth.to_string())).join(" ");
+        run(
+            client,
+            &format!(
+                "SET k zero; SELECT 1; SET k one; SELECT 15; SADD k {members}; SELECT 2; SET gone 1; FLUSHDB"
+            ),
+        );
+        assert_eq!(shown(client.call(&[&b"SET"[..], b"big", &big])), "OK");
+        cluster.add(&[]);
+        cluster.join(3);
+        cluster.commit();
+        await_in_sync(&cluster);
+        cluster.node(1).must(&["cluster", "resize", "32"]);
+        cluster.commit();
+        await_in_sync(&cluster);
+        let victim = primary(&cluster, "k");
+        cluster.kill(victim);
+        let survivor = cluster.node(victim % 3 + 1);
+        assert_eq!(shown(retry(survivor, "KEYS *")), "[k]");
+        let client = &mut survivor.client();
+        assert_eq!(run(client, "GET k"), "zero");
+        assert_eq!(run(client, "SELECT 1; GET k"), "one");
+        assert_eq!(run(client, "SELECT 2; KEYS *"), "[big]");
+        assert!(run(client, "GET big").as_bytes() == big);
+        assert_eq!(run(client, "SELECT 15; SCARD k"), "5000");
+        assert_eq!(run(client, "SELECT 16; FLUSHALL; SELECT 0; DBSIZE"), "0");
+    }
+}
+
+#[test]
+fn config_set_changes_the_service_or_fails() {
+    let cluster = single(2);
+    let client = &mut cluster.node(1).client();
+    assert_eq!(
+        run(client, "CONFIG GET maxmemory-policy"),
+        "[maxmemory-policy noeviction]"
+    );
+    assert_eq!(
+        run(
+            client,
+            "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lfu"
+        ),
+        "OK"
+    );
+    for refused in [
+        "maxmemory-policy sometimes",
+        "maxmemory lots",
+        "appendfsync no",
+        "save 1",
+    ] {
+        assert_eq!(run(client, &format!("CONFIG SET {refused}")), "ERR");
+    }
+    let other = &mut cluster.node(2).client();
+    eventually("the other node to have the settings", || {
+        (run(other, "CONFIG GET maxmemory") == "[maxmemory 104857600]").then_some(())
+    });
+    assert!(
+        other
+            .run("INFO memory")
+            .text()
+            .contains("maxmemory_policy:allkeys-lfu")
+    );
+}
+
+/// Writes values of 1 kB, and returns how many were refused.
+fn fill(client: &mut Client, prefix: &str, options: &str) -> usize {
+    let value = "v".repeat(1000);
+    let replies = (0..1500).map(|nth| {
+        run(
+            client,
+            &format!("GET hot; SET {prefix}{nth} {value}{options}"),
+        )
+    });
+    replies
+        .inspect(|reply| assert!(reply == "OK" || reply == "OOM", "{reply}"))
+        .filter(|reply| reply == "OOM")
+        .count()
+}
+
+#[test]
+fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    assert_eq!(run(client, "SET hot 1; CONFIG SET maxmemory 500kb"), "OK");
+    assert!((900..1200).contains(&fill(client, "a", "")));
+    assert_eq!(run(client, "DEL a0"), "1");
+
+    assert_eq!(
+        run(
+            client,
+            "FLUSHALL; SET kept 1; CONFIG SET maxmemory-policy volatile-ttl"
+        ),
+        "OK"
+    );
+    assert_eq!(fill(client, "b", " EX 1000"), 0);
+    assert_eq!(run(client, "EXISTS kept"), "1");
+
+    assert_eq!(
+        run(client, "SET hot 1; CONFIG SET maxmemory-policy allkeys-lru"),
+        "OK"
+    );
+    assert_eq!(fill(client, "c", ""), 0);
+    assert_eq!(run(client, "EXISTS hot c1499"), "2");
+    assert!((300..600).contains(&client.run("DBSIZE").int()));
+    assert!(!client.run("INFO stats").text().contains("evicted_keys:0\r"));
+}
+
+#[test]
+fn keyspace_notifications_and_sharded_messages_reach_another_node() {
+    let cluster = single(2);
+    let (writer, listener) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());
+    assert_eq!(run(writer, "CONFIG SET notify-keyspace-events EA"), "OK");
+    run(listener, "SSUBSCRIBE orders; PSUBSCRIBE __keyevent@1__:*");
+    eventually("the subscriptions", || {
+        (run(writer, "PUBSUB SHARDNUMSUB orders") == "[orders 1]"
+            && run(writer, "PUBSUB NUMPAT") == "1")
+            .then_some(())
+    });
+    assert_eq!(run(writer, "PUBSUB CHANNELS"), "[]");
+    run(writer, "PUBLISH orders unheard; SPUBLISH orders heard");
+    assert_eq!(shown(listener.reply()), "[smessage orders heard]");
+
+    run(
+        writer,
+        "SET other 1; SELECT 1; RPUSH l a; LPOP l; XADD s * a b; SET k v PX 50",
+    );
+    for (event, key) in [
+        ("rpush", "l"),
+        ("lpop", "l"),
+        ("del", "l"),
+        ("xadd", "s"),
+        ("set", "k"),
+        ("expire", "k"),
+        ("expired", "k"),
+    ] {
+        assert_eq!(
+            shown(listener.reply()),
+            format!("[pmessage __keyevent@1__:* __keyevent@1__:{event} {key}]")
+        );
+    }
+}
+
+#[test]
+fn a_blocking_command_ends_by_client_unblock_or_without_a_reply_when_its_client_leaves() {
+    let cluster = single(1);
+    let (blocked, other) = (&mut cluster.node(1).client(), &mut cluster.node(1).client());
+    let id = blocked.run("CLIENT ID").int();
+    blocked.send(&line("BLPOP none 0"));
+    eventually("the client to block", || {
+        (run(other, &format!("CLIENT UNBLOCK {id}")) == "1").then_some(())
+    });
+    assert_eq!(shown(blocked.reply()), "nil");
+    blocked.send(&line("BLPOP none 0"));
+    blocked
+        .stream()
+        .shutdown(std::net::Shutdown::Write)
+        .unwrap();
+    assert_eq!(blocked.try_reply(), None);
+}
