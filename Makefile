@@ -154,7 +154,7 @@ upgrade-test: nodes conformance-guests
 	@for version in 0.1.0 0.1.1; do tests/upgrade/released-host.sh $$version || exit; done
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
-# Django, Flask, Express, huey and Celery against the redis guest, while a node is killed, and
+# BullMQ, RQ, Celery, Django and others against the redis guest, while a node is killed, and
 # the cluster clients of redis-py and ioredis.
 libraries: nodes
 	@echo "== real libraries on the redis guest"

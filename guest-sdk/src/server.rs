@@ -48,10 +48,11 @@ use crate::service_bindings::exports::vnode::host::server as wit;
 use crate::store::defer_if_batched;
 use crate::{Result, Vnode};
 
-/// What a vnode declares in [`SERVER`](Vnode::SERVER). Three rules apply once it declares anything:
+/// What a vnode declares in [`SERVER`](Vnode::SERVER). Four rules apply once it declares anything:
 ///
 /// - A `read` or `write` that is called without keys runs as if the empty key were its key.
 /// - `WATCH` covers the row of its key, and no other row of the key's tag.
+/// - A command that fails with the code `OOM` discards its whole transaction.
 /// - With single placement, a coverage command may be part of a transaction. There
 ///   [`handle`](Vnode::handle) runs it, in one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

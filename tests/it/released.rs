@@ -163,6 +163,26 @@ fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
     let repeated = crate::strong::retry(&node, "VNODE.WITH ID order-1 -- store.INCR orders");
     assert_eq!(repeated.int(), 1);
     assert_services(&node);
+
+    // The redis guest of that release gives way to today's, which has no way back.
+    let upgrade = [
+        "guest",
+        "upgrade",
+        "redis",
+        "--service",
+        "store",
+        "--all-at-once",
+        "--wait",
+    ];
+    tests::bring_guest(&node.data, &tests::guest("redis"));
+    node.refuses(&upgrade, &["--force"]);
+    node.must(&[&upgrade[..], &["--force"]].concat());
+    assert_services(&node);
+    let client = &mut node.client();
+    assert_eq!(
+        crate::redis::run(client, "SELECT 1; store.XADD log 1 a b"),
+        "1-0"
+    );
 }
 
 #[test]

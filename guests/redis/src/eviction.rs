@@ -63,7 +63,7 @@ impl Policy {
     };
 
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let (is_volatile, order) = match text {
+        let (is_volatile, order) = match text.to_ascii_lowercase().as_str() {
             "noeviction" => return Ok(Self::NONE),
             "allkeys-lru" => (false, Order::Lru),
             "allkeys-lfu" => (false, Order::Lfu),

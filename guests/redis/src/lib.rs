@@ -21,9 +21,11 @@ mod settings;
 mod storage;
 mod table;
 
-use guest_sdk::Details;
+use std::ops::RangeInclusive;
+
 use guest_sdk::prelude::*;
 use guest_sdk::server::Server;
+use guest_sdk::{Details, Migrate};
 
 use crate::table::Handler;
 
@@ -34,11 +36,12 @@ const DATABASES: u8 = 16;
 #[derive(Default)]
 pub struct Redis;
 
-guest_sdk::export!(Redis);
+guest_sdk::export!(Redis, migration);
 
 impl Vnode for Redis {
     const NAME: &'static str = "redis";
     const CONSISTENCY: Consistency = Consistency::Strong;
+    const SCHEMA: RangeInclusive<u32> = 1..=2;
     const SERVER: Server = Server::NONE
         .single_placement()
         .large_limits()
@@ -81,5 +84,13 @@ impl Vnode for Redis {
 
     fn details(index: usize) -> Details {
         table::get(index).map_or(Details::NONE, |found| found.details)
+    }
+}
+
+/// Schema 2 only adds to schema 1. There is no way back, because a guest of schema 1 would ignore
+/// the deadlines of fields and could not read the new types.
+impl Migrate for Redis {
+    fn newer(_from: u32, _key: &[u8], value: &[u8]) -> Result<Vec<u8>, String> {
+        Ok(value.to_vec())
     }
 }

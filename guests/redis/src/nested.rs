@@ -42,7 +42,7 @@ pub(crate) fn require_single(feature: &str) -> Result<()> {
     match server::is_single()? {
         true => Ok(()),
         false => Err(format!(
-            "{feature} needs all keys in one place, but this service is sharded; deploy it with \
+            "{feature} needs all keys in one place, but this service is sharded; deploy a new one with \
              placement = \"single\""
         )
         .into()),
@@ -76,7 +76,7 @@ impl KeyGuard {
             Some(tag) if store::private_prefix(key).ok().as_ref() != Some(tag) => Err(Error::new(
                 "CROSSSLOT",
                 "the service is sharded, so every key needs the {tag} of the command's first key; \
-                 or deploy the service with placement = \"single\"",
+                 or deploy a new service with placement = \"single\"",
             )),
             _ => Ok(()),
         }

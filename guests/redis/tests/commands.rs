@@ -304,3 +304,19 @@ fn eval_keeps_a_bounded_number_of_scripts_but_all_that_were_loaded() {
         "0 1"
     );
 }
+
+#[test]
+fn the_collector_frees_no_string_that_a_script_uses_again() {
+    let script = "local words = {} for i = 1, 40 do words[i] = ARGV[1] .. i end \
+                  return table.concat(words, '', 39) .. cjson.decode(cjson.encode(words))[7]";
+    let mut redis = TestVnode::<Redis>::new();
+    for round in 0..3000 {
+        let word = format!("w{}.", round % 7);
+        let reply = redis.call(["EVAL", script, "0", &word]).unwrap();
+        assert_eq!(
+            shown(&reply),
+            format!("{word}39{word}40{word}7"),
+            "round {round}"
+        );
+    }
+}

@@ -64,6 +64,9 @@ pub struct Import {
     /// The service that receives the keys [default: the service named in the file, or redis]
     #[arg(long, value_name = "NAME", value_parser = super::service_args::name)]
     service: Option<String>,
+    /// The database that receives the keys of a Redis server
+    #[arg(long, value_name = "DB", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..16))]
+    into_db: u8,
     /// Overwrite keys that exist in the service. Without this flag, an import from Redis skips
     /// existing keys, and an import from a file requires an empty service
     #[arg(long)]
@@ -128,7 +131,7 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
 
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     let Services { services, .. } = client.fetch("/v1/services")?;
-    let deploy = "deploy a Redis service with `host service deploy redis --placement single`, or select an \
+    let deploy = "deploy a Redis service with `host service deploy redis`, or select an \
          existing service with --service";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));

@@ -101,7 +101,7 @@ impl<'a> Job<'a> {
         }
         let mut items = Vec::new();
         let prepared = match self.steps {
-            Some(steps) => transaction::prepare(instance, steps, budget, &mut items).map(Ok)?,
+            Some(steps) => transaction::prepare(instance, steps, budget, &mut items)?,
             None => {
                 instance.state().roll_back();
                 instance.run(&self.command, budget, &mut items)?

@@ -12,7 +12,9 @@ use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_wasm::random::seed;
-use vnode_wasm::{Budget, GuestError, Instance, Refusal, Scope, TypedCommand, VnodeState};
+use vnode_wasm::{
+    Budget, GuestError, Instance, Prepared, Refusal, Scope, TypedCommand, VnodeState,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::failure::Failure;
@@ -121,7 +123,7 @@ pub(crate) fn prepare(
     steps: &[Step],
     budget: Duration,
     out: &mut Vec<u8>,
-) -> Result<(), GuestError> {
+) -> Result<Prepared<()>, GuestError> {
     let budget = Budget::new(budget);
     let max = instance.state().limits().reply_bytes_max;
     instance.state().roll_back();
@@ -139,6 +141,12 @@ pub(crate) fn prepare(
                 return Err(GuestError::TooBig(why));
             }
             if let Err((code, message)) = prepared {
+                // Otherwise a full server would apply only the half of a move that removes data.
+                if code == "OOM" && instance.state().is_server() {
+                    instance.state().roll_back();
+                    let why = format!("Transaction discarded because of: {code} {message}");
+                    return Ok(Err(("EXECABORT".into(), why)));
+                }
                 instance.state().roll_back_to_savepoint();
                 out.truncate(start);
                 write::error(out, &code, &message);
@@ -146,7 +154,7 @@ pub(crate) fn prepare(
             }
         }
     }
-    Ok(())
+    Ok(Ok(()))
 }
 
 /// The reply to a transaction whose watched keys have changed.

@@ -336,6 +336,9 @@ impl Instance {
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
         self.begin(command, budget);
+        if let Some(refusal) = self.store.data().refuse_database() {
+            return Ok(Err(refusal));
+        }
         if let Some(workflows) = &mut self.workflows
             && workflow::serves(self.store.data().guest().manifest(), command.name)
         {
@@ -373,6 +376,9 @@ impl Instance {
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.state().roll_back();
         self.begin(command, budget);
+        if let Some(refusal) = self.store.data().refuse_database() {
+            return Ok(Err(refusal));
+        }
         if workflow::serves(self.store.data().guest().manifest(), command.name) {
             return Workflows::list((self.store.data_mut(), command), cursor);
         }

@@ -67,13 +67,6 @@ fn random_commands_get_the_same_replies_as_from_redis() {
                 result = result.and_then(|()| pair.check_contents());
             }
             if let Err(difference) = result {
-                if std::env::var("GO_ON").is_ok() {
-                    eprintln!("DIFF {seed} {difference}");
-                    for c in ["DISCARD", "FLUSHALL"] {
-                        drop(pair.check(&[c.into()]));
-                    }
-                    continue;
-                } //TEMP
                 let commands: Vec<_> = commands.iter().map(|words| show(words)).collect();
                 let commands = commands.join("\n");
                 panic!(

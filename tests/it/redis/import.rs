@@ -225,7 +225,11 @@ fn import_lists_skipped_keys_and_overwrites_only_with_replace() {
     let items = (0..1500).map(|n| n.to_string()).chain([huge]);
     fill(&mut from, "RPUSH", "late", items);
     run(&mut from, "SELECT 3; SET elsewhere 1");
-    let cluster = single(1);
+    let cluster = super::serving(tests::Cluster::of_redis(
+        1,
+        "single",
+        &["--value-bytes-max", "1MiB"],
+    ));
     let (node, url) = (cluster.node(1), source.url());
     let mut to = node.client();
     run(&mut to, "RPUSH taken old");
@@ -257,6 +261,8 @@ fn import_lists_skipped_keys_and_overwrites_only_with_replace() {
     node.must(&["service", "deploy", "redis", "--as", "other"]);
     import(node, &format!("{url}/3"), &["--service", "other"], 0);
     assert_eq!(run(&mut to, "OTHER.KEYS *"), "[elsewhere]");
+    import(node, &format!("{url}/3"), &["--into-db", "3"], 0);
+    assert_eq!(run(&mut to, "SELECT 3; KEYS *"), "[elsewhere]");
 }
 
 #[test]

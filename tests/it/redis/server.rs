@@ -116,6 +116,10 @@ fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
     let client = &mut cluster.node(1).client();
     assert_eq!(run(client, "SET hot 1; CONFIG SET maxmemory 500kb"), "OK");
     assert!((900..1200).contains(&fill(client, "a", "")));
+    assert_eq!(
+        run(client, "MULTI; DEL a0; RPUSH moved a0; EXEC"),
+        "EXECABORT"
+    );
     assert_eq!(run(client, "DEL a0"), "1");
 
     assert_eq!(
@@ -135,6 +139,14 @@ fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
     assert_eq!(fill(client, "c", ""), 0);
     assert_eq!(run(client, "EXISTS hot c1499"), "2");
     assert!((300..600).contains(&client.run("DBSIZE").int()));
+    let list = format!("RPUSH list{}", " 0123456789".repeat(60_000));
+    run(
+        client,
+        &format!("FLUSHALL; CONFIG SET maxmemory-policy noeviction; {list}; SELECT 1; FLUSHALL"),
+    );
+    eventually("the list's pages to be freed", || {
+        (run(client, "SET k v") == "OK").then_some(())
+    });
     assert!(!client.run("INFO stats").text().contains("evicted_keys:0\r"));
 }
 

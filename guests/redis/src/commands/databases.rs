@@ -12,7 +12,7 @@ use crate::options::Options;
 use crate::random::Random;
 use crate::storage::Head;
 use crate::table::{Definition, paged, write};
-use crate::{DATABASES, glob, nested, number};
+use crate::{DATABASES, glob, nested, number, settings};
 
 pub(super) const COMMANDS: &[Definition] = &[
     paged(coverage("KEYS").arity(2).concat(), keys).doc("pattern", "List the keys that match"),
@@ -133,10 +133,23 @@ fn flush(command: &Command, cursor: Option<&[u8]>, every_database: bool) -> Resu
     let mut options = Options::new(command, 1);
     options.choice(&[("ASYNC", ()), ("SYNC", ())]);
     options.finish()?;
-    Ok(Page::new(
-        [Reply::ok()],
-        Head::clear(cursor, every_database)?,
-    ))
+    if settings::current().maxmemory == 0 {
+        return Ok(Page::new(
+            [Reply::ok()],
+            Head::clear(cursor, every_database)?,
+        ));
+    }
+    // Under a limit, the pages of collections must not wait for their timers. A page of rows ends at
+    // the same place in every database.
+    let (own, mut next) = (server::database()?, None);
+    for database in (0..DATABASES).filter(|database| every_database || *database == own) {
+        next = within(database, || {
+            let scan = store::scan(cursor, KEYS_PER_PAGE, Projection::Keys)?;
+            scan.rows.iter().try_for_each(|row| Head::delete(command, &row.key).map(drop))?;
+            Ok(scan.next)
+        })?;
+    }
+    Ok(Page::new([Reply::ok()], next))
 }
 
 fn move_key(command: &Command) -> Result<Reply> {

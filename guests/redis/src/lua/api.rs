@@ -65,6 +65,8 @@ pub(super) fn raise(lua: &mut LuaState, error: &Error) -> LuaError {
 }
 
 fn call(lua: &mut LuaState, returns_error: bool) -> LuaResult<u32> {
+    // A loop that only calls commands reaches none of the interpreter's own points of collection.
+    lua.gc_check()?;
     let words = lua.arguments().iter().map(|word| match word {
         Val::Num(number) => Some(Cow::Owned(number::general(*number, 17).into_bytes())),
         _ => lua.bytes(*word).map(Cow::Borrowed),

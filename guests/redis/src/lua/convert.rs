@@ -16,6 +16,7 @@ const DEPTH_MAX: usize = 30;
 /// them, because its writes are kept.
 const RESERVED_CODES: &[&str] = &[
     "ASK",
+    "BUSY",
     "CLUSTERDOWN",
     "LOADING",
     "MASTERDOWN",

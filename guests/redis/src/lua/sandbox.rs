@@ -26,6 +26,7 @@ const REMOVED: &[&str] = &[
 ];
 
 const REPLACED: Functions = &[
+    ("collectgarbage", collectgarbage),
     ("loadstring", loadstring),
     ("pcall", pcall),
     ("rawset", |lua| writable(lua).and_then(base::lua_rawset)),
@@ -47,6 +48,9 @@ pub(super) struct Uncaught {
 impl Sandbox {
     pub(super) fn new() -> LuaResult<Self> {
         let mut lua = LuaState::new();
+        // Collect in one step. Between steps, the interpreter can hand out an interned string that
+        // it is about to free.
+        lua.gc.gc_state.gc_stepmul = 0;
         stdlib::open_libs_selective(
             &mut lua,
             StdLib::BASE | StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::COROUTINE,
@@ -190,6 +194,14 @@ fn writable(lua: &mut LuaState) -> LuaResult<&mut LuaState> {
         return Err(lua.fail(READ_ONLY));
     }
     Ok(lua)
+}
+
+/// The collector's settings are shared by all scripts, so none can change them.
+fn collectgarbage(lua: &mut LuaState) -> LuaResult<u32> {
+    match lua.opt_string(1)?.as_deref() {
+        None | Some(b"collect" | b"count") => base::lua_collectgarbage(lua),
+        _ => lua.give(&[Val::Num(0.0)]),
+    }
 }
 
 fn loadstring(lua: &mut LuaState) -> LuaResult<u32> {

@@ -80,7 +80,9 @@ impl Session {
     ) -> Result<Reply> {
         sandbox.lua.rng_state = self.context.seed;
         RUNNING.set(Some(self));
+        let writes = storage::writes();
         let result = nested::within_script(command, || sandbox.call(call));
+        let has_written = storage::writes() != writes;
         let protocol = match RUNNING.take() {
             Some(Self {
                 fatal: Some(error), ..
@@ -99,7 +101,11 @@ impl Session {
                 text.extend(
                     place.map(|Place(chunk, line)| format!(" script: {name}, on {chunk}:{line}.")),
                 );
-                Reply::Error(convert::to_error(&text))
+                match convert::to_error(&text) {
+                    // The host must see this one, to discard a transaction.
+                    error if error.code() == "OOM" && !has_written => return Err(error),
+                    error => Reply::Error(error),
+                }
             }
         })
     }

@@ -1,7 +1,7 @@
 //! Creates and reads Lua values from Rust.
 //!
-//! The collector only runs while Lua code does, so a function that calls no Lua code may hold values
-//! without anchoring them.
+//! Nothing here runs the collector, so a function that calls no Lua code may hold values without
+//! anchoring them.
 
 use std::borrow::Cow;
 

@@ -78,6 +78,8 @@ pub struct ServerFacts {
     pub databases: u8,
     /// The settings that `CONFIG` reads and changes, with their values.
     pub settings: Vec<(String, String)>,
+    /// The size limit of a value in the service that has those settings.
+    pub value_bytes_max: Option<usize>,
 }
 
 /// A guest command paired with one of the names by which clients can call it.

@@ -101,7 +101,10 @@ pub enum Denied {
     Key(BTreeSet<String>),
     /// The channel or pattern is outside the grant's channel prefixes, or outside its key prefixes
     /// if the grant has no channel prefixes.
-    #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
+    #[error(
+        "is limited to channels that start with one of {0:?}; see `host user set --channel`, \
+         where '' allows all, as scripts need"
+    )]
     Channel(BTreeSet<String>),
 }
 

@@ -323,6 +323,7 @@ impl Task {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());
         }
+        let silent = silent || self.connection.state.borrow().dead;
         match reply {
             _ if wants_trace => {
                 self.answer(Reply::Whole(traced(&reply.into_bytes(), &steps)), silent)

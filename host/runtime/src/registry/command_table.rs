@@ -189,6 +189,20 @@ impl CommandTable {
         Offer::syntax(self.offers.get(target.service), target)
     }
 
+    /// How each version that may run a command declares it.
+    #[inline]
+    pub(crate) fn declarations(
+        &self,
+        target: GuestCommand,
+    ) -> impl Iterator<Item = (&CommandSpec, &Syntax)> {
+        let versions = self
+            .offers
+            .get(target.service)
+            .into_iter()
+            .flat_map(Offer::versions);
+        versions.filter_map(move |one| one.command(number(target)).zip(one.syntax(number(target))))
+    }
+
     /// The keys that decide where a command runs.
     #[inline]
     pub(crate) fn keys<'a>(
@@ -320,6 +334,8 @@ fn server_facts(
     let facts = ServerFacts {
         databases: databases.unwrap_or(0),
         settings: settings.collect(),
+        value_bytes_max: configured
+            .map(|(_, offer, _)| offer.guest_version.guest.limits().value_bytes_max),
     };
     (configured.map(|(service, ..)| service), facts)
 }

@@ -43,35 +43,37 @@ pub(crate) fn check_guest<'a>(
     (count, word): (usize, impl Fn(usize) -> Option<&'a [u8]> + Copy),
 ) -> Result<(), Forbidden> {
     let authorize = |role, resource| runtime.access.authorize(caller, role, resource);
-    let Some((service, spec)) = runtime.service_at(target.service).zip(table.spec(target)) else {
+    let Some((service, _)) = runtime.service_at(target.service).zip(table.spec(target)) else {
         return authorize(Role::Admin, Resource::Cluster);
     };
-    let role = if spec.writes() {
-        Role::Write
-    } else {
-        Role::Read
-    };
-    let whole = Resource::Service(service.name());
-    let syntax = table.syntax(target);
-    if syntax.runs_code() && spec.writes() {
-        authorize(role, Resource::Pattern(b"*"))?;
-    }
-    if caller.grant().prefixes.is_empty()
-        || spec.covers()
-        || syntax.has_unlisted_keys((1..count).filter_map(word))
-    {
-        return authorize(role, whole);
-    }
-    let positions = syntax.key_positions(spec, count, word);
-    let mut keys = positions.map(|at| word(at).unwrap_or_default()).peekable();
-    match keys.peek() {
-        Some(_) => keys.try_for_each(|key| {
-            runtime
-                .access
-                .authorize(caller, role, Resource::Key(service.name(), key))
-        }),
-        None => authorize(role, whole),
-    }
+    // During a rollout either version may run the command, so both must allow it.
+    table.declarations(target).try_for_each(|(spec, syntax)| {
+        let role = if spec.writes() {
+            Role::Write
+        } else {
+            Role::Read
+        };
+        let whole = Resource::Service(service.name());
+        if syntax.runs_code() && spec.writes() {
+            authorize(role, Resource::Pattern(b"*"))?;
+        }
+        if caller.grant().prefixes.is_empty()
+            || spec.covers()
+            || syntax.has_unlisted_keys((1..count).filter_map(word))
+        {
+            return authorize(role, whole);
+        }
+        let positions = syntax.key_positions(spec, count, word);
+        let mut keys = positions.map(|at| word(at).unwrap_or_default()).peekable();
+        match keys.peek() {
+            Some(_) => keys.try_for_each(|key| {
+                runtime
+                    .access
+                    .authorize(caller, role, Resource::Key(service.name(), key))
+            }),
+            None => authorize(role, whole),
+        }
+    })
 }
 
 /// Refuses a call from a procedure or a workflow of `own` to `other`, if the cluster has users and

@@ -27,8 +27,16 @@ const REQUEST_BYTES: usize = 1024 * 1024;
 const UNCHANGED: &str = "nothing was imported; correct or remove that line";
 
 pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyhow::Result<Exit> {
-    if !args.node.is_empty() {
-        return Err(Failure::usage("--node applies only to a Redis URL, not to a file").into());
+    if !args.node.is_empty() || args.into_db != 0 {
+        let option = if args.node.is_empty() {
+            "--into-db"
+        } else {
+            "--node"
+        };
+        return Err(Failure::usage(format!(
+            "{option} applies only to a Redis URL, not to a file"
+        ))
+        .into());
     }
     let header = match Lines::open(path)?.next()? {
         Some(Line::Header(header)) => Some(header),

@@ -137,7 +137,7 @@ impl Limits {
     /// value in one command.
     pub(super) const WORDS_MIN: usize = HEAD_WORDS + 4;
 
-    /// Parses the name and value pairs in the reply to `CONFIG GET limits.*`.
+    /// Parses the name and value pairs in the reply to `CONFIG GET *`.
     pub(super) fn parse(settings: &[Vec<u8>]) -> Option<Self> {
         let number = |wanted: &str| {
             let mut pairs = settings.as_chunks::<2>().0.iter();
@@ -147,7 +147,7 @@ impl Limits {
         };
         Some(Self {
             key_bytes: number("limits.key_bytes_max")?,
-            value_bytes: number("limits.value_bytes_max")?,
+            value_bytes: number("proto-max-bulk-len").or(number("limits.value_bytes_max"))?,
             words: number("limits.args_max")?,
         })
     }

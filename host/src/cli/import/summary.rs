@@ -234,7 +234,7 @@ impl fmt::Display for Summary {
         for (database, count) in &self.other_databases {
             let why = format!(
                 "stored in database {database}, which was not selected (append /{database} to the \
-                 URL to import it)"
+                 URL and pass --into-db {database} to import it)"
             );
             writeln!(f, "skipped {}: {why}", keys(*count))?;
         }

@@ -42,6 +42,7 @@ pub(super) struct Target {
     /// value.
     pub(super) run_id: String,
     service: String,
+    database: u8,
     members: Vec<String>,
     /// The nodes' RESP addresses. The import currently connects to the first address.
     addresses: Vec<SocketAddr>,
@@ -85,6 +86,7 @@ impl Target {
         let mut target = Self {
             run_id: format!("import-{:x}-{:x}", now.as_nanos(), std::process::id()),
             service: args.service().to_owned(),
+            database: args.into_db,
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
             tls: trust::resp_tls(client)?,
@@ -135,6 +137,9 @@ impl Target {
         if let Some(login) = &self.login {
             connection.query(login)?;
         }
+        if self.database != 0 {
+            connection.query(cmd("SELECT").arg(self.database))?;
+        }
         let info: Vec<u8> = redis::from_redis_value(connection.query(cmd("INFO").arg("server"))?)?;
         Ok((connection, Info::parse(&info)))
     }
@@ -165,7 +170,7 @@ impl Target {
     }
 
     pub(super) fn limits(&mut self) -> Result<Limits, Failure> {
-        let reply = self.must(cmd("CONFIG").arg("GET").arg("limits.*").take())?;
+        let reply = self.must(cmd("CONFIG").arg("GET").arg("*").take())?;
         let limits = wire::strings(reply).and_then(|settings| Limits::parse(&settings));
         let least = Limits::WORDS_MIN;
         limits

@@ -61,9 +61,25 @@ impl VnodeState {
         }
     }
 
+    #[inline]
+    fn has_database(&self, database: u8) -> bool {
+        database == 0
+            || self
+                .guest()
+                .server()
+                .is_some_and(|server| database < server.databases)
+    }
+
+    /// The refusal of a command in a database that the guest lacks. The router cannot rule that out
+    /// while a rollout or its guard runs two versions.
+    #[inline]
+    pub(crate) fn refuse_database(&self) -> Option<(String, String)> {
+        let why = "not run: the guest version that serves this key lacks the selected database";
+        (!self.has_database(self.databases.current)).then(|| ("ERR".into(), why.into()))
+    }
+
     pub(crate) fn switch_database(&mut self, database: u8) -> Result<(), Refusal> {
-        let count = self.guest().server().map_or(1, |server| server.databases);
-        if database >= count {
+        if !self.has_database(database) {
             return Err(super::EffectError::Invalid("DB index is out of range".into()).into());
         }
         self.databases.current = database;

@@ -19,9 +19,16 @@ const REDIS: &[(&str, &str)] = &[
 /// Every setting with its value: the node's, a server guest's, and the fixed ones.
 pub(super) fn all(facts: &Facts<'_>) -> Vec<(String, String)> {
     let (server, mut settings) = (facts.catalog.server(), (facts.settings)());
-    // A guest's setting hides the node's of the same name only once it is in effect.
+    // A guest's setting hides the node's of the same name.
     settings.retain(|(name, _)| of_guest(facts, name).is_none());
     let databases = ("databases".to_owned(), server.databases.max(1).to_string());
+    let bulk = server
+        .value_bytes_max
+        .map(|bytes| ("proto-max-bulk-len".into(), bytes.to_string()));
+    let clients = settings
+        .iter()
+        .find(|(name, _)| name == "limits.connections_max");
+    let clients = clients.map(|(_, value)| ("maxclients".into(), value.clone()));
     let fixed = REDIS
         .iter()
         .map(|&(name, value)| (name.into(), value.into()));
@@ -30,6 +37,8 @@ pub(super) fn all(facts: &Facts<'_>) -> Vec<(String, String)> {
         .iter()
         .cloned()
         .chain([databases])
+        .chain(bulk)
+        .chain(clients)
         .chain(fixed)
     {
         if !settings.iter().any(|(known, _)| *known == setting.0) {
