@@ -1,7 +1,7 @@
 //! Keeps the stored bytes below `maxmemory` by deleting keys.
 //!
-//! Like Redis, it approximates each policy by sampling. Reads store nothing, so the times and counts
-//! of accesses are a cache in the instance's memory, and start empty after a restart.
+//! Like Redis, it approximates each policy by sampling. Reads store nothing, so the times and
+//! counts of accesses are a cache in the instance's memory, and start empty after a restart.
 
 mod usage;
 
@@ -19,12 +19,13 @@ use crate::{DATABASES, nested, settings, table};
 /// The commands that Redis refuses when it is out of memory.
 #[rustfmt::skip]
 const GROWING: &[&str] = &[
-    "SET", "SETNX", "SETEX", "PSETEX", "GETSET", "MSET", "MSETNX", "APPEND", "SETRANGE", "INCR", "DECR",
-    "INCRBY", "DECRBY", "INCRBYFLOAT", "COPY", "SORT", "RESTORE", "HSET", "HMSET", "HSETNX", "HSETEX",
-    "HINCRBY", "HINCRBYFLOAT", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LMOVE", "RPOPLPUSH", "BLMOVE",
-    "BRPOPLPUSH", "LSET", "LINSERT", "SADD", "SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE", "ZADD",
-    "ZINCRBY", "ZRANGESTORE", "ZUNIONSTORE", "ZINTERSTORE", "ZDIFFSTORE", "XADD", "XSETID", "SETBIT",
-    "BITFIELD", "BITOP", "PFADD", "PFMERGE", "GEOADD", "GEORADIUS", "GEORADIUSBYMEMBER", "GEOSEARCHSTORE",
+    "SET", "SETNX", "SETEX", "PSETEX", "GETSET", "MSET", "MSETNX", "APPEND", "SETRANGE", "INCR",
+    "DECR", "INCRBY", "DECRBY", "INCRBYFLOAT", "COPY", "SORT", "RESTORE", "HSET", "HMSET", "HSETNX",
+    "HSETEX", "HINCRBY", "HINCRBYFLOAT", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LMOVE", "RPOPLPUSH",
+    "BLMOVE", "BRPOPLPUSH", "LSET", "LINSERT", "SADD", "SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE",
+    "ZADD", "ZINCRBY", "ZRANGESTORE", "ZUNIONSTORE", "ZINTERSTORE", "ZDIFFSTORE", "XADD", "XSETID",
+    "SETBIT", "BITFIELD", "BITOP", "PFADD", "PFMERGE", "GEOADD", "GEORADIUS", "GEORADIUSBYMEMBER",
+    "GEOSEARCHSTORE",
 ];
 /// The commands that look at a key without counting as a use of it.
 const OBSERVING: &[&str] = &[
@@ -74,7 +75,8 @@ impl Policy {
             "volatile-ttl" => (true, Order::Ttl),
             _ => {
                 return Err(
-                    "must be noeviction, volatile-ttl, or allkeys- or volatile- with lru, lfu or random",
+                    "must be noeviction, volatile-ttl, or allkeys- or volatile- with lru, \
+                     lfu or random",
                 );
             }
         };
@@ -99,8 +101,8 @@ struct Evictor {
     cursors: [Option<Vec<u8>>; DATABASES as usize],
     /// The next victims, the first one last.
     pool: Vec<Candidate>,
-    /// The stored bytes when keys were last evicted, and the size of those keys. Commands that share
-    /// a commit all see the same stored bytes, and must not each evict the whole excess.
+    /// The stored bytes when keys were last evicted, and the size of those keys. Commands that
+    /// share a commit all see the same stored bytes, and must not each evict the whole excess.
     credit: (u64, u64),
 }
 

@@ -1,7 +1,8 @@
 //! Redis's data types in one keyspace, as a strong service.
 //!
 //! `commands` has one module per data type, each with its table of commands. `table` joins those
-//! tables, `storage` maps values to rows, and `lua` runs scripts. The README explains the storage design.
+//! tables, `storage` maps values to rows, and `lua` runs scripts. The README explains the storage
+//! design.
 
 mod commands;
 mod eviction;

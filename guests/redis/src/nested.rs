@@ -1,5 +1,5 @@
-//! What differs for a command that a script has called, and the rules for keys that the host has not
-//! seen among a command's arguments.
+//! What differs for a command that a script has called, and the rules for keys that the host has
+//! not seen among a command's arguments.
 
 use std::cell::RefCell;
 
@@ -42,8 +42,8 @@ pub(crate) fn require_single(feature: &str) -> Result<()> {
     match server::is_single()? {
         true => Ok(()),
         false => Err(format!(
-            "{feature} needs all keys in one place, but this service is sharded; deploy a new one with \
-             placement = \"single\""
+            "{feature} needs all keys in one place, but this service is sharded; deploy a new \
+             one with placement = \"single\""
         )
         .into()),
     }
@@ -75,8 +75,8 @@ impl KeyGuard {
         match &self.tag {
             Some(tag) if store::private_prefix(key).ok().as_ref() != Some(tag) => Err(Error::new(
                 "CROSSSLOT",
-                "the service is sharded, so every key needs the {tag} of the command's first key; \
-                 or deploy a new service with placement = \"single\"",
+                "the service is sharded, so every key needs the {tag} of the command's first key; or \
+                 deploy a new service with placement = \"single\"",
             )),
             _ => Ok(()),
         }

@@ -71,8 +71,8 @@ fn publish(name: &str, key: &[u8]) -> Result<()> {
     ] {
         if is_on(class) {
             let channel = [format!("__key{kind}@{database}__:").as_bytes(), subject].concat();
-            // A notification arrives at most once. A slow subscriber or a key that is too long for a
-            // channel must not fail the write.
+            // A notification arrives at most once. A slow subscriber or a key that is too long for
+            // a channel must not fail the write.
             drop(effects::publish(channel, message));
         }
     }

@@ -140,7 +140,8 @@ impl Definition {
     }
 }
 
-/// Runs a coverage command to its end, or a scan for one step, and joins the pages as the host does.
+/// Runs a coverage command to its end, or a scan for one step, and joins the pages as the host
+/// does.
 fn all_pages(command: &Command, aggregate: Aggregate, run: CoverageFn) -> Result<Reply> {
     // A client's cursor is a position on the ring without its last 16 bits, which are zero.
     const CURSOR_SHIFT: u32 = 16;

@@ -81,9 +81,9 @@ pub struct ServiceSettings {
     /// strong converts its rows and cannot be undone; commands wait during the conversion
     #[arg(long, value_name = "MODE", value_parser = ["causal", "strong"])]
     consistency: Option<String>,
-    /// How a new strong service spreads its keys [default: sharded]. With single, all keys are in
-    /// one replicated range, so one command can change any keys atomically. The placement cannot be
-    /// changed later
+    /// How a new strong service spreads its keys [default: sharded, unless the guest prefers
+    /// single]. With single, all keys are in one replicated range, so one command can change any
+    /// keys atomically. The placement cannot be changed later
     #[arg(long, value_parser = ["sharded", "single"])]
     placement: Option<String>,
     /// Set a key of the guest's configuration; repeatable

@@ -69,7 +69,8 @@ fn npm_install(manifest: &Path, folder: &Path) {
     }
 }
 
-/// Runs `count` BullMQ jobs through a server, and returns their rate. BullMQ is installed in `folder`.
+/// Runs `count` BullMQ jobs through a server, and returns their rate. BullMQ is installed in
+/// `folder`.
 pub(crate) fn bullmq_jobs(folder: &Path, server: SocketAddr, count: u64) -> f64 {
     let sources = tests::root().join("host/benches/bullmq");
     npm_install(&sources.join("package.json"), folder);

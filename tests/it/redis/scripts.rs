@@ -6,7 +6,8 @@ use tests::{Cluster, Node, eventually};
 use super::{primary, run, serving, sharded, shown, single};
 use crate::strong::{SMALL, retry};
 
-const LIBRARY: &str = "#!lua name=shop\nredis.register_function('sell', function(k) return redis.call('INCR', k[1]) end)";
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('sell', function(k) return \
+ redis.call('INCR', k[1]) end)";
 
 #[test]
 fn scripts_functions_and_pending_entries_survive_a_failover_and_a_restart() {

@@ -1,5 +1,5 @@
-//! Tests what clients expect of a Redis server beyond its data types: databases, settings, eviction,
-//! notifications and large values.
+//! Tests what clients expect of a Redis server beyond its data types: databases, settings,
+//! eviction, notifications and large values.
 
 use tests::resp::{Client, line};
 use tests::{Cluster, Starter, eventually};
@@ -35,7 +35,8 @@ fn databases_stay_apart_through_a_join_a_resize_and_a_failover() {
         run(
             client,
             &format!(
-                "SET k zero; SELECT 1; SET k one; SELECT 15; SADD k {members}; SELECT 2; SET gone 1; FLUSHDB"
+                "SET k zero; SELECT 1; SET k one; SELECT 15; SADD k {members}; SELECT 2; SET \
+                 gone 1; FLUSHDB"
             ),
         );
         assert_eq!(shown(client.call(&[&b"SET"[..], b"big", &big])), "OK");
@@ -144,9 +145,7 @@ fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
         client,
         &format!("FLUSHALL; CONFIG SET maxmemory-policy noeviction; {list}; SELECT 1; FLUSHALL"),
     );
-    eventually("the list's pages to be freed", || {
-        (run(client, "SET k v") == "OK").then_some(())
-    });
+    assert_eq!(run(client, "SET k v"), "OK");
     assert!(!client.run("INFO stats").text().contains("evicted_keys:0\r"));
 }
 

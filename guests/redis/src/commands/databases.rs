@@ -10,7 +10,7 @@ use super::scan::Filter;
 use crate::notify::{self, Class};
 use crate::options::Options;
 use crate::random::Random;
-use crate::storage::Head;
+use crate::storage::{Head, reclaim};
 use crate::table::{Definition, paged, write};
 use crate::{DATABASES, glob, nested, number, settings};
 
@@ -40,6 +40,8 @@ pub(super) const COMMANDS: &[Definition] = &[
 pub(super) const SAME_OBJECT: &str = "source and destination objects are the same";
 const OUT_OF_RANGE: &str = "DB index is out of range";
 const KEYS_PER_PAGE: u32 = 1000;
+/// How much one page of a flush frees itself. Timers free the rest.
+const FREED_BYTES_MAX: u64 = 16 << 20;
 /// How many pages of rows one SCAN reads to find its count of keys.
 const SCAN_STEPS_MAX: usize = 64;
 /// The number of keys that RANDOMKEY reads from a ring range before it picks one of them.
@@ -119,8 +121,8 @@ fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let chosen = Random::new(command).below(scan.rows.len());
     let key = scan.rows.into_iter().nth(chosen).map(|row| row.key);
     let next = scan.next.filter(|_| key.is_none());
-    // Only the range that the host visits last replies nil if it has no key. Other empty ranges reply
-    // with nothing, so the client gets nil only if every range is empty.
+    // Only the range that the host visits last replies nil if it has no key. Other empty ranges
+    // reply with nothing, so the client gets nil only if every range is empty.
     if key.is_none() && next.is_none() && (command.context().partition == 0 || server::is_single()?)
     {
         return Ok(Page::last([Reply::Nil]));
@@ -139,13 +141,18 @@ fn flush(command: &Command, cursor: Option<&[u8]>, every_database: bool) -> Resu
             Head::clear(cursor, every_database)?,
         ));
     }
-    // Under a limit, the pages of collections must not wait for their timers. A page of rows ends at
-    // the same place in every database.
-    let (own, mut next) = (server::database()?, None);
+    // Under a limit, writes would be refused until the timers have freed the pages of collections.
+    // A page of rows ends at the same place in every database.
+    let (own, mut next, mut freed) = (server::database()?, None, 0);
     for database in (0..DATABASES).filter(|database| every_database || *database == own) {
         next = within(database, || {
             let scan = store::scan(cursor, KEYS_PER_PAGE, Projection::Keys)?;
-            scan.rows.iter().try_for_each(|row| Head::delete(command, &row.key).map(drop))?;
+            for row in &scan.rows {
+                if freed < FREED_BYTES_MAX {
+                    freed += reclaim::erase_pages(&row.key)?;
+                }
+                Head::detach(&row.key)?;
+            }
             Ok(scan.next)
         })?;
     }

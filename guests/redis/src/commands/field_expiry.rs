@@ -17,23 +17,26 @@ const FIELDS: &str = "key FIELDS numfields field [field ...]";
 
 pub(super) const COMMANDS: &[Definition] = &[
     write("HEXPIRE", -6, |c| expire(c, Seconds)).doc(EXPIRE, "Set the seconds that fields live"),
-    write("HPEXPIRE", -6, |c| expire(c, Milliseconds)).doc(EXPIRE, "Set the milliseconds that fields live"),
+    write("HPEXPIRE", -6, |c| expire(c, Milliseconds))
+        .doc(EXPIRE, "Set the milliseconds that fields live"),
     write("HEXPIREAT", -6, |c| expire(c, UnixSeconds)).doc(EXPIRE, "Set deadlines in seconds"),
-    write("HPEXPIREAT", -6, |c| expire(c, UnixMilliseconds)).doc(EXPIRE, "Set deadlines in milliseconds"),
+    write("HPEXPIREAT", -6, |c| expire(c, UnixMilliseconds))
+        .doc(EXPIRE, "Set deadlines in milliseconds"),
     read("HTTL", -5, |c| report(c, Seconds)).doc(FIELDS, "Get the seconds left"),
     read("HPTTL", -5, |c| report(c, Milliseconds)).doc(FIELDS, "Get the milliseconds left"),
     read("HEXPIRETIME", -5, |c| report(c, UnixSeconds)).doc(FIELDS, "Get the deadlines in seconds"),
-    read("HPEXPIRETIME", -5, |c| report(c, UnixMilliseconds)).doc(FIELDS, "Get the deadlines in milliseconds"),
+    read("HPEXPIRETIME", -5, |c| report(c, UnixMilliseconds))
+        .doc(FIELDS, "Get the deadlines in milliseconds"),
     write("HPERSIST", -5, persist).doc(FIELDS, "Remove the deadlines"),
     write("HGETDEL", -5, getdel).doc(FIELDS, "Get fields and delete them"),
     write("HGETEX", -5, getex).doc(
-        "key [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | PERSIST] \
-         FIELDS numfields field [field ...]",
+        "key [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | \
+         PERSIST] FIELDS numfields field [field ...]",
         "Get fields and change their deadlines",
     ),
     write("HSETEX", -6, setex).doc(
-        "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | \
-         KEEPTTL] FIELDS numfields field value [field value ...]",
+        "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT \
+         unix-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
         "Set fields and their deadlines",
     ),
 ];

@@ -27,7 +27,8 @@ pub(super) const COMMANDS: &[Definition] = &[
         .keys(1, 2, 1)
         .doc("source destination [DB database] [REPLACE]", "Copy a value"),
     write("SORT", -2, sort::run).unlisted_keys_with(&["BY", "GET", "STORE"]).doc(
-        "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]",
+        "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] \
+         [ALPHA] [STORE destination]",
         "Sort a list, set or sorted set",
     ),
     read("SORT_RO", -2, sort::run).unlisted_keys_with(&["BY", "GET"]).doc(

@@ -50,8 +50,8 @@ pub(crate) const GROUPS: &[(&str, &[Definition])] = &[
 /// The commands that a script may not call: those that run scripts, and those of timers.
 #[rustfmt::skip]
 pub(crate) const NOT_IN_SCRIPTS: &[&str] = &[
-    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "FCALL", "FCALL_RO", "FUNCTION", "RECLAIM",
-    "PURGE", "EVICT",
+    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "FCALL", "FCALL_RO", "FUNCTION",
+    "RECLAIM", "PURGE", "EVICT",
 ];
 
 /// The commands that leave their short names to other services. Release 0.1.1 did so, and a service
@@ -59,13 +59,13 @@ pub(crate) const NOT_IN_SCRIPTS: &[&str] = &[
 #[rustfmt::skip]
 pub(crate) const YIELDING: &[&str] = &[
     "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "FCALL", "FCALL_RO", "FUNCTION", "XACK",
-    "XADD", "XAUTOCLAIM", "XCLAIM", "XDEL", "XGROUP", "XINFO", "XLEN", "XPENDING", "XRANGE", "XREAD",
-    "XREADGROUP", "XREVRANGE", "XSETID", "XTRIM", "GEOADD", "GEODIST", "GEOHASH", "GEOPOS",
+    "XADD", "XAUTOCLAIM", "XCLAIM", "XDEL", "XGROUP", "XINFO", "XLEN", "XPENDING", "XRANGE",
+    "XREAD", "XREADGROUP", "XREVRANGE", "XSETID", "XTRIM", "GEOADD", "GEODIST", "GEOHASH", "GEOPOS",
     "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO", "GEOSEARCH",
     "GEOSEARCHSTORE", "BITCOUNT", "BITFIELD", "BITFIELD_RO", "BITOP", "BITPOS", "GETBIT", "SETBIT",
     "PFADD", "PFCOUNT", "PFMERGE", "DUMP", "RESTORE", "MIGRATE", "MOVE", "SWAPDB", "OBJECT",
-    "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME",
-    "HPERSIST", "HGETDEL", "HGETEX", "HSETEX", "PURGE", "EVICT",
+    "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HTTL", "HPTTL", "HEXPIRETIME",
+    "HPEXPIRETIME", "HPERSIST", "HGETDEL", "HGETEX", "HSETEX", "PURGE", "EVICT",
 ];
 
 /// Converts a boolean to the integer reply 1 or 0, as Redis does even in RESP3.

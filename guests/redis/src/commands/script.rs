@@ -19,14 +19,23 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("EVAL", -3, eval).found_by(CALL).doc(BY_SOURCE, "Run a Lua script"),
     read("EVAL_RO", -3, eval).found_by(CALL).doc(BY_SOURCE, "Run a Lua script that only reads"),
     write("EVALSHA", -3, evalsha).found_by(CALL).doc(BY_DIGEST, "Run a stored script"),
-    read("EVALSHA_RO", -3, evalsha).found_by(CALL).doc(BY_DIGEST, "Run a stored script that only reads"),
-    paged(coverage_write("SCRIPT").arity(-2).all_ok(), |c, _| Ok(Page::last([script(c)?])))
-        .doc("LOAD script; EXISTS sha1 [sha1 ...]; FLUSH [ASYNC | SYNC]; KILL", "Manage the stored scripts"),
+    read("EVALSHA_RO", -3, evalsha)
+        .found_by(CALL)
+        .doc(BY_DIGEST, "Run a stored script that only reads"),
+    paged(coverage_write("SCRIPT").arity(-2).all_ok(), |c, _| {
+        Ok(Page::last([script(c)?]))
+    })
+    .doc(
+        "LOAD script; EXISTS sha1 [sha1 ...]; FLUSH [ASYNC | SYNC]; KILL",
+        "Manage the stored scripts",
+    ),
     write("FCALL", -3, function::fcall).found_by(CALL).doc(BY_NAME, "Call a function"),
-    read("FCALL_RO", -3, function::fcall).found_by(CALL).doc(BY_NAME, "Call a function that only reads"),
+    read("FCALL_RO", -3, function::fcall)
+        .found_by(CALL)
+        .doc(BY_NAME, "Call a function that only reads"),
     write("FUNCTION", -2, function::run).found_by(Details::NONE.runs_code()).doc(
-        "LOAD [REPLACE] code; LIST [LIBRARYNAME pattern] [WITHCODE]; DELETE library; FLUSH [ASYNC | SYNC]; \
-         DUMP; RESTORE payload [FLUSH | APPEND | REPLACE]; STATS; KILL",
+        "LOAD [REPLACE] code; LIST [LIBRARYNAME pattern] [WITHCODE]; DELETE library; FLUSH \
+         [ASYNC | SYNC]; DUMP; RESTORE payload [FLUSH | APPEND | REPLACE]; STATS; KILL",
         "Manage the libraries of functions",
     ),
 ];

@@ -1,5 +1,5 @@
-//! When and how often keys were used, in a table of fixed size. Keys that share a slot look more used
-//! than they are.
+//! When and how often keys were used, in a table of fixed size. Keys that share a slot look more
+//! used than they are.
 
 use guest_sdk::{Result, server};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -91,7 +91,8 @@ pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
     {
         true => Ok(()),
         false => Err(
-            "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long",
+            "Library names can only contain letters, numbers, or underscores(_) and must \
+             be at least one character long",
         ),
     }
 }

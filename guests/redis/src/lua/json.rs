@@ -68,7 +68,8 @@ fn put_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// A table whose keys are all positive integers is an array. Any other, even an empty one, is an object.
+/// A table whose keys are all positive integers is an array. Any other, even an empty one, is an
+/// object.
 fn put_table(lua: &LuaState, table: TableRef, depth: usize, out: &mut Vec<u8>) -> LuaResult<()> {
     let pairs = lua.pairs(table)?;
     let len = pairs.iter().try_fold(0, |len, (key, _)| Some(values::index(*key)?.max(len)));

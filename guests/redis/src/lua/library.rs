@@ -111,7 +111,8 @@ fn parse(lua: &mut LuaState) -> Result<Function, &'static str> {
         }
         _ => {
             return Err(
-                "flags argument to redis.register_function must be a table representing function flags",
+                "flags argument to redis.register_function must be a table representing \
+                 function flags",
             );
         }
     };

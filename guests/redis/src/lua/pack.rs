@@ -1,4 +1,5 @@
-//! The `struct` library: converts between values and binary records, with the sizes of 64-bit Linux.
+//! The `struct` library: converts between values and binary records, with the sizes of 64-bit
+//! Linux.
 
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, Val};

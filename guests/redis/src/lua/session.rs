@@ -69,8 +69,8 @@ impl Session {
         })
     }
 
-    /// Calls the first of `call` with the others as arguments. An error of the script is a reply, so
-    /// that its writes are kept.
+    /// Calls the first of `call` with the others as arguments. An error of the script is a reply,
+    /// so that its writes are kept.
     pub(super) fn run(
         self,
         command: &Command,

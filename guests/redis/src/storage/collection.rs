@@ -199,8 +199,8 @@ impl<'a> Collection<'a> {
         self.roots.iter().all(|root| root.count == 0)
     }
 
-    /// Writes the changes, and returns whether there were any. The row at the collection's own key is
-    /// rewritten on every change, because WATCH and blocking commands observe that row. An empty
+    /// Writes the changes, and returns whether there were any. The row at the collection's own key
+    /// is rewritten on every change, because WATCH and blocking commands observe that row. An empty
     /// collection is deleted.
     fn store(mut self) -> Result<bool> {
         if !self.roots.iter().any(|root| root.is_dirty) && !self.pages.is_dirty() {

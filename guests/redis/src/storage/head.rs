@@ -19,8 +19,8 @@ thread_local! {
     static WRITES: Cell<u32> = const { Cell::new(0) };
 }
 
-/// A number that changes whenever a command begins to write. A script compares it to find out whether
-/// a command that failed has left part of its work behind.
+/// A number that changes whenever a command begins to write. A script compares it to find out
+/// whether a command that failed has left part of its work behind.
 pub(crate) fn writes() -> u32 {
     WRITES.get()
 }
@@ -204,7 +204,8 @@ impl Head {
         guest_sdk::server::clear(cursor, every_database)
     }
 
-    /// Removes the value's main row from `key`, so that it can be [attached](Self::attach) elsewhere.
+    /// Removes the value's main row from `key`, so that it can be [attached](Self::attach)
+    /// elsewhere.
     pub(crate) fn detach(key: &[u8]) -> Result<()> {
         begin_write();
         store::delete(key).map(drop)

@@ -17,8 +17,8 @@ const CHECK_AFTER_MS_MIN: u64 = 5_000;
 const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
 const PAGES_PER_STEP: u32 = 256;
 const ERASED_PAGES_MAX: u32 = 10_000;
-/// Starts an owner row in a database other than 0. Release 0.1.1 cannot decode such a row, so after a
-/// rollback it leaves those pages alone.
+/// Starts an owner row in a database other than 0. Release 0.1.1 cannot decode such a row, so after
+/// a rollback it leaves those pages alone.
 const IN_DATABASE: &[u8] = &[0xff; 11];
 /// What the host stores for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: usize = 40;
@@ -127,6 +127,13 @@ pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<
 
 /// Deletes `key`, and returns roughly how many stored bytes that frees.
 pub(crate) fn erase(command: &Command, key: &[u8]) -> Result<u64> {
+    let bytes = erase_pages(key)?;
+    Head::delete(command, key).map(|_| bytes)
+}
+
+/// Deletes the first pages of `key`, which the caller must delete too. Returns roughly how many
+/// stored bytes both free.
+pub(crate) fn erase_pages(key: &[u8]) -> Result<u64> {
     let row = store::get(key)?.unwrap_or_default();
     let mut bytes = (key.len() + row.len() + ROW_OVERHEAD_BYTES) as u64;
     if let Some(prefix) = Head::decode(row).as_ref().and_then(Head::prefix) {
@@ -137,7 +144,6 @@ pub(crate) fn erase(command: &Command, key: &[u8]) -> Result<u64> {
             store::delete(page.key)?;
         }
     }
-    Head::delete(command, key)?;
     Ok(bytes)
 }
 

@@ -83,8 +83,8 @@ impl<'a> Text<'a> {
         self.len
     }
 
-    /// Calls `visit` with the offset and the bytes of each stored part of `range`, in order. All other
-    /// bytes are zero.
+    /// Calls `visit` with the offset and the bytes of each stored part of `range`, in order. All
+    /// other bytes are zero.
     pub(crate) fn parts(
         &mut self,
         range: Range<usize>,

@@ -9,7 +9,9 @@ const LIBRARY: &str = "#!lua name=shop
 local function stock(keys) return redis.call('GET', keys[1]) end
 redis.register_function{function_name = 'stock', callback = stock, flags = {'no-writes'}}";
 const OTHER_LIBRARY: &str = "#!lua name=till
-redis.register_function('sell', function(keys, args) return redis.call('DECRBY', keys[1], args[1]) end)";
+redis.register_function('sell', function(keys, args)
+  return redis.call('DECRBY', keys[1], args[1])
+end)";
 
 /// Calls `run` with a connection to each server, in each protocol.
 fn with_both(run: impl Fn(&mut Connection, &mut Connection)) {

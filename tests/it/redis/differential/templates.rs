@@ -119,7 +119,8 @@ pub(super) const KEYED: &[&str] = &[
     "GEOADD $places [NX|XX] [CH] {$degrees $degrees $member}",
     "GEOPOS|GEOHASH $places {$member}",
     "GEODIST $places $member $member [$unit]",
-    "GEORADIUS|GEORADIUS_RO $places $degrees $degrees $length $unit [WITHDIST] [WITHHASH] [WITHCOORD]",
+    "GEORADIUS|GEORADIUS_RO $places $degrees $degrees $length $unit [WITHDIST] \
+     [WITHHASH] [WITHCOORD]",
     "GEORADIUSBYMEMBER $places $member $length $unit [ASC|DESC] [COUNT 2|3 ANY] [WITHDIST]",
     "GEORADIUS $places $degrees $degrees $length $unit STORE $places [COUNT 3 ANY]",
     "GEOSEARCH $places FROMLONLAT $degrees $degrees BYBOX $length $length $unit [WITHDIST]",

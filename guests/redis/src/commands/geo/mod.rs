@@ -16,30 +16,46 @@ const MEMBERS: &str = "key [member ...]";
 const STORES: &[&str] = &["STORE", "STOREDIST"];
 
 pub(super) const COMMANDS: &[Definition] = &[
-    write("GEOADD", -5, geoadd).doc("key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]", "Add positions"),
+    write("GEOADD", -5, geoadd).doc(
+        "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
+        "Add positions",
+    ),
     read("GEOPOS", -2, |c| describe(c, coordinates)).doc(MEMBERS, "Get the positions of members"),
-    read("GEOHASH", -2, |c| describe(c, |point| point.geohash().into())).doc(MEMBERS, "Get the geohashes of members"),
-    read("GEODIST", -4, geodist).doc("key member1 member2 [M | KM | FT | MI]", "Get the distance between two members"),
+    read("GEOHASH", -2, |c| {
+        describe(c, |point| point.geohash().into())
+    })
+    .doc(MEMBERS, "Get the geohashes of members"),
+    read("GEODIST", -4, geodist).doc(
+        "key member1 member2 [M | KM | FT | MI]",
+        "Get the distance between two members",
+    ),
     read("GEOSEARCH", -7, search::search).doc(
-        "key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | \
-         BYBOX width height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+        "key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX \
+         width height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] \
+         [WITHHASH]",
         "Find the members within a circle or a box",
     ),
     write("GEOSEARCHSTORE", -8, search::search_and_store).keys(1, 2, 1).doc(
-        "destination source FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | \
-         BYBOX width height unit [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+        "destination source FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS \
+         radius unit | BYBOX width height unit [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         "Store the members within a circle or a box",
     ),
     write("GEORADIUS", -6, search::around_point).unlisted_keys_with(STORES).doc(
         "key longitude latitude radius unit [option ...] [STORE key | STOREDIST key]",
         "Find the members around a position",
     ),
-    read("GEORADIUS_RO", -6, search::around_point).doc("key longitude latitude radius unit [option ...]", "Like GEORADIUS, without STORE"),
+    read("GEORADIUS_RO", -6, search::around_point).doc(
+        "key longitude latitude radius unit [option ...]",
+        "Like GEORADIUS, without STORE",
+    ),
     write("GEORADIUSBYMEMBER", -5, search::around_member).unlisted_keys_with(STORES).doc(
         "key member radius unit [option ...] [STORE key | STOREDIST key]",
         "Find the members around a member",
     ),
-    read("GEORADIUSBYMEMBER_RO", -5, search::around_member).doc("key member radius unit [option ...]", "Like GEORADIUSBYMEMBER, without STORE"),
+    read("GEORADIUSBYMEMBER_RO", -5, search::around_member).doc(
+        "key member radius unit [option ...]",
+        "Like GEORADIUSBYMEMBER, without STORE",
+    ),
 ];
 
 fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point> {

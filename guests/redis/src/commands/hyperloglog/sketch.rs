@@ -1,5 +1,5 @@
-//! The registers of a HyperLogLog. The hash, the string format and the estimator are those of Redis,
-//! so that values move between the two with GET and SET and give the same count.
+//! The registers of a HyperLogLog. The hash, the string format and the estimator are those of
+//! Redis, so that values move between the two with GET and SET and give the same count.
 
 use guest_sdk::prelude::*;
 
@@ -125,7 +125,8 @@ impl Sketch {
         (HEADER_BYTES + out.len() <= SPARSE_BYTES_MAX).then_some(out)
     }
 
-    /// Otmar Ertl's estimator, from "New cardinality estimation algorithms for HyperLogLog sketches".
+    /// Otmar Ertl's estimator, from "New cardinality estimation algorithms for HyperLogLog
+    /// sketches".
     pub(super) fn estimate(&self) -> u64 {
         let mut histogram = [0_u32; 64];
         for register in &self.registers {

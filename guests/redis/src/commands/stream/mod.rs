@@ -22,30 +22,49 @@ use crate::table::{Definition, read, write};
 
 pub(super) const COMMANDS: &[Definition] = &[
     write("XADD", -5, add::xadd).doc(
-        "key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]",
+        "key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field \
+         value [field value ...]",
         "Append an entry",
     ),
-    write("XTRIM", -4, add::xtrim).doc("key MAXLEN | MINID [= | ~] threshold [LIMIT count]", "Remove the oldest entries"),
+    write("XTRIM", -4, add::xtrim).doc(
+        "key MAXLEN | MINID [= | ~] threshold [LIMIT count]",
+        "Remove the oldest entries",
+    ),
     write("XDEL", -3, xdel).doc("key id [id ...]", "Remove entries"),
     read("XLEN", 2, |c| Ok(Reply::count(open(c)?.len()))).doc("key", "Count the entries"),
-    read("XRANGE", -4, |c| range(c, Forward)).null_array().doc("key start end [COUNT count]", "Get the entries between two IDs"),
-    read("XREVRANGE", -4, |c| range(c, Backward)).null_array().doc("key end start [COUNT count]", "Get the entries between two IDs, newest first"),
-    read("XREAD", -4, read::run).found_by(Details::NONE.keys_after("STREAMS", 1)).map_as_pairs().null_array().doc(
-        "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
-        "Get the entries after an ID, or wait for one",
+    read("XRANGE", -4, |c| range(c, Forward)).null_array().doc(
+        "key start end [COUNT count]",
+        "Get the entries between two IDs",
     ),
-    write("XREADGROUP", -7, read::run).found_by(Details::NONE.keys_after("STREAMS", 4)).map_as_pairs().null_array().doc(
-        "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]",
-        "Take a group's next entries, or wait for one",
+    read("XREVRANGE", -4, |c| range(c, Backward)).null_array().doc(
+        "key end start [COUNT count]",
+        "Get the entries between two IDs, newest first",
     ),
+    read("XREAD", -4, read::run)
+        .found_by(Details::NONE.keys_after("STREAMS", 1))
+        .map_as_pairs()
+        .null_array()
+        .doc(
+            "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
+            "Get the entries after an ID, or wait for one",
+        ),
+    write("XREADGROUP", -7, read::run)
+        .found_by(Details::NONE.keys_after("STREAMS", 4))
+        .map_as_pairs()
+        .null_array()
+        .doc(
+            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key \
+         ...] id [id ...]",
+            "Take a group's next entries, or wait for one",
+        ),
     write("XACK", -4, claim::xack).doc("key group id [id ...]", "Acknowledge entries"),
     read("XPENDING", -3, claim::xpending).doc(
         "key group [[IDLE milliseconds] start end count [consumer]]",
         "List the entries that are not acknowledged",
     ),
     write("XCLAIM", -6, claim::xclaim).doc(
-        "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] \
-         [FORCE] [JUSTID] [LASTID id]",
+        "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT \
+         count] [FORCE] [JUSTID] [LASTID id]",
         "Take over pending entries",
     ),
     write("XAUTOCLAIM", -6, claim::xautoclaim).doc(
@@ -53,11 +72,15 @@ pub(super) const COMMANDS: &[Definition] = &[
         "Take over the next idle entries",
     ),
     write("XGROUP", -2, admin::xgroup).found_by(Details::NONE.optional_key(2)).doc(
-        "CREATE key group id [MKSTREAM] [ENTRIESREAD count]; SETID key group id [ENTRIESREAD count]; \
-         DESTROY key group; CREATECONSUMER key group consumer; DELCONSUMER key group consumer",
+        "CREATE key group id [MKSTREAM] [ENTRIESREAD count]; SETID key group id [ENTRIESREAD \
+         count]; DESTROY key group; CREATECONSUMER key group consumer; DELCONSUMER key group \
+         consumer",
         "Manage groups and consumers",
     ),
-    write("XSETID", -3, admin::xsetid).doc("key id [ENTRIESADDED count] [MAXDELETEDID id]", "Set a stream's last ID"),
+    write("XSETID", -3, admin::xsetid).doc(
+        "key id [ENTRIESADDED count] [MAXDELETEDID id]",
+        "Set a stream's last ID",
+    ),
     read("XINFO", -2, info::run).found_by(Details::NONE.optional_key(2)).doc(
         "STREAM key [FULL [COUNT count]]; GROUPS key; CONSUMERS key group",
         "Describe a stream, its groups or their consumers",
