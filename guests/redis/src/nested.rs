@@ -75,8 +75,8 @@ impl KeyGuard {
         match &self.tag {
             Some(tag) if store::private_prefix(key).ok().as_ref() != Some(tag) => Err(Error::new(
                 "CROSSSLOT",
-                "the service is sharded, so every key needs the {tag} of the command's first key; or \
-                 deploy a new service with placement = \"single\"",
+                "the service is sharded, so every key needs the {tag} of the command's first key; \
+                 or deploy a new service with placement = \"single\"",
             )),
             _ => Ok(()),
         }

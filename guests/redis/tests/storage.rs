@@ -79,6 +79,8 @@ fn shrinking_a_collection_frees_its_storage_pages_immediately() {
         &mut redis,
         "LTRIM list 4000 4002; ZREMRANGEBYRANK zset 2 -2",
     );
+    // The sorted set is built anew, and a timer that is due at once frees its old pages.
+    redis.advance(Duration::ZERO);
     assert_eq!(
         redis.rows().into_keys().collect::<Vec<_>>(),
         [b"list", b"zset"]
@@ -168,7 +170,7 @@ fn collections_accept_members_close_to_the_row_size_limit() {
     }
     assert!(["zset", "hash", "list"].iter().all(|key| redis.value(key).unwrap().len() < 500));
     let rows = redis.rows();
-    let refused = redis.call([&b"RPUSH"[..], b"list", b"fits", &vec![0; 1 << 20]]);
+    let refused = redis.call([&b"RPUSH"[..], b"list", b"fits", &vec![0; 32 << 20]]);
     assert_eq!(refused.unwrap_err().code(), "TOOBIG");
     assert!(redis.rows() == rows);
 }

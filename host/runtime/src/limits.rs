@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use vnode_config::Config;
-use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::codec;
 use vnode_ring::rollout::gate::Thresholds;
 
-use crate::registry::command_table::CommandTable;
-use crate::{Runtime, transfer};
+use crate::transfer;
 
 /// Limits and timeouts that the data plane enforces. They come from the node's settings.
 #[derive(Clone, Debug)]
@@ -46,32 +44,12 @@ pub struct Limits {
     pub requests: codec::Limits,
 }
 
-fn requests(limits: &vnode_config::Limits) -> codec::Limits {
+pub(crate) fn requests(limits: &vnode_config::Limits) -> codec::Limits {
     codec::Limits {
         arg_bytes_max: limits.value_bytes_max,
         args_max: limits.args_max,
         request_bytes_max: codec::REQUEST_BYTES_MAX.max(2 * limits.value_bytes_max),
         ..codec::Limits::default()
-    }
-}
-
-impl Runtime {
-    /// The size limits of a request for this command.
-    #[doc(hidden)]
-    pub fn request_limits(&self, table: &CommandTable, target: GuestCommand) -> codec::Limits {
-        let is_large = table
-            .server(target.service)
-            .is_some_and(|server| server.large_limits);
-        let large = self.registry.large_requests.get().filter(|_| is_large);
-        *large.unwrap_or(&self.limits.requests)
-    }
-
-    /// Lets guests that ask for large limits have those of `config`.
-    #[doc(hidden)]
-    pub fn allow_large_requests(&self, config: &Config) {
-        self.registry
-            .large_requests
-            .get_or_init(|| requests(&config.with_large_limits().limits));
     }
 }
 

@@ -11,3 +11,12 @@ pub mod inbound;
 pub mod net;
 pub(crate) mod outbound;
 pub mod rpc;
+
+use vnode_ring::{NodeName, View};
+
+/// The other members that are up.
+pub(crate) fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
+    view.nodes()
+        .iter()
+        .filter(|node| *node != view.me() && view.is_up(node))
+}

@@ -9,14 +9,15 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use vnode::request::Consistency;
 use vnode::service::{Ended, Service};
+use vnode_config::Config;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::codec;
 use vnode_ring::ClusterMap;
 
 use self::command_table::CommandTable;
-use crate::Runtime;
 pub use crate::install::install;
 use crate::scheduler::cell::SERVICE_SLOTS;
+use crate::{Runtime, limits};
 
 /// The services that a node hosts at one moment, ordered by their index.
 pub type Services<'a> = std::vec::IntoIter<&'a Arc<Service>>;
@@ -30,7 +31,7 @@ pub struct ServiceRegistry {
     command_table: RwLock<Arc<CommandTable>>,
     request_timeout: Duration,
     /// The size limits of requests to a guest that asks for large limits.
-    pub(crate) large_requests: OnceLock<codec::Limits>,
+    large_requests: OnceLock<codec::Limits>,
 }
 
 impl ServiceRegistry {
@@ -118,6 +119,26 @@ impl ServiceRegistry {
         if let Some(service) = self.at(target.service) {
             service.traffic.counters(target.command, None).count(ended);
         }
+    }
+}
+
+impl Runtime {
+    /// The size limits of a request for this command.
+    #[doc(hidden)]
+    pub fn request_limits(&self, table: &CommandTable, target: GuestCommand) -> codec::Limits {
+        let is_large = table
+            .server(target.service)
+            .is_some_and(|server| server.large_limits);
+        let large = self.registry.large_requests.get().filter(|_| is_large);
+        *large.unwrap_or(&self.limits.requests)
+    }
+
+    /// Lets guests that ask for large limits have those of `config`.
+    #[doc(hidden)]
+    pub fn allow_large_requests(&self, config: &Config) {
+        self.registry
+            .large_requests
+            .get_or_init(|| limits::requests(&config.with_large_limits().limits));
     }
 }
 

@@ -340,8 +340,8 @@ impl Task {
     /// Why this connection's blocked command must stop waiting, if it must.
     fn interrupt(&self) -> Option<Interrupt> {
         if self.has_left() {
-            // As in Redis, the command gets no reply. A client that has only closed its sending side
-            // would report one as an error.
+            // As in Redis, the command gets no reply. A client that has only closed its sending
+            // side would report one as an error.
             self.connection.state.borrow_mut().dead = true;
             return Some(Interrupt::Left);
         }

@@ -40,8 +40,8 @@ impl Task {
         Reply::Whole(reply)
     }
 
-    /// Changes the configuration of the service whose settings `CONFIG` shows. Applications do so at
-    /// each start, so values that are already set do not restart its instances.
+    /// Changes the configuration of the service whose settings `CONFIG` shows. Applications do so
+    /// at each start, so values that are already set do not restart its instances.
     async fn configure(&self, changes: Vec<(String, String)>) -> Result<(), String> {
         let service = self.runtime.registry.command_table().configured();
         let service = service.and_then(|index| self.runtime.service_at(index));

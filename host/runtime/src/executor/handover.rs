@@ -19,11 +19,11 @@ use vnode_ring::{NodeName, View};
 
 use super::delivery::Delivery;
 use super::{Executor, query_executors};
+use crate::peer::peers_up;
 pub use crate::peer::rpc::payloads::Stage;
 use crate::peer::rpc::{self, Rpc};
 use crate::replication::lineage;
 use crate::replication::quorum::{Duty, is_returning};
-use crate::replication::state::peers_up;
 use crate::{Runtime, join_all};
 
 /// A restarted node holds commands back while it tries to resume coordinating its ranges. This is

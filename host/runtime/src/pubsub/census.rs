@@ -3,27 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use vnode_protocol::resp::glob;
 use vnode_protocol::resp::session::Census;
 use vnode_protocol::resp::value::Value;
 
 use super::{Topic, shard};
 use crate::Runtime;
-use crate::peer::rpc::extension::Extension;
+use crate::peer::rpc::extension::{Extension, Question};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-
-/// What one node asks another. The order of the variants is wire format.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
-    /// The channels that match a pattern; the shard channels if the flag is set.
-    Matching(Vec<u8>, bool),
-    /// These channels; the shard channels of these names if the flag is set.
-    Named(Vec<Vec<u8>>, bool),
-    /// All patterns.
-    Patterns,
-}
 
 /// The names that a question selects on this node, each with its number of subscribers.
 pub fn here(runtime: &Runtime, question: &Question) -> Vec<(Vec<u8>, u64)> {

@@ -1,5 +1,5 @@
-//! Shard channels, which `SSUBSCRIBE` and `SPUBLISH` use. They are ordinary channels in a name space
-//! of their own, which no pattern matches.
+//! Shard channels, which `SSUBSCRIBE` and `SPUBLISH` use. They are ordinary channels in a name
+//! space of their own, which no pattern matches.
 
 use super::Channel;
 

@@ -245,8 +245,8 @@ impl CommandTable {
             return Ok(());
         }
         Err(Failure::Usage(format!(
-            "not run: the connection has selected database {database}, which this command's service \
-             does not have; send SELECT 0 first"
+            "not run: the connection has selected database {database}, which this command's \
+             service does not have; send SELECT 0 first"
         )))
     }
 

@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use vnode_ring::{NodeName, View};
 
+use crate::peer::peers_up;
 use crate::peer::rpc::{self, Rpc};
 use crate::replication::hints;
 use crate::replication::state::persist::save;
-use crate::replication::state::{Lineage, member_number, peers_up};
+use crate::replication::state::{Lineage, member_number};
 use crate::{Runtime, join_all};
 
 /// The retry interval for sending this node's lineage to peers that have not received it since

@@ -500,13 +500,6 @@ fn replication(view: &View, services: &[Arc<Service>]) -> BTreeMap<String, u16> 
     agreed.chain(here).collect()
 }
 
-/// The other members that this node sends writes to.
-pub(crate) fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
-    view.nodes()
-        .iter()
-        .filter(|node| *node != view.me() && view.is_up(node))
-}
-
 /// This node's member number in the cluster map.
 pub(crate) fn member_number(view: &View) -> Option<u64> {
     Some(view.map().members().get(view.me())?.card.number)

@@ -13,8 +13,9 @@ use vnode_ring::{MapEvent, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
 use super::{State, fullness, notify};
+use crate::peer::peers_up;
 use crate::peer::rpc::{self, Rpc};
-use crate::replication::state::{member_number, peers_up};
+use crate::replication::state::member_number;
 use crate::{Runtime, join_all};
 
 /// The interval at which the timers of strong vnodes tick.

@@ -133,7 +133,8 @@ async fn deploy(
     }
     let mut defaults = settings::from_flags(&node.config, &name, &guest);
     if !node.config.placement.contains_key(&name) {
-        // The request may choose another mode, and the ring may hash differently than the flags say.
+        // The request may choose another mode, and the ring may hash differently than the flags
+        // say.
         let (mode, ring) = (change.mode.unwrap_or(defaults.mode), view.ring().hash());
         defaults.placement =
             match settings::is_single_by_default(&guest, mode, ring == vnode_ring::HashId::Slots) {

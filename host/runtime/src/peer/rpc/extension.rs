@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::NodeName;
 
 use super::{call_encoded, from_bytes, to_bytes};
-use crate::pubsub::census::Question;
-use crate::replication::state::peers_up;
+use crate::peer::peers_up;
 use crate::{Runtime, join_all};
 
 /// The first byte of an extension request. No `Rpc` variant uses this value, so older hosts respond
@@ -29,6 +28,17 @@ pub enum Extension {
     ServerStats,
     /// Asks for the node's [subscriptions](crate::pubsub::census::here).
     Subscriptions(Question),
+}
+
+/// Which subscriptions a node is asked for. The order of the variants is wire format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Question {
+    /// The channels that match a pattern; the shard channels if the flag is set.
+    Matching(Vec<u8>, bool),
+    /// These channels; the shard channels of these names if the flag is set.
+    Named(Vec<Vec<u8>>, bool),
+    /// All patterns.
+    Patterns,
 }
 
 impl Extension {

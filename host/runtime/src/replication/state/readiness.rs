@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vnode_ring::{NodeName, View};
 
-use super::peers_up;
+use crate::peer::peers_up;
 
 #[derive(Default)]
 pub(super) struct Readiness {
