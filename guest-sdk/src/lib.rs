@@ -92,7 +92,9 @@ pub mod prelude {
 pub mod bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; import vnode:host/keyspace@0.1.0; import vnode:host/outbound@0.1.0; import vnode:host/request@0.1.0; }",
+        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; \
+         include vnode:host/guest-effects@0.1.0; import vnode:host/keyspace@0.1.0; \
+         import vnode:host/outbound@0.1.0; import vnode:host/request@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,
         pub_export_macro: true,
@@ -183,7 +185,8 @@ pub mod migration_bindings {
 pub mod service_bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world declares { export vnode:host/service@0.1.0; export vnode:host/commands@0.1.0; export vnode:host/server@0.1.0; }",
+        inline: "package vnode:sdk; world declares { export vnode:host/service@0.1.0; export \
+         vnode:host/commands@0.1.0; export vnode:host/server@0.1.0; }",
         world: "vnode:sdk/declares",
         pub_export_macro: true,
         export_macro_name: "export_service",

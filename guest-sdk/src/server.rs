@@ -176,8 +176,8 @@ pub fn count(event: Event) -> Result<()> {
     Ok(())
 }
 
-/// Like [`wait`](crate::effects::wait), but the later runs get `args` after the command's name. They
-/// must have the same keys. Use it to pin an argument that means "from now on".
+/// Like [`wait`](crate::effects::wait), but the later runs get `args` after the command's name.
+/// They must have the same keys. Use it to pin an argument that means "from now on".
 pub fn wait_with(timeout: Duration, args: &[Vec<u8>]) -> Result<()> {
     defer_if_batched()?;
     Ok(host::wait_with(milliseconds(timeout), args)?)

@@ -2,8 +2,8 @@
 //!
 //! Left alone, openraft waits for the leader's lease and then for an election timeout, a second or
 //! more. A follower refuses its vote during the lease, but not once it has started an election
-//! itself. So every voter starts one at once. That can leave no winner, because a request may arrive
-//! before its receiver has started; the voters then try once more, one after the other.
+//! itself. So every voter starts one at once. That can leave no winner, because a request may
+//! arrive before its receiver has started; the voters then try once more, one after the other.
 
 use std::sync::Arc;
 use std::time::Duration;

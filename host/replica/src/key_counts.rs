@@ -124,7 +124,8 @@ impl KeyCounter {
         }
     }
 
-    /// Like [`read`](Self::read), for the databases other than 0. `None` until the scan is complete.
+    /// Like [`read`](Self::read), for the databases other than 0. `None` until the scan is
+    /// complete.
     #[doc(hidden)]
     pub fn other_databases(&self) -> Option<BTreeMap<u8, KeyCount>> {
         let mut tally = self.0.lock();

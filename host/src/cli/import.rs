@@ -65,7 +65,8 @@ pub struct Import {
     #[arg(long, value_name = "NAME", value_parser = super::service_args::name)]
     service: Option<String>,
     /// The database that receives the keys of a Redis server
-    #[arg(long, value_name = "DB", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..16))]
+    #[arg(long, value_name = "DB", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u8).range(..16))]
     into_db: u8,
     /// Overwrite keys that exist in the service. Without this flag, an import from Redis skips
     /// existing keys, and an import from a file requires an empty service

@@ -80,8 +80,8 @@ pub(crate) fn steps(
 }
 
 /// Returns, as a RESP value, the version of a key that `WATCH` compares. If the key has no `{tag}`,
-/// the whole key acts as a tag, and the version covers all rows with that tag, unless the guest is a
-/// server.
+/// the whole key acts as a tag, and the version covers all rows with that tag, unless the guest is
+/// a server.
 pub(crate) fn watch_version(
     state: &mut VnodeState,
     key: &[u8],

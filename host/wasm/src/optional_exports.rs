@@ -43,7 +43,8 @@ mod outbound {
 mod keyspace {
     wasmtime::component::bindgen!({
         path: "../../wit",
-        inline: "package vnode-host:optional@0.1.0; world keyspace-import { import vnode:host/keyspace@0.1.0; }",
+        inline: "package vnode-host:optional@0.1.0; world keyspace-import { import \
+         vnode:host/keyspace@0.1.0; }",
         imports: { default: trappable },
         with: { "vnode:host/types": crate::bindings::vnode::host::types },
     });
@@ -52,7 +53,8 @@ mod keyspace {
 mod server {
     wasmtime::component::bindgen!({
         path: "../../wit",
-        inline: "package vnode-host:optional@0.1.0; world server-export { export vnode:host/server@0.1.0; }",
+        inline: "package vnode-host:optional@0.1.0; world server-export { export \
+         vnode:host/server@0.1.0; }",
     });
 }
 

@@ -95,11 +95,10 @@ fn commands(list: Reply) -> Vec<(String, i64, Vec<String>)> {
 fn role_of_command(name: &str, flags: &[String]) -> &'static str {
     match name {
         "auth" | "hello" | "quit" | "reset" => "nobody",
-        "client|list" | "client|kill" | "config|set" | "config|resetstat" | "config|rewrite" => {
-            "admin"
-        }
+        "client|list" | "client|kill" | "client|unblock" => "admin",
+        "config|set" | "config|resetstat" | "config|rewrite" => "admin",
         _ if name.starts_with("slowlog") => "admin",
-        _ if name == "publish" || flags.iter().any(|flag| flag == "write") => "write",
+        _ if name.ends_with("publish") || flags.iter().any(|flag| flag == "write") => "write",
         _ => "read",
     }
 }

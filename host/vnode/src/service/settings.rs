@@ -29,8 +29,8 @@ pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     settings
 }
 
-/// Whether a new service has single placement if the operator does not choose one. Clients of a ring
-/// with hash slots expect their keys to be spread.
+/// Whether a new service has single placement if the operator does not choose one. Clients of a
+/// ring with hash slots expect their keys to be spread.
 #[doc(hidden)]
 pub fn is_single_by_default(guest: &Guest, mode: Mode, has_slots: bool) -> bool {
     let is_preferred = guest.server().is_some_and(|server| server.single_placement);
