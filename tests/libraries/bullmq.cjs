@@ -38,12 +38,14 @@ async function main(url) {
   }
 
   await run(async (n) => {
-    const job = { name: "plain", queueName: "orders", data: { n } };
+    // An attempt fails if the reply to one of its commands is lost with the primary.
+    const opts = { attempts: 5, backoff: 50 };
+    const job = { name: "plain", queueName: "orders", data: { n }, opts };
     const jobs = await queue.addBulk([
       job,
-      { ...job, opts: { delay: 300 } },
-      { ...job, opts: { priority: 5 } },
-      { ...job, name: "flaky", opts: { attempts: 3, backoff: 50 } },
+      { ...job, opts: { ...opts, delay: 300 } },
+      { ...job, opts: { ...opts, priority: 5 } },
+      { ...job, name: "flaky" },
     ]);
     const parent = (await flows.add({ ...job, children: [job, job] })).job;
     return async () => {

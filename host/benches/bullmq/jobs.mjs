@@ -6,7 +6,8 @@ const CONCURRENCY = 50;
 const [port, count] = process.argv.slice(2).map(Number);
 const options = { connection: { host: "127.0.0.1", port } };
 const queue = new Queue("jobs", { ...options, defaultJobOptions: { removeOnComplete: true } });
-const worker = new Worker("jobs", async (job) => job.data.n, { ...options, concurrency: CONCURRENCY });
+const slots = { ...options, concurrency: CONCURRENCY };
+const worker = new Worker("jobs", async (job) => job.data.n, slots);
 await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
 
 let [added, completed] = [0, 0];
