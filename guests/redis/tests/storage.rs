@@ -213,3 +213,25 @@ fn sscan_returns_every_member_that_stays_in_the_set_during_the_scan() {
     }
     assert_eq!(stayers.len(), 0);
 }
+
+#[test]
+fn operations_on_large_sets_agree_with_their_definitions() {
+    let mut redis = Vnode::new().single();
+    for (key, numbers) in [("a", 0..3000), ("b", 2000..6000), ("few", 2990..3010)] {
+        let members = Vec::from_iter(numbers.map(|n| format!("m{n}")));
+        run(&mut redis, &format!("SADD {key} {}", members.join(" ")));
+    }
+    let cases = [
+        ("SUNIONSTORE to a b", 6000),
+        ("SINTERCARD 2 a b", 1000),
+        ("SINTERCARD 2 a few", 10),
+        ("SDIFFSTORE to a b", 2000),
+        ("ZINTERSTORE z 2 a b", 1000),
+        ("ZUNIONSTORE z 2 a b WEIGHTS 1 2", 6000),
+        ("ZCOUNT z 3 3", 1000),
+        ("ZRANK z m2000", 5000),
+    ];
+    for (command, expected) in cases {
+        assert_eq!(redis.call(command).unwrap(), expected, "{command}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The Redis commands for sets.
 
 use guest_sdk::prelude::*;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{each, flag, pop, sample, scan, tally};
 use crate::number;
@@ -190,7 +191,7 @@ fn sintercard(command: &Command) -> Result<Reply> {
 
 /// Replies with the number of members that all sets have, and stops counting at `limit`.
 pub(super) fn count_common(mut sets: Vec<Collection>, limit: usize) -> Result<Reply> {
-    const MEMBERS_PER_STEP: usize = 64;
+    let step = limit.max(64);
     sets.sort_by_key(Collection::len);
     let Some((smallest, others)) = sets.split_first_mut() else {
         return Ok(Reply::int(0));
@@ -198,9 +199,7 @@ pub(super) fn count_common(mut sets: Vec<Collection>, limit: usize) -> Result<Re
     let (mut count, mut cursor) = (0, 0);
     loop {
         let mut members = Vec::new();
-        cursor = smallest.members().scan(cursor, MEMBERS_PER_STEP, |entry| {
-            members.push(entry.key.to_vec())
-        })?;
+        cursor = smallest.members().scan(cursor, step, |entry| members.push(entry.key.to_vec()))?;
         count += filter(members, others, true)?.len();
         if cursor == 0 || count >= limit {
             return Ok(Reply::count(count.min(limit)));
@@ -213,9 +212,13 @@ fn union(sets: Vec<Collection>) -> Result<Members> {
     for mut set in sets {
         members.extend(all(&mut set)?);
     }
-    members.sort_unstable();
+    // Large sets are stored in the order of this hash, so the sort only merges them.
+    let is_large = members.len() > SORTED_INTEGERS_MAX;
+    let hashed = |member: Vec<u8>| (is_large.then(|| xxh3_64(&member)), member);
+    let mut members = Vec::from_iter(members.into_iter().map(hashed));
+    members.sort();
     members.dedup();
-    Ok(members)
+    Ok(members.into_iter().map(|(_, member)| member).collect())
 }
 
 fn intersection(mut sets: Vec<Collection>) -> Result<Members> {
@@ -238,11 +241,9 @@ fn filter_first(mut sets: Vec<Collection>, is_in_others: bool) -> Result<Members
 
 fn filter(mut members: Members, others: &mut [Collection], is_in_others: bool) -> Result<Members> {
     for other in others {
-        for member in std::mem::take(&mut members) {
-            if other.members().contains(&member)? == is_in_others {
-                members.push(member);
-            }
-        }
+        let mut found =
+            other.members().get_all(members.iter().map(Vec::as_slice), |_| ())?.into_iter();
+        members.retain(|_| found.next().flatten().is_some() == is_in_others);
     }
     Ok(members)
 }

@@ -18,6 +18,9 @@ use super::{Direction, Entry, Target, Tree};
 /// in clients that store the cursor as a double.
 const HASH_BYTES: usize = 6;
 
+/// About how many entries a walk visits in the time of one lookup.
+const ENTRIES_PER_LOOKUP: usize = 16;
+
 /// A tree used as a dictionary. Its methods take and return entries keyed by the member, without
 /// the hash.
 pub(crate) struct Dict<'a>(pub(super) Tree<'a>);
@@ -39,6 +42,35 @@ impl<'a> Dict<'a> {
 
     pub(crate) fn contains(self, member: &[u8]) -> Result<bool> {
         Ok(self.get(member)?.is_some())
+    }
+
+    /// What `convert` returns for the value of each of `members`, which must be distinct.
+    pub(crate) fn get_all<'m, T: Clone>(
+        self,
+        members: impl ExactSizeIterator<Item = &'m [u8]>,
+        convert: impl Fn(&[u8]) -> T,
+    ) -> Result<Vec<Option<T>>> {
+        let Tree { root, pages } = self.0;
+        if members.len() * ENTRIES_PER_LOOKUP < root.count {
+            return members
+                .map(|member| Ok(Dict(Tree { root, pages }).get(member)?.map(&convert)))
+                .collect();
+        }
+        let mut wanted =
+            Vec::from_iter(members.enumerate().map(|(at, member)| (xxh3_64(member), at, member)));
+        wanted.sort_unstable_by_key(|(hash, ..)| *hash);
+        let mut values = vec![None; wanted.len()];
+        Dict(Tree { root, pages }).collect(|entry| {
+            let hash = xxh3_64(entry.key);
+            let alike = wanted.iter().skip(wanted.partition_point(|(other, ..)| *other < hash));
+            let found = alike
+                .take_while(|(other, ..)| *other == hash)
+                .find(|(.., member)| *member == entry.key);
+            if let Some(value) = found.and_then(|(_, at, _)| values.get_mut(*at)) {
+                *value = Some(convert(entry.value));
+            }
+        })?;
+        Ok(values)
     }
 
     /// The entry at `rank`, which must exist.

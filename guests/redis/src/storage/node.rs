@@ -240,8 +240,11 @@ impl Node {
     /// Sorts a leaf by key. Entries with equal keys keep their order.
     pub(super) fn sort(&mut self) {
         let mut entries: Vec<_> = self.entries().collect();
-        entries.sort_by(|a, b| compare(a.key, b.key));
-        *self = Self::leaf(entries);
+        if !entries.is_sorted_by(|a, b| compare(a.key, b.key).is_le()) {
+            entries.sort_by(|a, b| compare(a.key, b.key));
+            *self = Self::leaf(entries);
+        }
+        self.is_dirty = true;
     }
 
     /// The minimum number of entries in each half of a split. A branch needs two: if it could have
@@ -270,8 +273,14 @@ impl Node {
         if !self.needs_split() {
             return None;
         }
-        let in_first_half = self.spans().filter(|(span, _)| span.start + span.end < self.size());
-        let (min, len) = (self.entries_min(), self.entries().count());
+        let in_first_half =
+            self.spans().take_while(|(span, _)| span.start + span.end < self.size());
+        let len = if self.is_leaf() {
+            self.count
+        } else {
+            self.entries().count()
+        };
+        let min = self.entries_min();
         let kept = in_first_half.count().clamp(min, len - min);
         let mut moved = self.spans().skip(kept - 1);
         let ((kept_span, last), (_, mut first)) = (moved.next()?, moved.next()?);
@@ -280,8 +289,13 @@ impl Node {
             false => std::mem::take(&mut first.key).to_vec(),
         };
         let mut right = Self::new(self.height);
-        right.push(first);
-        moved.for_each(|(_, entry)| right.push(entry));
+        if self.is_leaf() {
+            drop(moved);
+            (right.bytes, right.count) = (self.bytes.get(kept_span.end..)?.to_vec(), len - kept);
+        } else {
+            right.push(first);
+            moved.for_each(|(_, entry)| right.push(entry));
+        }
         self.bytes.truncate(kept_span.end);
         self.bytes.shrink_to(kept_span.end + TRAILER_BYTES);
         self.count -= right.count;

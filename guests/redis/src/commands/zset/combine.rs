@@ -1,9 +1,8 @@
 //! Unions, intersections and differences of sorted sets. A plain set is treated as a sorted set
 //! whose scores are all 1.
 
-use std::collections::BTreeMap;
-
 use guest_sdk::prelude::*;
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::Operation::{Difference, Intersection, Union};
 use super::reply;
@@ -66,11 +65,6 @@ impl<'a> Source<'a> {
                 weight * decode_score(value)
             }
         }
-    }
-
-    fn score(&mut self, member: &[u8]) -> Result<Option<f64>> {
-        let weigh = self.weigher();
-        Ok(self.collection.members().get(member)?.map(weigh))
     }
 
     fn all(mut self) -> Result<Vec<Scored>> {
@@ -142,14 +136,21 @@ impl<'a> Request<'a> {
     }
 
     fn union(self) -> Result<Vec<Scored>> {
-        let mut scores = BTreeMap::new();
+        let mut all = Vec::new();
         for source in self.sources {
-            for Scored { member, score } in source.all()? {
-                let add = |total: &mut f64| *total = (self.aggregate)(*total, score);
-                scores.entry(member).and_modify(add).or_insert(score);
-            }
+            all.extend(source.all()?.into_iter().map(|one| (xxh3_64(&one.member), one)));
         }
-        Ok(scores.into_iter().map(|(member, score)| Scored { member, score }).collect())
+        // Large sets are stored in the order of this hash, so the sort only merges them. It is
+        // stable, which keeps the order in which scores are combined.
+        all.sort_by(|(a, one), (b, other)| (a, &one.member).cmp(&(b, &other.member)));
+        all.dedup_by(|(hash, next), (known, total)| {
+            let is_same = hash == known && next.member == total.member;
+            if is_same {
+                total.score = (self.aggregate)(total.score, next.score);
+            }
+            is_same
+        });
+        Ok(all.into_iter().map(|(_, scored)| scored).collect())
     }
 
     /// Computes an intersection or a difference by filtering the members of the first source
@@ -158,8 +159,15 @@ impl<'a> Request<'a> {
         let mut sources = self.sources.into_iter();
         let mut members = sources.next().map_or(Ok(Vec::new()), Source::all)?;
         for mut other in sources {
-            for Scored { member, score } in std::mem::take(&mut members) {
-                let score = match (self.operation, other.score(&member)?) {
+            let (weigh, names) = (
+                other.weigher(),
+                members.iter().map(|one| one.member.as_slice()),
+            );
+            let theirs = other.collection.members().get_all(names, weigh)?;
+            for (Scored { member, score }, theirs) in
+                std::mem::take(&mut members).into_iter().zip(theirs)
+            {
+                let score = match (self.operation, theirs) {
                     (Intersection, Some(theirs)) => (self.aggregate)(score, theirs),
                     (Difference, None) => score,
                     _ => continue,

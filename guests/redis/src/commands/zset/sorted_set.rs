@@ -48,12 +48,21 @@ impl<'a> SortedSet<'a> {
     }
 
     /// Adds distinct members to an empty set.
-    pub(in crate::commands) fn fill(&mut self, members: &[Scored]) -> Result<()> {
-        let mut keys: Vec<_> = members.iter().map(|one| rank_key(one.score, &one.member)).collect();
-        keys.sort_unstable();
-        self.0.index().insert(0, keys.iter().map(|key| Entry { key, value: &[] }))?;
-        let parts = keys.iter().map(|key| key.split_at(SCORE_BYTES));
-        self.0.members().fill(parts.map(|(value, key)| Entry { key, value }))
+    pub(in crate::commands) fn fill<'m>(&mut self, members: &'m [Scored]) -> Result<()> {
+        let encoded = |one: &'m Scored| (encode_score(one.score), one.member.as_slice());
+        let mut pairs = Vec::from_iter(members.iter().map(encoded));
+        // A small set is scanned in the order of insertion. The members of a large one often arrive
+        // in the order in which they are stored, which spares a sort.
+        if pairs.len() < REBUILD_MIN {
+            pairs.sort_unstable();
+        }
+        let scores = Vec::from_iter(pairs.iter().map(|(score, _)| score.to_be_bytes()));
+        let entries = pairs.iter().zip(&scores).map(|((_, key), value)| Entry { key, value });
+        self.0.members().fill(entries)?;
+        pairs.sort_unstable();
+        let key = |(score, member): (u64, &[u8])| [&score.to_be_bytes(), member].concat();
+        let keys = Vec::from_iter(pairs.into_iter().map(key));
+        self.0.index().insert(0, keys.iter().map(|key| Entry { key, value: &[] }))
     }
 
     pub(in crate::commands) fn save(self, event: &str) -> Result<()> {
