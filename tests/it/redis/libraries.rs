@@ -10,15 +10,15 @@ use tests::{Cluster, Node, eventually, finish, root, text};
 use super::{sharded, single};
 
 /// Scenarios whose transactions or scripts span several keys, and so need single placement.
-const ACROSS_KEYS: [&str; 6] = [
+const ACROSS_KEYS: [&str; 5] = [
     "django-cache",
     "pipeline",
     "bullmq",
     "rq",
     "django-channels",
-    "rate-limiter",
 ];
-const WITHIN_KEYS: [&str; 6] = [
+const WITHIN_KEYS: [&str; 7] = [
+    "rate-limiter",
     "django-sessions",
     "flask-session",
     "express-session",
