@@ -203,7 +203,7 @@ pub(crate) fn cross_slot(of: &str) -> Failure {
         code: "CROSSSLOT".into(),
         message: format!(
             "the keys of {of} have different tags, and the service is sharded; use the same \
-             {{tag}} in all keys, or deploy the service with placement = \"single\""
+             {{tag}} in all keys, or deploy a new service with placement = \"single\""
         ),
     }
 }

@@ -356,7 +356,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         "CROSSSLOT" => (
             StatusCode::UNPROCESSABLE_ENTITY,
-            "give all keys the same {tag}, or deploy the service with --placement single",
+            "give all keys the same {tag}, or deploy a new service with --placement single",
         ),
         "IDREUSED" => (
             StatusCode::UNPROCESSABLE_ENTITY,
