@@ -188,15 +188,10 @@ impl Session {
     }
 
     pub(super) fn database_of(&self, id: u64) -> u8 {
-        let other = self
-            .other_databases
-            .get(&id)
-            .filter(|_| id != self.client.id);
-        other.copied().unwrap_or(if id == self.client.id {
-            self.database
-        } else {
-            0
-        })
+        match id == self.client.id {
+            true => self.database,
+            false => self.other_databases.get(&id).copied().unwrap_or(0),
+        }
     }
 
     /// Supplies the details that the next `INFO` shows in addition to the
