@@ -131,7 +131,7 @@ pub(crate) fn declaration<T: Vnode>() -> Option<wit::Declaration> {
 }
 
 /// The current database. A command starts in the one that its client has selected; timers and
-/// messages start in database 0.
+/// messages start in the one that clients know as 0.
 pub fn database() -> Result<u8> {
     defer_if_batched()?;
     Ok(host::database())
@@ -141,6 +141,21 @@ pub fn database() -> Result<u8> {
 pub fn select(database: u8) -> Result<()> {
     defer_if_batched()?;
     Ok(host::select(database)?)
+}
+
+/// The databases, in the order of the numbers that clients know them by. Until [`swap`] is called,
+/// those are the numbers that [`database`] and [`select`] use, which never change.
+pub fn order() -> Result<Vec<u8>> {
+    defer_if_batched()?;
+    Ok(host::order()?)
+}
+
+/// Exchanges the databases that clients know by two numbers, in constant time. The command
+/// continues under the number that it had. It needs single placement. The order is stored in a row
+/// under [`range_prefix`], which a migration must leave unchanged.
+pub fn swap(first: u8, second: u8) -> Result<()> {
+    defer_if_batched()?;
+    Ok(host::swap(first, second)?)
 }
 
 /// Whether the service has single placement, so that a command can access every key.

@@ -27,6 +27,27 @@ pub(crate) fn select(database: u8) -> Result<(), Error> {
     })
 }
 
+#[allow(clippy::unnecessary_wraps, reason = "the signature of the import")]
+pub(crate) fn order() -> Result<Vec<u8>, Error> {
+    Ok(ROWS.with_borrow(Memory::order))
+}
+
+pub(crate) fn swap(first: u8, second: u8) -> Result<(), Error> {
+    let (mut order, current) = (order()?, database());
+    if !is_single() || usize::from(first.max(second)) >= order.len() {
+        let why = "a swap needs single placement, and two databases that exist";
+        return Err(convert::error(why.into()));
+    }
+    let number = order.iter().position(|database| *database == current);
+    order.swap(first.into(), second.into());
+    super::put(&order_key(), &order).map_err(convert::error)?;
+    select(*number.and_then(|at| order.get(at)).unwrap_or(&current))
+}
+
+fn order_key() -> Vec<u8> {
+    [&range_prefix(), &b"\xfedatabases"[..]].concat()
+}
+
 pub(crate) fn is_single() -> bool {
     ROWS.with_borrow(|memory| memory.is_single)
 }
@@ -59,6 +80,16 @@ pub(crate) fn wait_with(timeout_ms: u64, _: &[Vec<u8>]) -> Result<(), Error> {
 }
 
 impl Memory {
+    fn order(&self) -> Vec<u8> {
+        let stored = self.get(&order_key());
+        stored.unwrap_or_else(|| (0..self.server.databases).collect())
+    }
+
+    /// Selects the database that clients know by this number.
+    pub(crate) fn enter_database(&mut self, number: u8) {
+        self.database = *self.order().get(usize::from(number)).unwrap_or(&number);
+    }
+
     /// The key of the row that stores `key` in the current database.
     pub(super) fn row_key(&self, key: &[u8]) -> Vec<u8> {
         match self.database == 0 || private_hash(key).is_some() {

@@ -151,9 +151,9 @@ impl<T: Vnode> TestVnode<T> {
         if let Some(reply) = self.call_app(&words) {
             return reply;
         }
-        self.memory.database = self.database;
+        self.memory.enter_database(self.database);
         let reply = self.call_command(&words);
-        self.memory.database = 0;
+        self.memory.enter_database(0);
         reply
     }
 

@@ -64,7 +64,8 @@ pub(crate) fn event(class: Class, name: &str, key: &[u8]) -> Result<()> {
 
 #[cold]
 fn publish(name: &str, key: &[u8]) -> Result<()> {
-    let (database, name) = (server::database()?, name.as_bytes());
+    let (current, name) = (server::database()?, name.as_bytes());
+    let database = server::order()?.iter().position(|one| *one == current).unwrap_or_default();
     for (class, kind, subject, message) in [
         (Class::Keyspace, "space", key, name),
         (Class::Keyevent, "event", name, key),

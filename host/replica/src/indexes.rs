@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use vnode_ring::{PartitionId, RingSize};
+use vnode_ring::{PartitionId, RingSize, is_database_order};
 use vnode_store::{Batch, Store, StoreError};
 
 use crate::backup::Watches;
@@ -36,6 +36,10 @@ pub(crate) struct Indexes {
     private_deletions: u64,
     /// Whether the batch that is being committed changes a task, or a record of messages.
     changes_tasks: bool,
+    /// Whether a row has the order of the databases.
+    pub(crate) has_database_order: bool,
+    /// Whether that row exists after the batch that is being committed, if the batch changes it.
+    next_database_order: Option<bool>,
 }
 
 impl Observer for Indexes {
@@ -48,7 +52,11 @@ impl Observer for Indexes {
         self.backups.note_batch(batch);
         // The remaining indexes are always enabled, so update them all in one loop over the batch.
         let (mut has_deletion, mut has_task) = (false, false);
+        self.next_database_order = None;
         for change in batch.changes() {
+            if is_database_order(change.row.key) {
+                self.next_database_order = Some(change.object.is_some());
+            }
             has_deletion |= deletes_private(&change);
             has_task |= is_internal_key(change.row.key)
                 && (is_task(change.row)
@@ -65,6 +73,10 @@ impl Observer for Indexes {
             self.tasks.note_batch(self.ring_size, batch);
         }
         self.watched.note_batch(batch);
+        if let Some(exists) = self.next_database_order {
+            self.has_database_order = exists;
+            self.watched.clear();
+        }
     }
 
     fn commit_failed(&mut self) {
@@ -88,6 +100,8 @@ impl Indexes {
             watched: Watched::default(),
             private_deletions: 0,
             changes_tasks: false,
+            has_database_order: false,
+            next_database_order: None,
         }
     }
 
@@ -113,6 +127,7 @@ impl Indexes {
     pub(crate) fn swap(&mut self, other: &mut Indexes) {
         mem::swap(&mut self.trees, &mut other.trees);
         mem::swap(&mut self.tags, &mut other.tags);
+        mem::swap(&mut self.has_database_order, &mut other.has_database_order);
         self.tasks.swap(&mut other.tasks);
     }
 

@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use vnode_ring::{Life, ObjectRef, PartitionId, RingSize, database_key};
+use vnode_ring::{Life, ObjectRef, PartitionId, RingSize, database_key, is_database_order};
 use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
 
+use crate::history::scan_without_history;
 use crate::{cursor, internal};
 
 /// The row and byte limits for one step of the scan that counts keys.
@@ -96,6 +97,8 @@ struct Tally {
     /// The count of database 0.
     count: KeyCount,
     other_databases: BTreeMap<u8, KeyCount>,
+    /// The databases by the numbers that clients use; empty unless they have been swapped.
+    order: Vec<u8>,
     /// The number of rows scanned so far, of any kind.
     rows: u64,
     /// The cursor of the last row scanned; empty before the first.
@@ -115,7 +118,7 @@ impl KeyCounter {
         let mut tally = self.0.lock();
         tally.renew();
         match tally.is_complete {
-            true => tally.count,
+            true => tally.shown_as(0),
             false => KeyCount {
                 keys: tally.known_keys.unwrap_or(tally.count.keys),
                 uncounted_ranges: 1,
@@ -130,11 +133,30 @@ impl KeyCounter {
     pub fn other_databases(&self) -> Option<BTreeMap<u8, KeyCount>> {
         let mut tally = self.0.lock();
         tally.renew();
-        tally.is_complete.then(|| tally.other_databases.clone())
+        let numbers = tally.other_databases.keys().chain(&tally.order).copied();
+        let counts = numbers.filter(|number| *number != 0);
+        (tally.is_complete).then(|| counts.map(|one| (one, tally.shown_as(one))).collect())
+    }
+
+    /// The number of keys in a database, by the number in its rows. `None` until the scan is
+    /// complete.
+    #[doc(hidden)]
+    pub fn keys_in(&self, database: u8) -> Option<u64> {
+        let mut tally = self.0.lock();
+        tally.renew();
+        tally.is_complete.then(|| tally.of(database).keys)
     }
 }
 
 impl Tally {
+    /// The count of the database that clients know by this number.
+    fn shown_as(&self, number: u8) -> KeyCount {
+        match self.order.get(usize::from(number)).unwrap_or(&number) {
+            0 => self.count,
+            database => (self.other_databases.get(database).copied()).unwrap_or_default(),
+        }
+    }
+
     fn of(&mut self, database: u8) -> &mut KeyCount {
         match database {
             0 => &mut self.count,
@@ -154,6 +176,9 @@ impl Tally {
         self.rows += 1;
         if let Some((database, count)) = KeyCount::of_row(key, object) {
             self.of(database).add(count);
+        } else if is_database_order(key) {
+            let version = ObjectRef::parse(object).ok().and_then(|one| one.single());
+            self.order = version.and_then(|one| one.value).unwrap_or_default().into();
         }
     }
 
@@ -161,6 +186,8 @@ impl Tally {
         self.rows = self.rows.saturating_sub(1);
         if let Some((database, count)) = KeyCount::of_row(key, object) {
             self.of(database).subtract(count);
+        } else if is_database_order(key) {
+            self.order.clear();
         }
     }
 

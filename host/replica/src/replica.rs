@@ -340,6 +340,20 @@ impl Replica {
         self.indexes.private_deletions()
     }
 
+    /// Looks for the row with the order of the databases. Later commits keep the result current.
+    #[doc(hidden)]
+    pub fn find_database_order(&mut self, row: RowKey<'_>) -> Result<(), StoreError> {
+        self.indexes.has_database_order = self.rows.get(row)?.is_some();
+        Ok(())
+    }
+
+    /// Whether a committed row may have an order of the databases.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_database_order(&self) -> bool {
+        self.indexes.has_database_order
+    }
+
     /// The changes of the last commit.
     #[inline]
     pub fn committed(&self) -> &Batch {

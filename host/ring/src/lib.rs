@@ -66,7 +66,7 @@ pub use object::{
 };
 pub use preflist::{Replica, ReplicaKind, preflist, preflist_from, primaries};
 #[doc(hidden)]
-pub use private::{database_key, database_row};
+pub use private::{database_key, database_order_row, database_row, is_database_order};
 pub use private::{is_private, private_hash, private_prefix};
 pub use quorum::{Answer, Collector, Outcome, Quorum, QuorumError, Requirement, Shortage};
 pub use ring::{NodeName, Ring, RingError};

@@ -5,6 +5,8 @@
 
 /// The prefix of every private row's key. It must never change, because it is part of stored keys.
 const MARKER: &[u8] = b"\xff\x1c\xa7\x5e\x93\x0b\xd4\x68\xe2\x71\x8f\xc6";
+/// Follows the hash in the key of a [`database_order_row`]. It must never change either.
+const DATABASE_ORDER: &[u8] = b"\xfehost:databases";
 
 /// The key prefix of the private rows with this hash.
 #[must_use]
@@ -33,6 +35,22 @@ pub fn is_private(key: &[u8]) -> bool {
 #[must_use]
 pub fn database_row(hash: u64, database: u8, key: &[u8]) -> Vec<u8> {
     [MARKER, &hash.to_be_bytes(), MARKER, &[database], key].concat()
+}
+
+/// The key of the row that has the order of a service's databases, once they have been swapped.
+/// `hash` is that of the empty key.
+#[doc(hidden)]
+#[must_use]
+pub fn database_order_row(hash: u64) -> Vec<u8> {
+    [MARKER, &hash.to_be_bytes(), DATABASE_ORDER].concat()
+}
+
+/// Whether a key is a [`database_order_row`].
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn is_database_order(key: &[u8]) -> bool {
+    key.get(MARKER.len() + 8..) == Some(DATABASE_ORDER) && key.starts_with(MARKER)
 }
 
 /// The database and the key that a row stores; `None` for a guest's own private row.

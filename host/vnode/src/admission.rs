@@ -53,6 +53,9 @@ pub(crate) fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Requ
             request.alone
                 || !invocation.is_plain()
                 || request.words.database() != 0
+                || runner
+                    .peek()
+                    .is_some_and(vnode_wasm::Instance::is_reordered)
                 || runner.version().is_typed(command)
                 || trial.needs_typed(runner, command)
         }

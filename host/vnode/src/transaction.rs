@@ -87,6 +87,9 @@ pub(crate) fn watch_version(
     key: &[u8],
     now_ms: u64,
 ) -> Result<Vec<u8>, Refusal> {
+    state.roll_back();
+    state.set_time(now_ms);
+    let key = &*state.reordered_row(key)?;
     let placement = state.placement();
     let (hash, whole_tag) = (
         placement.hash_of(key),
@@ -94,8 +97,6 @@ pub(crate) fn watch_version(
     );
     let row = RowKey { hash, key };
     // Remove the row first if it has expired, because `WATCH` must see expiry as a change.
-    state.roll_back();
-    state.set_time(now_ms);
     state.deadline_of(row)?;
     let replica = state.replica_mut();
     replica.remove_expired()?;

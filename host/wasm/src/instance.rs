@@ -182,6 +182,13 @@ impl Instance {
         self.store.data().replica().store()
     }
 
+    /// Whether databases have been swapped. The batch interface then has the wrong rows.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_reordered(&self) -> bool {
+        self.store.data().is_reordered()
+    }
+
     /// Drops the instance and returns its state.
     pub fn into_state(self) -> VnodeState {
         let mut state = self.store.into_data();
@@ -336,7 +343,7 @@ impl Instance {
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
         self.begin(command, budget);
-        if let Some(refusal) = self.store.data().refuse_database() {
+        if let Err(refusal) = self.state().enter_database() {
             return Ok(Err(refusal));
         }
         if let Some(workflows) = &mut self.workflows
@@ -376,7 +383,7 @@ impl Instance {
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.state().roll_back();
         self.begin(command, budget);
-        if let Some(refusal) = self.store.data().refuse_database() {
+        if let Err(refusal) = self.state().enter_database() {
             return Ok(Err(refusal));
         }
         if workflow::serves(self.store.data().guest().manifest(), command.name) {

@@ -153,7 +153,7 @@ impl VnodeState {
         store: Box<dyn Store>,
     ) -> Result<VnodeState, StoreError> {
         let replica = Replica::new(ring_size, partition, placement.n, store)?;
-        Ok(VnodeState {
+        let mut state = VnodeState {
             random: Random::new(replica.first_dot()),
             memory: MemoryLimiter::new(values.guest().limits()),
             replica,
@@ -180,7 +180,8 @@ impl VnodeState {
             uncommitted: Uncommitted::default(),
             output: GuestOutput::new(),
             log: None,
-        })
+        };
+        state.find_database_order().map(|()| state)
     }
 
     /// The vnode's rows.
@@ -341,6 +342,7 @@ impl VnodeState {
         self.written_bytes = 0;
         self.deferrals.clear();
         self.uncommitted = Uncommitted::default();
+        self.databases.is_swapping = false;
         self.replica.roll_back();
     }
 

@@ -62,6 +62,43 @@ fn databases_stay_apart_through_a_join_a_resize_and_a_failover() {
 }
 
 #[test]
+fn swapdb_exchanges_large_databases_at_once_and_survives_a_failover() {
+    let mut cluster = single(3);
+    let client = &mut cluster.node(1).client();
+    let fill = "for i = 1, 5000 do redis.call('SET', ARGV[1] .. i, i) end";
+    for round in 0..10 {
+        client.call(&["EVAL", fill, "0", &format!("k{round}:")]);
+    }
+    run(client, "SET k zero; SELECT 1; SET k one; RPUSH l a");
+    let (watcher, blocked) = (&mut cluster.node(2).client(), &mut cluster.node(2).client());
+    run(watcher, "WATCH k");
+    blocked.send(&line("BLPOP l 0"));
+    assert_eq!(run(client, "SWAPDB 0 1; DBSIZE"), "50001");
+    assert_eq!(shown(blocked.reply()), "[l a]");
+    assert_eq!(run(watcher, "MULTI; SET k lost; EXEC; GET k"), "one");
+    run(watcher, "WATCH k");
+    run(client, "SET k zero");
+    assert_eq!(run(watcher, "MULTI; SET k uno; EXEC; GET k"), "uno");
+    eventually("INFO follows the swap", || {
+        let info = run(client, "INFO keyspace");
+        (info.contains("db0:keys=1,") && info.contains("db1:keys=50001,")).then_some(())
+    });
+    let victim = primary(&cluster, "k");
+    cluster.kill(victim);
+    let survivor = cluster.node(victim % 3 + 1);
+    assert_eq!(shown(retry(survivor, "GET k")), "uno");
+    let client = &mut survivor.client();
+    assert_eq!(
+        run(client, "MULTI; GET k; SWAPDB 0 1; GET k; EXEC"),
+        "[uno OK zero]"
+    );
+    assert_eq!(
+        run(client, "SWAPDB 1 2; MOVE k0:1 1; SELECT 1; KEYS *"),
+        "[k0:1]"
+    );
+}
+
+#[test]
 fn config_set_changes_the_service_or_fails() {
     let cluster = single(2);
     let client = &mut cluster.node(1).client();

@@ -1,7 +1,5 @@
 //! Commands on a whole database, and between databases.
 
-use std::collections::BTreeSet;
-
 use guest_sdk::prelude::*;
 use guest_sdk::{Details, server};
 
@@ -51,9 +49,12 @@ fn checked(index: i32) -> Result<u8> {
     u8::try_from(index).ok().filter(|index| *index < DATABASES).ok_or_else(|| OUT_OF_RANGE.into())
 }
 
+/// The database that clients know by this number.
 pub(crate) fn parse(index: &[u8]) -> Result<u8> {
     let index = i32::try_from(number::integer(index)?);
-    checked(index.map_err(|_| number::out_of_range(i32::MIN.into(), i32::MAX.into()))?)
+    let index = index.map_err(|_| number::out_of_range(i32::MIN.into(), i32::MAX.into()))?;
+    let database = server::order()?.get(usize::from(checked(index)?)).copied();
+    database.ok_or_else(|| OUT_OF_RANGE.into())
 }
 
 /// Calls `run` in another database. A script continues in its own, even after an error.
@@ -175,7 +176,6 @@ fn move_key(command: &Command) -> Result<Reply> {
     Ok(flag(true))
 }
 
-/// Exchanges the main rows of all keys, in one commit.
 fn swapdb(command: &Command) -> Result<Reply> {
     let index = |position, which: &str| {
         let index =
@@ -185,35 +185,5 @@ fn swapdb(command: &Command) -> Result<Reply> {
     let (first, second) = (index(1, "first")?, index(2, "second")?);
     let (first, second) = (checked(first)?, checked(second)?);
     nested::require_single("SWAPDB")?;
-    if first == second {
-        return Ok(Reply::ok());
-    }
-    let mut keys = BTreeSet::new();
-    within(first, || collect_keys(&mut keys))?;
-    within(second, || collect_keys(&mut keys))?;
-    for key in &keys {
-        let take =
-            || Head::get(command, key)?.map(|head| Head::detach(key).map(|()| head)).transpose();
-        for (head, database) in [
-            (within(first, take)?, second),
-            (within(second, take)?, first),
-        ] {
-            head.map_or(Ok(()), |head| {
-                within(database, || head.attach(command, key))
-            })?;
-        }
-    }
-    Ok(Reply::ok())
-}
-
-fn collect_keys(keys: &mut BTreeSet<Vec<u8>>) -> Result<()> {
-    let mut cursor = None;
-    loop {
-        let page = store::scan(cursor.as_deref(), u32::MAX, Projection::Keys)?;
-        keys.extend(page.rows.into_iter().map(|row| row.key));
-        cursor = page.next;
-        if cursor.is_none() {
-            return Ok(());
-        }
-    }
+    server::swap(first, second).map(|()| Reply::ok())
 }

@@ -16,6 +16,14 @@ impl Host for VnodeState {
         self.answer(|state| state.switch_database(database))
     }
 
+    fn order(&mut self) -> Answer<Vec<u8>> {
+        self.answer(VnodeState::database_order)
+    }
+
+    fn swap(&mut self, first: u8, second: u8) -> Answer<()> {
+        self.answer(|state| state.swap_databases(first, second))
+    }
+
     fn is_single(&mut self) -> wasmtime::Result<bool> {
         Ok(self.placement().hash == HashId::Single)
     }

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use vnode_replica::{KeyEvent, KeyspaceCounters, cursor};
-use vnode_ring::{HashId, database_key, database_row, is_private};
+use vnode_ring::{HashId, database_key, database_order_row, database_row, is_private};
+use vnode_store::{RowKey, StoreError};
 
 use super::{Lifetime, VnodeState};
 use crate::Refusal;
@@ -15,9 +16,12 @@ const CLEARED_ROWS: usize = 5000;
 /// The databases of the running command.
 #[derive(Default)]
 pub(crate) struct Databases {
-    /// The database in which each command starts.
+    /// The number by which the client knows the database in which each command starts.
     pub(crate) selected: u8,
+    /// The current database, by the number in its rows.
     pub(crate) current: u8,
+    /// Whether the uncommitted writes may change the order.
+    pub(super) is_swapping: bool,
     /// `None` in a dry run.
     counters: Option<Arc<KeyspaceCounters>>,
 }
@@ -70,12 +74,83 @@ impl VnodeState {
                 .is_some_and(|server| database < server.databases)
     }
 
-    /// The refusal of a command in a database that the guest lacks. The router cannot rule that out
-    /// while a rollout or its guard runs two versions.
+    /// Enters the selected database at the start of a command, or returns the refusal. The guest
+    /// can lack the database while a rollout or its guard runs two versions.
     #[inline]
-    pub(crate) fn refuse_database(&self) -> Option<(String, String)> {
+    pub(crate) fn enter_database(&mut self) -> Result<(), (String, String)> {
+        if self.is_reordered() {
+            let stored = self.stored_database(self.databases.selected);
+            self.databases.current = stored.map_err(|why| ("ERR".into(), why.to_string()))?;
+        }
         let why = "not run: the guest version that serves this key lacks the selected database";
-        (!self.has_database(self.databases.current)).then(|| ("ERR".into(), why.into()))
+        match self.has_database(self.databases.current) {
+            true => Ok(()),
+            false => Err(("ERR".into(), why.into())),
+        }
+    }
+
+    /// Whether clients may know databases by other numbers than the rows have.
+    #[inline]
+    pub(crate) fn is_reordered(&self) -> bool {
+        self.replica.has_database_order() || self.databases.is_swapping
+    }
+
+    fn order_key(&self) -> Vec<u8> {
+        database_order_row(self.placement.hash_of(b""))
+    }
+
+    /// Makes the replica track the row with the order, which only single placement can have.
+    pub(super) fn find_database_order(&mut self) -> Result<(), StoreError> {
+        let (hash, key) = (self.placement.hash_of(b""), &self.order_key());
+        match self.placement.hash {
+            HashId::Single => self.replica.find_database_order(RowKey { hash, key }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The databases, by the numbers that clients use.
+    pub(crate) fn database_order(&mut self) -> Result<Vec<u8>, Refusal> {
+        let mut order = match self.is_reordered() {
+            true => self.get(&self.order_key())?.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        let count = self.guest().server().map_or(1, |server| server.databases);
+        order.extend((0..count).skip(order.len()));
+        Ok(order)
+    }
+
+    fn stored_database(&mut self, number: u8) -> Result<u8, Refusal> {
+        let order = self.database_order()?;
+        Ok(*order.get(usize::from(number)).unwrap_or(&number))
+    }
+
+    /// The row that stores a key now. `row` is the one that would without any swap.
+    #[doc(hidden)]
+    pub fn reordered_row<'a>(&mut self, row: &'a [u8]) -> Result<Cow<'a, [u8]>, Refusal> {
+        let Some((number, key)) = database_key(row).filter(|_| self.is_reordered()) else {
+            return Ok(row.into());
+        };
+        self.scope.range = self.ring_size().range_of(self.placement.hash_of(b""));
+        Ok(match self.stored_database(number)? {
+            0 => key.into(),
+            database => database_row(self.placement.hash_of(key), database, key).into(),
+        })
+    }
+
+    pub(crate) fn swap_databases(&mut self, first: u8, second: u8) -> Result<(), Refusal> {
+        if self.placement.hash != HashId::Single || !self.has_database(first.max(second)) {
+            let why = "a swap needs single placement, and two databases that exist";
+            return Err(super::EffectError::Invalid(why.into()).into());
+        }
+        let (mut order, current) = (self.database_order()?, self.databases.current);
+        let number = order.iter().position(|database| *database == current);
+        order.swap(first.into(), second.into());
+        let is_plain = order.iter().copied().eq((0..=u8::MAX).take(order.len()));
+        let value = Some(order.as_slice()).filter(|_| !is_plain);
+        self.put(&self.order_key(), value, Lifetime::Unlimited)?;
+        self.databases.is_swapping = true;
+        self.databases.current = *number.and_then(|at| order.get(at)).unwrap_or(&current);
+        Ok(())
     }
 
     pub(crate) fn switch_database(&mut self, database: u8) -> Result<(), Refusal> {
@@ -130,8 +205,8 @@ impl VnodeState {
         }
         // The first call scans the range; from then on each commit updates the counter.
         while self.values.has_time() {
-            if let Some(counts) = self.replica.count_keys(self.scope.range)?.other_databases() {
-                return Ok(Some(counts.get(&database).map_or(0, |count| count.keys)));
+            if let Some(keys) = self.replica.count_keys(self.scope.range)?.keys_in(database) {
+                return Ok(Some(keys));
             }
         }
         Err(Refusal::Overrun)
