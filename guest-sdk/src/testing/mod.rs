@@ -34,6 +34,7 @@
 
 #[cfg(feature = "app")]
 mod app;
+mod case;
 mod doors;
 mod later;
 mod split;

@@ -25,6 +25,11 @@ def tag_of(key: bytes) -> bytes:
     return (found and found[1]) or key
 
 
+def private_prefix(key: bytes) -> bytes:
+    """The prefix of the private rows of a key's tag."""
+    return _PRIVATE + len(tag_of(key)).to_bytes(2) + tag_of(key)
+
+
 def find_command(service: Service, name: str) -> Command:
     if name not in service.commands:
         raise Error(f"unknown command '{name}'")
@@ -123,7 +128,7 @@ class MemoryTransaction:
 
     def private_prefix(self, key: bytes) -> bytes:
         self._check_tag(key)
-        return _PRIVATE + len(tag_of(key)).to_bytes(2) + tag_of(key)
+        return private_prefix(key)
 
     def get(self, key: bytes) -> bytes | None:
         return self._row(key)[0]

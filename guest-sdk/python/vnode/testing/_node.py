@@ -14,6 +14,7 @@ from .._values import Data, Error, NotFound, Unauthorized, encode
 from ..app import App
 from ..web import Request, Response
 from . import _routing
+from ._case import Case
 from ._commands import Pending
 from ._functions import own_user
 from ._memory import User
@@ -116,6 +117,32 @@ class TestNode(ProcedureNode):
         self._services[service.name] = service
         self._retry_stuck(service.name)
         self.advance(0)
+
+    def run_case(self, text: str) -> Any:
+        """Runs a case from `host guest replay --case`, and returns the command's reply.
+
+        It sets the clock and stores the entity's rows first. Messages wait for `advance`.
+        """
+        case = Case.parse(text)
+        self.now_ms = case.now_ms
+        self._states[self._first].rows.update(case.before)
+        pending = Pending(self._first, Call(case.call[0].decode(), *case.call[1:]), self.now_ms)
+        pending._caller = case.caller
+        pending._user = None if case.user is None else own_user(self._first, case.user, {})
+        self._attempt(pending)
+        return pending.result()
+
+    def check_case(self, text: str) -> None:
+        """Like `run_case`, but fails unless the reply and the rows are as recorded."""
+        case, others = Case.parse(text), dict(self._states[self._first].rows)
+        reply, recorded = self.run_case(text), read(case.reply)
+        if reply != recorded:
+            raise AssertionError(f"the reply is {reply!r}, but {recorded!r} was recorded")
+        rows, expected = self._states[self._first].rows, others | case.after
+        for key in sorted(rows.keys() | expected.keys()):
+            if rows.get(key) != expected.get(key):
+                now, then = rows.get(key, "absent"), expected.get(key, "absent")
+                raise AssertionError(f"{key!r} is {now}, but {then} was recorded")
 
     def _call_as_client(self, service: str, call: Call, user: User | None) -> Pending:
         app = self._service(service)

@@ -7,13 +7,15 @@ import { CommandError } from '../error.ts';
 import type { Entry, VerifiedUser } from '../host.ts';
 import { toWord } from '../invocation.ts';
 import type { Reply } from '../reply.ts';
+import { toResp } from '../resp.ts';
 import type { Service } from '../service.ts';
+import { parseCase } from './case.ts';
 import { Credentials } from './credentials.ts';
 import { replaceGlobals } from './globals.ts';
 import { show } from './http.ts';
 import { plain, TestNode, type Deployed, type Pending } from './node.ts';
 import { runProcedure } from './procedures.ts';
-import type { Sender } from './transaction.ts';
+import type { Sender, Stored } from './transaction.ts';
 import { serve, type Backend, type RequestOptions } from './web.ts';
 
 export type { HttpCall } from './http.ts';
@@ -109,6 +111,37 @@ export class TestHost extends TestNode {
     main.guest = next;
     this.initialize(main);
     main.workflows.replayAll();
+  }
+
+  /**
+   * Runs a case from `host guest replay --case`: sets the clock, stores the entity's rows, and
+   * sends the recorded command as its caller did. Returns the reply.
+   */
+  runCase(text: string): Reply {
+    const { now, before, call, caller, user } = parseCase(text);
+    const [name = '', ...words] = call;
+    this.clock = now;
+    for (const [key, row] of before) this.main.rows.set(key, row);
+    const sender = { caller, user: user === undefined ? undefined : this.credentials.user(user) };
+    return this.execute(this.main, name.toUpperCase(), words, sender).reply();
+  }
+
+  /** Like `runCase`, but throws unless the reply and the rows are as recorded. */
+  checkCase(text: string): void {
+    const { rows } = this.main;
+    const { after, reply } = parseCase(text);
+    const expected = new Map([...rows, ...after]);
+    const compare = (what: string, now: string, recorded: string) => {
+      if (now !== recorded) throw new Error(`${what} is ${now}, but ${recorded} was recorded`);
+    };
+    // The kit returns a status as a string.
+    const status = /^\+(.*)\r\n$/.exec(reply)?.[1];
+    const recorded = status === undefined ? reply : toResp(show(status));
+    compare('the reply', JSON.stringify(toResp(this.runCase(text))), JSON.stringify(recorded));
+    const shown = (row?: Stored) => (row ? JSON.stringify([row.value, row.deadline]) : 'absent');
+    for (const key of [...rows.keys(), ...expected.keys()]) {
+      compare(`'${show(key)}'`, shown(rows.get(key)), shown(expected.get(key)));
+    }
   }
 
   private startAs(sender: Sender, command: string, args: (Data | number)[]): Pending {

@@ -76,7 +76,7 @@ export abstract class TestNode {
   constructor(
     guests: [Service, ...Service[]],
     private readonly config: Record<string, string>,
-    private clock: number,
+    protected clock: number,
   ) {
     this.services = guests.map((guest) => this.install(guest));
     this.main = this.services[0]!;
