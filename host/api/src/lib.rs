@@ -16,6 +16,10 @@ pub mod cluster;
 pub mod command;
 pub mod differences;
 pub mod effects;
+#[doc(hidden)]
+pub mod entity;
+#[doc(hidden)]
+pub mod history;
 pub mod node;
 pub mod observe;
 pub mod plan;
@@ -29,6 +33,8 @@ pub mod shadow;
 pub mod tasks;
 #[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
+pub mod time;
 pub mod transfers;
 pub mod users;
 pub mod web;

@@ -105,8 +105,47 @@ pub struct SlowCommand {
     pub duration_us: u64,
     /// The command's name and arguments, truncated. Bytes that are not UTF-8 are written as `\xNN`.
     pub arguments: Vec<String>,
-    /// The address of a RESP client, or `http`.
+    /// The address of a RESP client, `http` or `web`.
     pub client: String,
+}
+
+/// A [`SlowLog`] that says where each command's time went.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ExplainedLog {
+    /// The slow commands, newest first.
+    pub entries: Vec<ExplainedCommand>,
+}
+
+/// One entry of the slow log, with its stages.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ExplainedCommand {
+    /// The entry.
+    #[serde(flatten)]
+    pub command: SlowCommand,
+    /// Where its time went.
+    pub stages: StageTimes,
+}
+
+/// The time that a command spent in each stage, summed over its calls. What is missing from its
+/// duration went to the network, to finding a primary, or to calls that were not slow themselves.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct StageTimes {
+    /// Taking the steps of a procedure.
+    pub procedure_us: u64,
+    /// Waiting for the vnode.
+    pub queue_us: u64,
+    /// Running the guest, together with the commands that shared the commit.
+    pub guest_us: u64,
+    /// Waiting for the disk of a strong range's primary.
+    pub sync_us: u64,
+    /// Waiting for the range's followers, at the same time.
+    pub replication_us: u64,
 }
 
 /// The log filter of one node.

@@ -16,6 +16,8 @@ mod large;
 mod listen;
 mod log_filter;
 mod log_targets;
+#[doc(hidden)]
+pub mod otlp;
 pub mod paths;
 mod settings;
 #[cfg(test)]
@@ -150,6 +152,9 @@ pub struct Config {
     pub slowlog_threshold: Duration,
     /// Maximum entries in the slow log; 0 turns it off. Default 128.
     pub slowlog_entries_max: usize,
+    /// The settings for exporting traces.
+    #[doc(hidden)]
+    pub otlp: otlp::Otlp,
     /// Whether the node exports metrics for each vnode, with a `partition` label. Default off.
     pub metrics_per_vnode: bool,
     /// Size, count and time limits.
@@ -723,6 +728,7 @@ impl Default for Config {
             log_format: LogFormat::Auto,
             slowlog_threshold: Duration::from_millis(10),
             slowlog_entries_max: 128,
+            otlp: otlp::Otlp::default(),
             metrics_per_vnode: false,
             limits: Limits::default(),
             origins: BTreeMap::new(),

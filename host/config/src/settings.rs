@@ -16,6 +16,7 @@ use super::codec::{
 };
 use super::listen::Address;
 use super::log_filter::LogFilter;
+use super::otlp::Collector;
 use super::web::{OptionalAddress, networks};
 use super::{AllowList, Config};
 
@@ -255,6 +256,11 @@ pub const SETTINGS: &[Setting] = &[
         "Commands that take at least this long enter the slow log; 0s logs every command"),
     setting!("slowlog_entries_max", "slowlog-entries-max", "VNODE_SLOWLOG_ENTRIES_MAX", Count<0, 10_000>, "N", slowlog_entries_max,
         "Maximum entries in the slow log; 0 turns it off"),
+    setting!("otlp_endpoint", "otlp-endpoint", "VNODE_OTLP_ENDPOINT", Collector, "URL", otlp.endpoint,
+        "OpenTelemetry collector to which traces are sent over OTLP/HTTP, such as \
+         http://127.0.0.1:4318"),
+    setting!("otlp_traces_per_second", "otlp-traces-per-second", "VNODE_OTLP_TRACES_PER_SECOND", Count<0, 100_000>, "N", otlp.traces_per_second,
+        "Traces that the node starts for requests without a traceparent header"),
     setting!("metrics_per_vnode", "metrics-per-vnode", "VNODE_METRICS_PER_VNODE", Switch, "BOOL", metrics_per_vnode,
         "Also export per-vnode metrics (keys, bytes, mailbox length and memory), with a partition \
          label"),

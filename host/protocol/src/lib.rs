@@ -6,3 +6,5 @@ pub mod descriptor;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod resp;
+#[doc(hidden)]
+pub mod trace_context;

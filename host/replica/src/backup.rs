@@ -120,9 +120,9 @@ impl Watches {
     }
 }
 
-/// Whether a row is left out of backups because another cluster has no use for it: a stored reply
+/// Whether a row is left out of backups and history, because it is of no use later: a stored reply
 /// for an idempotency token, or a backup's pause of message delivery.
-fn is_transient(key: &[u8], object: &[u8]) -> bool {
+pub(crate) fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
 }
 
@@ -163,7 +163,7 @@ fn scan_rows(store: &mut RowStore, read: &Read, page_bytes: usize) -> Result<Row
         max_bytes: usize::MAX,
     };
     let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
-    store.scan(&scan, &mut |row, object| {
+    store.scan_current(&scan, &mut |row, object| {
         if bytes >= page_bytes {
             next = Some(cursor::encode(row.hash, row.key));
             return ControlFlow::Break(());

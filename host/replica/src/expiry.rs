@@ -145,7 +145,7 @@ impl Expiry {
             max_bytes: STEP_BYTES,
         };
         let (mut due, mut reached) = (Batch::new(), Vec::new());
-        let page = store.scan(&scan, &mut |row, bytes| {
+        let page = store.scan_current(&scan, &mut |row, bytes| {
             cursor::set(&mut reached, row);
             if let Ok(object) = ObjectRef::parse(bytes) {
                 let later = object.deadlines().filter(|deadline| *deadline > now_ms);

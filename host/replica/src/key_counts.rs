@@ -127,8 +127,8 @@ impl KeyCounter {
         }
     }
 
-    /// Like [`read`](Self::read), for the databases other than 0. `None` until the scan is
-    /// complete.
+    /// Like [`read`](Self::read), for the databases that clients know by a number other than 0.
+    /// `None` until the scan is complete.
     #[doc(hidden)]
     pub fn other_databases(&self) -> Option<BTreeMap<u8, KeyCount>> {
         let mut tally = self.0.lock();
@@ -199,7 +199,7 @@ impl Tally {
             max_rows: STEP_ROWS,
             max_bytes: STEP_BYTES,
         };
-        let page = store.scan(&scan, &mut |row, object| {
+        let page = scan_without_history(store, &scan, &mut |row, object| {
             self.insert(row.key, object);
             cursor::set(&mut self.reached, row);
             ControlFlow::Continue(())

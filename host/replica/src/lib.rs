@@ -15,7 +15,7 @@
 //!   - `expiry` finds expired rows, and `key_counts` counts keys and deadlines for `INFO`;
 //!   - [`tasks`] has the queues of timers and messages, and writes their rows.
 //! - `log` tracks a strong service's log position. `overwrite` copies its rows without merging, and
-//!   `memo` stores replies, so that retries are safe.
+//!   `memo` stores replies, so that retries are safe. `history` records each commit.
 //!
 //! Beside the parts:
 //!
@@ -28,6 +28,8 @@ pub mod cursor;
 mod error;
 mod expiry;
 mod gaps;
+#[doc(hidden)]
+pub mod history;
 mod id;
 mod indexes;
 mod internal;

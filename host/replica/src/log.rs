@@ -71,7 +71,7 @@ impl StrongLog {
     }
 
     /// The position of the next log entry, or `None` if commands cannot commit at present.
-    fn next_position(&self) -> Option<Position> {
+    pub(crate) fn next_position(&self) -> Option<Position> {
         Some(self.position?.next(self.term?))
     }
 

@@ -107,7 +107,7 @@ impl Sweep {
             max_bytes: SWEEP_ROWS * 1024,
         };
         let (mut expired, mut reached) = (Batch::new(), Vec::new());
-        let page = store.scan(&scan, &mut |row, object| {
+        let page = store.scan_current(&scan, &mut |row, object| {
             cursor::set(&mut reached, row);
             let written = internal::version(row.key, object).map(|version| Position {
                 term: version.dot.actor.0,

@@ -1,19 +1,23 @@
 //! The [`Replica`] type, which owns the parts of a replica and connects them.
 //!
 //! This file has the methods that a command uses to read, stage and commit rows. The others are in
-//! `exchange` (other replicas and backups), `strong` (the log) and `timed` (tasks and expiry).
+//! `exchange` (other replicas and backups), `strong` (the log), `timed` (tasks and expiry) and
+//! `past` (the history).
 
 mod exchange;
+mod past;
 mod strong;
 mod timed;
 
 use std::sync::Arc;
 
+use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::{Dot, Hlc, PartitionId, RingSize};
 use vnode_store::{
     Batch, Commit, Liveness, Load, Mark, Misses, Page, RowKey, Scan, Store, StoreError, Visit,
 };
 
+use self::past::History;
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
@@ -29,9 +33,12 @@ pub struct Replica {
     rows: RowStore,
     indexes: Indexes,
     log: StrongLog,
+    history: History,
     range_counters: Option<Arc<RangeCounters>>,
     /// The pub/sub messages that the last command published.
     published: Vec<Publication>,
+    /// The span of the running command, if it is traced.
+    trace: Option<EncodedContext>,
 }
 
 impl Replica {
@@ -46,8 +53,10 @@ impl Replica {
             rows: RowStore::new(ring_size, partition, n, store)?,
             indexes: Indexes::new(ring_size, partition),
             log: StrongLog::default(),
+            history: History::default(),
             range_counters: None,
             published: Vec::new(),
+            trace: None,
         })
     }
 
@@ -87,9 +96,9 @@ impl Replica {
         self.rows.get(row)
     }
 
-    /// Visits one page of rows in ring order.
+    /// Visits one page of rows in ring order, without the history.
     pub fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
-        self.rows.scan(scan, visit)
+        self.rows.scan_current(scan, visit)
     }
 
     /// Visits the rows that have the hash of `before` and a lower key, highest first.
@@ -312,15 +321,17 @@ impl Replica {
     #[inline]
     pub fn roll_back(&mut self) {
         self.rows.roll_back();
+        self.history.calls.clear();
     }
 
     /// Applies the staged changes atomically. Returns `None` if there are none, or in a dry run.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
         if !self.rows.is_strong() || self.rows.staged().is_empty() {
+            self.history.calls.clear();
             return self.commit_locally();
         }
         self.remove_expired()?;
-        self.log.append(&mut self.rows, &mut self.indexes)
+        self.append()
     }
 
     /// Like [`commit`](Self::commit), but adds no log entry, even in strong mode.

@@ -11,6 +11,7 @@ use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, VersionRef, encode_
 use vnode_store::{Batch, Change, Commit, Liveness, Page, RowKey, Scan, Store, StoreError, Visit};
 
 pub use self::merge::SchemasSeen;
+use crate::history::scan_without_history;
 use crate::internal::{self, SCHEMA, UNCOUNTED, counted};
 use crate::room::StorageGate;
 use crate::surplus::Holdings;
@@ -183,6 +184,15 @@ impl RowStore {
         visit: &mut Visit<'_>,
     ) -> Result<Page, StoreError> {
         self.store.scan(scan, visit)
+    }
+
+    /// Like [`scan`](Self::scan), without the rows of the history.
+    pub(crate) fn scan_current(
+        &mut self,
+        scan: &Scan<'_>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Page, StoreError> {
+        scan_without_history(self.store.as_mut(), scan, visit)
     }
 
     /// The object that a row will have after the next commit.

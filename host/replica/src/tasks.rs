@@ -10,6 +10,7 @@
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
 //! - `named` has the HTTP requests that can be cancelled.
 //! - `hold` holds messages back during a backup.
+//! - `sensitive` keeps arguments out of the history.
 
 mod agenda;
 mod cause;
@@ -24,12 +25,14 @@ mod index;
 #[doc(hidden)]
 pub mod named;
 mod queues;
+pub(crate) mod sensitive;
 mod task;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use bincode::{Decode, Encode};
+use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::ObjectRef;
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Batch, RowKey, Scan};
@@ -111,12 +114,19 @@ fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
     rows.max_by_key(|(row, _)| row.task.set_ms)
 }
 
+/// The task in a row, if it holds one.
+#[doc(hidden)]
+pub fn task_in(row: RowKey<'_>, object: &[u8]) -> Option<(TaskId, Task)> {
+    Some((TaskId::of_row(row)?, read(row.key, object)?.0.task))
+}
+
 /// A task read from the store, plus metadata that is used only inside the replica.
 struct Found {
     stored: StoredTask,
     /// The task's identity, from which the identities of the tasks that it causes are derived; see
     /// [`Cause`].
     identity: u64,
+    trace: Option<EncodedContext>,
     written_ms: u64,
     bytes: usize,
 }
@@ -131,7 +141,11 @@ impl Found {
     fn succeeded(self, now_ms: u64) -> Option<Row> {
         let (task, periods) = self.stored.task.succeeded(now_ms)?;
         let identity = Some(self.identity.wrapping_add(periods));
-        Some(Row { task, identity })
+        Some(Row {
+            task,
+            identity,
+            trace: None,
+        })
     }
 }
 
@@ -181,9 +195,12 @@ pub(crate) fn stored_task(
     Ok(find_task(store, id)?.map(|found| (found.stored, found.bytes)))
 }
 
-/// The identity of a task; `None` if the task does not exist.
-pub(crate) fn task_identity(store: &mut RowStore, id: TaskId) -> Result<Option<u64>, ReplicaError> {
-    Ok(find_task(store, id)?.map(|found| found.identity))
+/// The identity of a task and the span that it continues; `None` if the task does not exist.
+pub(crate) fn task_lineage(
+    store: &mut RowStore,
+    id: TaskId,
+) -> Result<Option<(u64, Option<EncodedContext>)>, ReplicaError> {
+    Ok(find_task(store, id)?.map(|found| (found.identity, found.trace)))
 }
 
 fn find_task(store: &mut RowStore, id: TaskId) -> Result<Option<Found>, ReplicaError> {
@@ -193,14 +210,22 @@ fn find_task(store: &mut RowStore, id: TaskId) -> Result<Option<Found>, ReplicaE
     };
     let digest = ObjectRef::parse(object)?.digest();
     let version = TaskVersion { id, digest };
-    Ok(
-        read(key, object).map(|(Row { task, identity }, written_ms)| Found {
+    Ok(read(key, object).map(
+        |(
+            Row {
+                task,
+                identity,
+                trace,
+            },
+            written_ms,
+        )| Found {
             stored: StoredTask { version, task },
             identity: identity.or(id.identity()).unwrap_or(digest ^ hash),
+            trace,
             written_ms,
             bytes: object.len(),
-        }),
-    )
+        },
+    ))
 }
 
 fn task_at(store: &mut RowStore, version: TaskVersion) -> Result<Option<Found>, ReplicaError> {
@@ -224,7 +249,7 @@ impl<'a> TaskWriter<'a> {
     pub(crate) fn stage_caused(
         &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
-        mut cause: Option<Cause>,
+        (mut cause, trace): (Option<Cause>, Option<EncodedContext>),
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
@@ -272,7 +297,17 @@ impl<'a> TaskWriter<'a> {
                 self.check_quota(id)?;
             }
             let task = action.map(|action| self.new_task(action.clone(), now_ms));
-            changes.insert(id, task.map(|task| Row { task, identity }));
+            // A timer fires much later, and does not continue the trace.
+            let trace = trace.filter(|_| id.kind != Kind::Timer);
+            let identity = identity.or(trace.and(id.identity()));
+            changes.insert(
+                id,
+                task.map(|task| Row {
+                    task,
+                    identity,
+                    trace,
+                }),
+            );
         }
         self.stage_tasks(hash, changes, last_seq, now_ms)
     }
@@ -293,7 +328,7 @@ impl<'a> TaskWriter<'a> {
         }
         let (mut id, mut last_seq) = (version.id, None);
         let mut changes = Changes::from([(id, None)]);
-        let identity = Some(found.identity);
+        let (identity, trace) = (Some(found.identity), found.trace);
         let next = match settlement {
             Settlement::Succeeded => found.succeeded(now_ms),
             Settlement::Failed(error, most) => {
@@ -301,7 +336,11 @@ impl<'a> TaskWriter<'a> {
                     .stored
                     .task
                     .failed(error, most, (now_ms, delay_min_ms));
-                Some(Row { task, identity })
+                Some(Row {
+                    task,
+                    identity,
+                    trace,
+                })
             }
             Settlement::Discarded => None,
             Settlement::Revived => {
@@ -310,7 +349,11 @@ impl<'a> TaskWriter<'a> {
                 }
                 let mut task = self.new_task(found.stored.task.action, now_ms);
                 task.due_ms = task.due_ms.min(Some(now_ms));
-                Some(Row { task, identity })
+                Some(Row {
+                    task,
+                    identity,
+                    trace,
+                })
             }
         };
         changes.insert(id, next);
@@ -364,12 +407,12 @@ impl<'a> TaskWriter<'a> {
     ) -> Result<(), ReplicaError> {
         let stores_identities = self.agenda.stores_identities();
         let tasks = changes.into_iter().map(|(id, row)| {
-            let value = row.map(
-                |row| match stores_identities && row.identity != id.identity() {
+            let value = row.map(|row| {
+                match stores_identities && (row.identity != id.identity() || row.trace.is_some()) {
                     true => encode(&row),
                     false => encode(&row.task),
-                },
-            );
+                }
+            });
             (id.key(), value)
         });
         let last_seq = last_seq.map(|seq| (LAST_SEQ_KEY.to_vec(), Some(encode(&seq))));

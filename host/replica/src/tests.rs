@@ -2,6 +2,7 @@
 
 mod backup;
 mod expiry;
+mod history;
 mod key_counts;
 mod strong;
 mod tags;

@@ -11,6 +11,8 @@ mod encoding;
 mod error;
 #[doc(hidden)]
 pub mod extension;
+#[doc(hidden)]
+pub mod history;
 mod id;
 #[doc(hidden)]
 mod late_rollbacks;

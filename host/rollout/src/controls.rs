@@ -1,8 +1,9 @@
 //! The controls that an operator has over a running service: pausing its effects, its quota, its
-//! web settings and its secrets.
+//! history, its web settings and its secrets.
 
 use vnode_cluster::features::FeatureLevel;
 use vnode_ring::map::extension::Extension;
+use vnode_ring::map::history::RetentionChange;
 use vnode_ring::map::quotas::Quota;
 use vnode_ring::map::web::WebEvent;
 
@@ -27,6 +28,21 @@ impl RolloutManager {
     #[doc(hidden)]
     pub async fn change_quota(&self, service: &str, change: Quota) -> Result<(), DeployError> {
         let event = Extension::QuotaChanged(service.to_owned(), change);
+        self.control(service, event).await
+    }
+
+    /// Changes how much history a service keeps. Returns once every live node has applied the
+    /// change.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn change_retention(
+        &self,
+        service: &str,
+        change: RetentionChange,
+    ) -> Result<(), DeployError> {
+        let event = Extension::RetentionChanged(service.to_owned(), change);
         self.control(service, event).await
     }
 

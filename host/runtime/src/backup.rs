@@ -112,7 +112,7 @@ fn commits(size: RingSize, rows: &[Change<'_>]) -> BTreeMap<PartitionId, Vec<Bat
 }
 
 /// Sends a request to the vnode that runs a range's commands.
-async fn call_range(
+pub(crate) async fn call_range(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,

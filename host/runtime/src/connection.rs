@@ -26,6 +26,7 @@ use vnode_protocol::resp::session::{Session, Subscriber, Unblock};
 use crate::Runtime;
 use crate::connection::state::State;
 use crate::connection::tally::Tally;
+use crate::observe::spans::Spent;
 use crate::peer::net::OwnedWriteHalf;
 use crate::pubsub::Subscription;
 use crate::scheduler::inbox::Inbox;
@@ -300,9 +301,13 @@ impl Connections {
         for connection in &self.dirty {
             let state = &mut *connection.state.borrow_mut();
             let client = &state.session.client;
-            state.timings.check(now, threshold, |took, words| {
+            state.timings.check(now, threshold, |took, words, id| {
                 let time = (self.runtime.clock.now_ms(), took);
-                log.record(time, words, (&client.addr, &client.name));
+                log.record(
+                    time,
+                    (words, Spent::on_request(id)),
+                    (&client.addr, &client.name),
+                );
             });
         }
     }

@@ -37,6 +37,7 @@ pub fn install(
     // Register the replicas before the service becomes visible, so that no read mistakes the new,
     // empty replicas for complete ones.
     runtime.replica_state.add_service(Arc::clone(service));
+    crate::registry::follow_history(service, view.map());
     slot.get_or_init(|| Arc::clone(service));
     follow(runtime, view.map());
     runtime.replica_state.follow(&view);

@@ -1,10 +1,13 @@
-//! Diagnostics that the data plane records for operators: slow commands, hot keys and counters.
+//! Diagnostics that the data plane records for operators: slow commands, traces, hot keys and
+//! counters.
 
 pub mod counters;
 pub mod hot_keys;
 #[doc(hidden)]
 pub mod overloads;
 pub mod slow_log;
+#[doc(hidden)]
+pub mod spans;
 
 use std::sync::Arc;
 

@@ -147,11 +147,13 @@ impl Runtime {
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
         service.follow_name(map);
+        service.report_to(runtime.tracer());
         match map.services().get(service.name()) {
             None if !service.is_staged() => {}
             Some(entry) if service.is_of(entry) => {
                 service.follow(entry);
                 service.quota().set(map.quota(service.name()));
+                follow_history(service, map);
             }
             _ => {
                 service.retire();
@@ -162,6 +164,22 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
             }
         }
     }
+}
+
+/// Makes a service record its history if the map says so. The era differs whenever the records
+/// before it could have a gap, or belong to other rows.
+pub(crate) fn follow_history(service: &Service, map: &ClusterMap) {
+    let retention = map.retention(service.name_in(map));
+    let era = retention.filter(|one| one.keep_ms > 0).map(|retention| {
+        let began = format!(
+            "{} {} {}",
+            map.cluster(),
+            service.generation(),
+            retention.began
+        );
+        vnode_replica::tasks::digest(b"era", began.as_bytes()).max(1)
+    });
+    service.timeline.set_era(era.unwrap_or(0));
 }
 
 /// Rebuilds the command table for the guest versions in `map`, and has the executors adopt it. The

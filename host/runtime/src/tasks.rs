@@ -38,6 +38,7 @@ use vnode::request::Work;
 use vnode::service::Service;
 use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
+use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::Watcher;
 pub use vnode_replica::tasks::Kind;
 use vnode_replica::tasks::{Backlog, Listing, digest};
@@ -48,7 +49,7 @@ use vnode_ring::{MapEvent, PartitionId, View};
 use self::attempt::Taken;
 use self::slots::Slots;
 use crate::Runtime;
-use crate::router::submit::{Submission, submit};
+use crate::router::submit::{Submission, submit_at};
 
 /// The delay before a range that did not answer is polled for due tasks again.
 const RETRY_AFTER_MS: u64 = 100;
@@ -254,17 +255,21 @@ async fn request_tasks(
     what: &TaskRequest,
 ) -> Result<(Vec<Taken>, Option<u64>), Failure> {
     let (what, at_ms) = (encode(what), runtime.clock.now_ms());
-    let words: &[&[u8]] = match kind == Kind::Message && has_identities(runtime) {
+    let words: &[&[u8]] = match kind != Kind::Timer && has_identities(runtime) {
         true => &[&what, IDENTITIES],
         false => &[&what],
     };
     let reply = request(runtime, service, range, words).await?;
-    let (listing, identities) = identified_listing_of(&reply)?;
-    let mut identities = identities.into_iter();
-    let tasks = listing.tasks.into_iter().map(|stored| Taken {
-        stored,
-        identity: identities.next().flatten(),
-        at_ms,
+    let (listing, lineages) = identified_listing_of(&reply)?;
+    let mut lineages = lineages.into_iter();
+    let tasks = listing.tasks.into_iter().map(|stored| {
+        let (identity, trace) = lineages.next().flatten().unzip();
+        Taken {
+            stored,
+            identity,
+            trace: trace.flatten().map(TraceContext::from_bytes),
+            at_ms,
+        }
     });
     Ok((tasks.collect(), listing.more_at_ms))
 }
@@ -281,9 +286,41 @@ fn stream_of(runtime: &Runtime, service: &Service, (hash, queue): (u64, u64)) ->
     };
     let queue = [hash, queue].map(u64::to_le_bytes);
     digest(
-        storage_name(service.name(), generation).as_bytes(),
+        storage_name(&service.placement.service, generation).as_bytes(),
         queue.as_flattened(),
     )
+}
+
+/// Whether a service's guest means that service by `name`. A copy that was restored from a history
+/// still has the name of its origin in its rows.
+fn is_own_name(service: &Service, name: &str) -> bool {
+    name.eq_ignore_ascii_case(&service.placement.service)
+}
+
+/// Whether a task of `own` would run a sensitive command. `service` is a message's receiver.
+#[doc(hidden)]
+pub fn is_sensitive(
+    runtime: &Runtime,
+    own: &Service,
+    service: Option<&str>,
+    command: &str,
+) -> bool {
+    let index = match service.filter(|name| !is_own_name(own, name)) {
+        Some(name) => runtime.registry.service(name).map(|other| other.index),
+        None => Some(own.index),
+    };
+    let table = runtime.registry.command_table();
+    let target = index.and_then(|index| table.find(index.into(), command));
+    target.is_some_and(|target| table.policy(target).is_sensitive)
+}
+
+/// The time for a request about a service's tasks. It is no earlier than any record that the
+/// request depends on.
+fn time_of(runtime: &Runtime, service: &Service) -> u64 {
+    match service.timeline.era() {
+        0 => runtime.clock.now_ms(),
+        _ => service.timeline.time(runtime.clock.now_ms()),
+    }
 }
 
 fn is_paused(runtime: &Runtime, service: &Service) -> bool {
@@ -317,5 +354,11 @@ async fn request(
 ) -> Result<Vec<u8>, Failure> {
     let words = CommandArgs::copy(words.iter().copied());
     let submission = Submission::internal(runtime, service, range, Work::Tasks, words);
-    submit(runtime, submission, false).await
+    submit_at(
+        runtime,
+        (None, time_of(runtime, service)),
+        submission,
+        false,
+    )
+    .await
 }

@@ -22,6 +22,7 @@ mod dispatch;
 mod effects;
 mod events;
 mod guard;
+mod history;
 pub(crate) mod loading;
 mod monitoring;
 mod observe;
@@ -177,6 +178,13 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(workflows::cancel_workflow))
         .routes(routes!(workflows::retry_workflow))
         .routes(routes!(workflows::terminate_workflow))
+        .routes(routes!(history::show_history, history::change_history))
+        .routes(routes!(history::read_changes))
+        .routes(routes!(history::read_past))
+        .routes(routes!(history::entity::show_entity))
+        .routes(routes!(history::entity::show_entity_history))
+        .routes(routes!(history::entity::restore_entity))
+        .routes(routes!(history::entity::erase_entity))
         .routes(routes!(secrets::list_secrets))
         .routes(routes!(secrets::set_secret, secrets::remove_secret).layer(secret_limit))
         .routes(routes!(dead_letters::list_dead_letters))

@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod node;
 mod observe;
 mod open_files;
+mod otlp;
 mod peer_address;
 mod rpc;
 mod shared;

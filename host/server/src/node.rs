@@ -57,6 +57,7 @@ use crate::certificates::Certificates;
 use crate::coordinator::Coordinator;
 use crate::metrics::Metrics;
 use crate::open_files;
+use crate::otlp::Exporter;
 use crate::web::WebListener;
 
 pub use crate::observe::log_level::LogLevel;
@@ -171,6 +172,7 @@ pub struct Node {
     /// The SIGTERM handler. It is registered during startup, so that a signal sent right after the
     /// node prints `ready` is handled.
     terminate: Signal,
+    _exporter: Option<Exporter>,
     _data_dir: Arc<Mutex<DataDir>>,
 }
 
@@ -293,6 +295,10 @@ impl Node {
         ));
         control.block_on(async { tasks::start_statistics(&shared) });
         control.block_on(async { tasks::start_monitoring(&shared) });
+        let exporter = Exporter::start(shared.runtime(), &shared.config);
+        let exporter = exporter
+            .map_err(std::io::Error::other)
+            .map_err(system("export traces"))?;
         control.block_on(async { WebListener::start(&shared) });
         frontends.serve(Arc::clone(&shared), about);
         Ok(Node {
@@ -303,6 +309,7 @@ impl Node {
             started_in: started.elapsed(),
             new_directory,
             terminate,
+            _exporter: exporter,
             _data_dir: data_dir,
         })
     }

@@ -38,6 +38,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Some(Extension::Subscriptions(question)) => {
             return encode_ok(census::here(runtime, &question));
         }
+        Some(Extension::Stages(ids)) => return encode_ok(runtime.tracer().stages_of(&ids)),
         None => {}
     }
     let request = match from_bytes(request) {

@@ -3,6 +3,7 @@
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 
+use super::history::{entity, feed, replay, restore};
 use super::output::Session;
 use super::report::Exit;
 use super::{effects, generate, quota, secret, workflow};
@@ -24,6 +25,32 @@ pub(super) enum AddedCommand {
     /// Generate typed clients for a service's public calls
     #[command(subcommand)]
     Client(generate::Command),
+    /// Inspect one entity and its history, restore it to an earlier time, or erase it
+    #[command(subcommand)]
+    Entity(entity::Command),
+    /// Print the changes that a service has recorded
+    Changes(feed::Changes),
+    #[command(skip)]
+    Nested(Nested),
+}
+
+/// The subcommands that are added to `host service` and `host guest`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Nested {
+    /// Create a copy of a service as it was at an earlier time
+    Restore(restore::Restore),
+    /// Run a service's recorded commands on a new build; exits with 1 if any result differs
+    Replay(replay::Options),
+}
+
+impl Nested {
+    /// The definition of the subcommand with this name.
+    pub(super) fn named(name: &str) -> Option<clap::Command> {
+        let parent = Nested::augment_subcommands(clap::Command::default());
+        parent
+            .find_subcommand(name)
+            .map(|one| one.clone().display_order(99))
+    }
 }
 
 impl AddedCommand {
@@ -35,6 +62,11 @@ impl AddedCommand {
 
     /// The added subcommand of a command line, if it has one.
     pub(super) fn of(matches: &ArgMatches) -> Result<Option<AddedCommand>, clap::Error> {
+        if let Some(("service" | "guest", inner)) = matches.subcommand()
+            && inner.subcommand_name().is_some_and(Nested::has_subcommand)
+        {
+            return Nested::from_arg_matches(inner).map(|one| Some(AddedCommand::Nested(one)));
+        }
         let is_added = (matches.subcommand_name()).is_some_and(AddedCommand::has_subcommand);
         let command = is_added.then(|| AddedCommand::from_arg_matches(matches));
         command.transpose()
@@ -47,6 +79,10 @@ impl AddedCommand {
             AddedCommand::Secret(command) => secret::run(session, command),
             AddedCommand::Workflow(command) => workflow::run(session, command),
             AddedCommand::Client(command) => generate::run(session, command),
+            AddedCommand::Entity(command) => entity::run(session, command),
+            AddedCommand::Changes(options) => feed::run(session, options),
+            AddedCommand::Nested(Nested::Restore(options)) => restore::run(session, options),
+            AddedCommand::Nested(Nested::Replay(options)) => replay::run(session, options),
         }
     }
 }

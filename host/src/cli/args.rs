@@ -45,6 +45,17 @@ pub struct Cli {
     pub command: Option<Command>,
 }
 
+impl Cli {
+    /// Parses the options of a command line whose subcommand is not a [`Command`].
+    pub(super) fn without_command(matches: &clap::ArgMatches) -> Result<Cli, clap::Error> {
+        Ok(Cli {
+            global: clap::FromArgMatches::from_arg_matches(matches)?,
+            run: clap::FromArgMatches::from_arg_matches(matches)?,
+            command: None,
+        })
+    }
+}
+
 /// The options that all subcommands accept.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Common options")]
@@ -146,10 +157,10 @@ pub enum Command {
     #[command(subcommand)]
     Vnode(Vnode),
     /// Deploy, change and remove the services of the cluster
-    #[command(subcommand)]
+    #[command(subcommand, subcommands = super::added::Nested::named("restore"))]
     Service(Service),
     /// Show the running guests and roll out new versions
-    #[command(subcommand)]
+    #[command(subcommand, subcommands = super::added::Nested::named("replay"))]
     Guest(Guest),
     /// Control the node's process
     #[command(subcommand)]

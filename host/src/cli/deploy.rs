@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use serde_json::Value;
+use vnode_api::history::HistoryChange;
 use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
 
-use super::effects;
 use super::output::{Session, warn};
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
@@ -14,12 +14,13 @@ use super::service_args;
 use super::services;
 use super::table::{Table, optional};
 use super::web::{self, WebOptions};
+use super::{effects, history};
 
 /// Runs one command of `host service`.
 pub(super) fn run(
     session: &mut Session<'_>,
     command: &service_args::Service,
-    web: &WebOptions,
+    (web, history): (&WebOptions, Option<HistoryChange>),
 ) -> anyhow::Result<Exit> {
     use service_args::Service::{DeadLetters, Deploy, List, Remove, Set, Show};
     match command {
@@ -31,7 +32,7 @@ pub(super) fn run(
         } => deploy(session, (file, web), name.as_deref(), &settings.change()),
         List => list(session),
         Show { name } => show(session, name),
-        Set { name, settings } => set(session, name, &settings.change(), web),
+        Set { name, settings } => set(session, name, &settings.change(), (web, history)),
         Remove {
             name,
             purge: true,
@@ -120,33 +121,44 @@ fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get(&format!("/v1/services/{name}"))?;
     let text = services::full_text(session, &client, &client.view(&body)?)?;
-    print(session, &body, &(text + &web::text_of(&client, name)))
+    print(
+        session,
+        &body,
+        &(text + &history::text_of(&client, name) + &web::text_of(&client, name)),
+    )
 }
 
 fn set(
     session: &mut Session<'_>,
     name: &str,
     change: &ServiceChange,
-    web: &WebOptions,
+    (web, history): (&WebOptions, Option<HistoryChange>),
 ) -> anyhow::Result<Exit> {
-    let (is_web_only, web_change) = (*change == ServiceChange::default(), web.change()?);
-    if is_web_only && web_change.is_none() {
+    let (has_settings, web) = (*change != ServiceChange::default(), web.change()?);
+    if !has_settings && web.is_none() && history.is_none() {
         let failure = Failure::usage("no setting was specified, so there is nothing to change");
         return Err(failure
             .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
             .into());
     }
     let client = long_timeout_client(session)?;
-    let mut web_text = String::new();
-    if let Some(change) = web_change {
-        let body = client.patch(&format!("/v1/services/{name}/web"), &change)?;
-        web_text = web::settings_text(&client.view(&body)?);
-        if is_web_only {
-            return print(session, &body, &web_text);
+    let (mut body, mut text) = (Value::Null, String::new());
+    if let Some(change) = web {
+        body = client.patch(&format!("/v1/services/{name}/web"), &change)?;
+        text = web::settings_text(&client.view(&body)?);
+    }
+    if has_settings {
+        body = client.patch(&format!("/v1/services/{name}"), change)?;
+        text = services::settings_text(&client.view(&body)?) + &text;
+    }
+    // Last, because the settings may just have made the service strong.
+    if let Some(change) = history {
+        let status = client.patch(&history::path(name), &change)?;
+        text += &history::status_text(&client.view(&status)?);
+        if body.is_null() {
+            body = status;
         }
     }
-    let body = client.patch(&format!("/v1/services/{name}"), change)?;
-    let text = services::settings_text(&client.view(&body)?) + &web_text;
     print(session, &body, &text)
 }
 

@@ -38,7 +38,7 @@ impl Group {
             "executors" | "memory_per_vnode" | "command_budget" => Group::Guests,
             "instance_idle_timeout" | "guest_gc" => Group::Guests,
             key if key.starts_with("log") || key.starts_with("slowlog_") => Group::Monitoring,
-            "metrics_per_vnode" => Group::Monitoring,
+            "metrics_per_vnode" | "otlp_endpoint" | "otlp_traces_per_second" => Group::Monitoring,
             key if key.starts_with("limits.transfers_") => Group::Transfers,
             key if key.starts_with("limits.rollout_") => Group::Rollouts,
             key if key.starts_with("limits.") => Group::Limits,

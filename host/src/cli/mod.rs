@@ -23,6 +23,7 @@ mod export;
 mod generate;
 pub mod guest;
 mod help;
+mod history;
 mod import;
 mod json_error;
 mod language;
@@ -69,6 +70,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, FromArgMatches};
+use vnode_api::history::HistoryChange;
 use vnode_api::rollout::RolloutAction;
 use vnode_config::Config;
 
@@ -89,6 +91,7 @@ pub struct Invocation {
     /// The subcommand, if it is one that `cli` cannot hold.
     added: Option<added::AddedCommand>,
     web: web::WebOptions,
+    history: Option<HistoryChange>,
 }
 
 /// Parses a command line, starting with the program name.
@@ -102,7 +105,12 @@ where
 {
     let mut command = help::shorten(Cli::command());
     let matches = command.try_get_matches_from_mut(words)?;
-    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    let added = added::AddedCommand::of(&matches)?;
+    let cli = match added {
+        Some(_) => Cli::without_command(&matches),
+        None => Cli::from_arg_matches(&matches),
+    };
+    let cli = cli.map_err(|error| error.format(&mut command))?;
     if let (Some(flag), Some((name, _))) = (cli.run.first_flag(), matches.subcommand()) {
         // Reject node flags that come before a subcommand, because they would otherwise be silently
         // ignored.
@@ -115,7 +123,8 @@ where
     let program = command.get_bin_name().unwrap_or("host").to_owned();
     let ca_file = trust::ca_file(&matches);
     Ok(Invocation {
-        added: added::AddedCommand::of(&matches)?,
+        added,
+        history: history::change_of(&matches),
         web: web::WebOptions::of(&matches),
         cli,
         program,
@@ -219,7 +228,9 @@ impl Invocation {
             },
             Some(Command::Vnode(args::Vnode::List)) => vnode::list(session),
             Some(Command::Vnode(args::Vnode::Show { id })) => vnode::show(session, id),
-            Some(Command::Service(command)) => deploy::run(session, command, &self.web),
+            Some(Command::Service(command)) => {
+                deploy::run(session, command, (&self.web, self.history))
+            }
             Some(Command::Import(args)) => import::run(session, args),
             Some(Command::User(command)) => users::run(session, command),
             Some(Command::Export { service }) => export::run(session, service),

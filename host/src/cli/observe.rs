@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use vnode_api::observe::{
-    HotKeys, LimitQuery, LogEntry, LogLevel, Logs, LogsQuery, SetLogLevel, SlowLog,
+    ExplainedCommand, ExplainedLog, HotKeys, LimitQuery, LogEntry, LogLevel, Logs, LogsQuery,
+    SetLogLevel, StageTimes,
 };
 
 use super::output::{Session, warn};
@@ -154,24 +155,53 @@ pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
 pub(super) fn slow_log(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get_with("/v1/slowlog", &limit.query())?;
-    let log: SlowLog = client.view(&body)?;
+    let log: ExplainedLog = client.view(&body)?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else if log.entries.is_empty() {
         session.print("no slow commands\n")?;
     } else {
-        let mut table = Table::new(&[">ID", "TIME", ">DURATION", "CLIENT", "COMMAND"]);
-        for one in log.entries {
-            let took = format!("{:.1} ms", one.duration_us as f64 / 1000.0);
+        let mut table = Table::new(&[">ID", "TIME", ">DURATION", "CLIENT", "COMMAND", "STAGES"]);
+        for ExplainedCommand {
+            command: one,
+            stages,
+        } in log.entries
+        {
+            let took = milliseconds_text(one.duration_us);
             let mut command = text::one_line(&one.arguments.join(" "));
             if let Some((end, _)) = command.char_indices().nth(COMMAND_CHARS_MAX) {
                 command.replace_range(end.., "…");
             }
-            table.row([one.id.to_string(), one.time, took, one.client, command]);
+            table.row([
+                one.id.to_string(),
+                one.time,
+                took,
+                one.client,
+                command,
+                stages_text(stages),
+            ]);
         }
         session.print(&table.to_string())?;
     }
     Ok(Exit::Ok)
+}
+
+fn milliseconds_text(us: u64) -> String {
+    format!("{:.1} ms", us as f64 / 1000.0)
+}
+
+/// The stages that took a noticeable time.
+fn stages_text(times: StageTimes) -> String {
+    let stages = [
+        ("procedure", times.procedure_us),
+        ("queue", times.queue_us),
+        ("guest", times.guest_us),
+        ("sync", times.sync_us),
+        ("replication", times.replication_us),
+    ];
+    let noticeable = stages.into_iter().filter(|(_, us)| *us >= 50);
+    let texts = noticeable.map(|(name, us)| format!("{name} {}", milliseconds_text(us)));
+    Vec::from_iter(texts).join(", ")
 }
 
 pub(super) fn log_level(session: &mut Session<'_>, wanted: Option<&str>) -> anyhow::Result<Exit> {

@@ -35,7 +35,7 @@ pub enum Service {
         name: String,
     },
     /// Change a service's settings or configuration without stopping it
-    #[command(args = super::web::setting_args())]
+    #[command(args = super::web::setting_args(), args = super::history::setting_args())]
     Set {
         /// Name of the service
         #[arg(value_parser = name)]

@@ -44,6 +44,11 @@ impl Table {
 
     /// Adds a row. Extra cells are dropped, and missing cells are empty.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
+        self.cells(cells);
+    }
+
+    /// Like [`row`](Self::row), for a table whose columns are known only at run time.
+    pub(super) fn cells(&mut self, cells: impl IntoIterator<Item = String>) {
         // Replace line breaks in a cell, so that line-based tools such as awk see one line per row.
         let tidy = |cell: String| {
             if cell.is_empty() {

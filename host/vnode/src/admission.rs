@@ -1,6 +1,6 @@
 //! Decides what a vnode does with the request at the head of its mailbox. No I/O.
 
-use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 
 use crate::op::{Op, Serial};
 use crate::request::{Request, Work};
@@ -58,6 +58,7 @@ pub(crate) fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Requ
                     .is_some_and(vnode_wasm::Instance::is_reordered)
                 || runner.version().is_typed(command)
                 || trial.needs_typed(runner, command)
+                || is_recorded(runner, command)
         }
         _ => false,
     };
@@ -66,8 +67,16 @@ pub(crate) fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Requ
         op,
         is_typed,
         lacks_tag_read,
-        is_traced: request.trace.is_some(),
+        is_traced: request.trace.is_some() || request.words.trace().is_some(),
     }
+}
+
+/// Whether a command's changes go into a history. The batch interface does not say which command
+/// made which.
+#[inline]
+fn is_recorded(runner: &GuestRunner, command: u16) -> bool {
+    runner.service().timeline.era() != 0
+        && (runner.version().command(command)).is_some_and(CommandSpec::writes)
 }
 
 /// Whether a command needs a quorum read before it runs.

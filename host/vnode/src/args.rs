@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use vnode_protocol::descriptor::server::{in_database, split_database};
+use vnode_protocol::trace_context::TraceContext;
 
 /// The name and arguments of a command (its "words"), as ranges of the buffer in which they
-/// arrived. The commands of one read share that buffer. Also carries the name of the sending user.
+/// arrived. The commands of one read share that buffer. Also carries the name of the sending user,
+/// and the span under which the command is traced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
@@ -17,6 +19,7 @@ pub struct CommandArgs {
     /// allocates such sizes on its slow path.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
+    trace: Option<Box<TraceContext>>,
 }
 
 impl CommandArgs {
@@ -27,6 +30,7 @@ impl CommandArgs {
             buffer,
             ranges: ranges.iter().map(to_u32_range).collect(),
             caller: None,
+            trace: None,
         }
     }
 
@@ -67,6 +71,7 @@ impl CommandArgs {
             buffer: word,
             ranges,
             caller: None,
+            trace: None,
         }
     }
 
@@ -84,6 +89,7 @@ impl CommandArgs {
             buffer: buffer.into(),
             ranges,
             caller: None,
+            trace: None,
         }
     }
 
@@ -100,6 +106,19 @@ impl CommandArgs {
     #[inline]
     pub fn caller(&self) -> Option<&Arc<str>> {
         self.caller.as_ref()
+    }
+
+    /// Makes the command part of a distributed trace. Needs feature level 3.
+    #[doc(hidden)]
+    pub fn set_trace(&mut self, parent: TraceContext) {
+        self.trace = Some(Box::new(parent));
+    }
+
+    /// The span under which the command is traced.
+    #[doc(hidden)]
+    #[inline]
+    pub fn trace(&self) -> Option<TraceContext> {
+        self.trace.as_deref().copied()
     }
 
     /// Directs the command to a database. Call it after [`sent_by`](Self::sent_by), because the

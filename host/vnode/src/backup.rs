@@ -5,10 +5,11 @@
 
 use bincode::{Decode, Encode};
 use vnode_protocol::descriptor::MergePolicy;
+use vnode_replica::history::{Call, Source};
 use vnode_replica::tasks::HoldStep;
 use vnode_replica::{Read, Replica, RowPage};
 use vnode_ring::strong::{decode, encode};
-use vnode_store::{Changes, Commit};
+use vnode_store::{Batch, Changes, Commit};
 use vnode_wasm::Refusal;
 
 use crate::failure::Failure;
@@ -103,6 +104,10 @@ fn stage(
             }
         }
         BackupRequest::Restore(rows) | BackupRequest::Import(rows) => {
+            replica.note_call(
+                Call::of_host(Source::Import, Vec::new(), now_ms),
+                Batch::new(),
+            );
             let mut changes = Changes::new(rows);
             for change in changes.by_ref() {
                 if replica.ring_size().range_of(change.row.hash) != range {

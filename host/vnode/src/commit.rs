@@ -10,6 +10,7 @@ use crate::order::{Earlier, Order};
 use crate::replication::{Answered, Replication};
 use crate::request::{Replies, Request};
 use crate::runner::GuestRunner;
+use crate::spans::Moments;
 use crate::stats::{CommandStats, Ended};
 
 /// A request that has run, and whose writes are part of the next commit.
@@ -71,6 +72,7 @@ impl Outbox<'_> {
         let (now, stats) = (Instant::now(), self.stats);
         let logs = tracing::enabled!(target: "guest", tracing::Level::DEBUG);
         let logged = logs.then(|| runner.version().clone());
+        let moments = Moments::of(runner.begun(), now);
         let answers = finished.map(
             |Finished {
                  mut answer,
@@ -89,8 +91,12 @@ impl Outbox<'_> {
             },
         );
         let commit = committed.as_ref().ok().copied().flatten();
-        self.replication
-            .submit((runner, self.order), commit, answers, self.replies);
+        self.replication.submit(
+            (runner, self.order),
+            (commit, moments),
+            answers,
+            self.replies,
+        );
     }
 
     /// Like [`conclude`](Self::conclude), for a single request with its own commit. `ended` says

@@ -203,9 +203,12 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
     }
 
     vectors.assert_bytes("identities-request", IDENTITIES);
-    let answer = b"+\0\x01\x05\x01\x01\xfd\x08\x07\x06\x05\x04\x03\x02\x01";
+    let answer = b"+\0\x01\x05\x01\x01\xfd\x08\x07\x06\x05\x04\x03\x02\x01\0";
     vectors.assert_bytes("identities-answer", answer);
-    for (answer, expected) in [(&answer[..], vec![Some(identity)]), (&answer[..4], vec![])] {
+    for (answer, expected) in [
+        (&answer[..], vec![Some((identity, None))]),
+        (&answer[..4], vec![]),
+    ] {
         let (listing, identities) = identified_listing_of(answer).unwrap();
         assert_eq!((listing.more_at_ms, identities), (Some(5), expected));
     }

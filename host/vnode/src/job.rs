@@ -6,10 +6,13 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode_replica::Memo;
+use vnode_replica::history::{Call, Source};
+use vnode_replica::tasks::Invocation;
 use vnode_ring::Role;
 use vnode_wasm::{CommandRef, CoveragePage, GuestError, Instance, Prepared, Scope};
 
 use crate::guest_version::GuestVersion;
+use crate::op::codec::EncodedTransaction;
 use crate::origin::Trigger;
 use crate::request::Request;
 use crate::seeds;
@@ -61,6 +64,8 @@ pub(crate) struct Job<'a> {
     /// The commands to run, if the job is a transaction. In that case the `command` field was only
     /// used for routing, and is not run.
     pub(crate) steps: Option<&'a [Step]>,
+    /// The transaction from which `steps` were made, for the history.
+    pub(crate) transaction: Option<EncodedTransaction<'a>>,
 }
 
 impl<'a> Job<'a> {
@@ -78,6 +83,7 @@ impl<'a> Job<'a> {
             memo: None,
             origin: None,
             steps: None,
+            transaction: None,
         }
     }
 
@@ -97,7 +103,11 @@ impl<'a> Job<'a> {
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         if let Some(cursor) = self.page {
-            return instance.run_page(&self.command, cursor, budget);
+            let prepared = instance.run_page(&self.command, cursor, budget)?;
+            if prepared.is_ok() {
+                self.record(instance, &[]);
+            }
+            return Ok(prepared);
         }
         let mut items = Vec::new();
         let prepared = match self.steps {
@@ -107,6 +117,9 @@ impl<'a> Job<'a> {
                 instance.run(&self.command, budget, &mut items)?
             }
         };
+        if prepared.is_ok() {
+            self.record(instance, &items);
+        }
         let is_final = match self.origin.filter(|_| prepared.is_ok()) {
             Some((trigger, hash)) => trigger
                 .conclude(
@@ -135,6 +148,42 @@ impl<'a> Job<'a> {
             next: None,
             version: String::new(),
         }))
+    }
+
+    /// Tells the history, if there is one, that this job made the uncommitted changes.
+    #[inline]
+    pub(crate) fn record(&self, instance: &mut Instance, reply: &[u8]) {
+        let may_write = self.command.scope.writes || self.steps.is_some();
+        if may_write && instance.peek().replica().is_recording() {
+            instance.state().record(self.call(reply));
+        }
+    }
+
+    #[inline(never)]
+    fn call(&self, reply: &[u8]) -> Call {
+        let transaction = self.transaction.and_then(|encoded| encoded.decode().ok());
+        let (source, commands) = match transaction {
+            Some(transaction) => (Source::Transaction, transaction.commands),
+            None => {
+                let source = match (self.page, self.origin) {
+                    (Some(_), _) => Source::Coverage,
+                    (_, Some((trigger, _))) => trigger.source(),
+                    _ => Source::Client,
+                };
+                let args = self.command.args.iter().map(|arg| arg.to_vec());
+                (source, vec![(self.command.name.into(), args.collect())])
+            }
+        };
+        let commands = commands.into_iter();
+        Call {
+            source,
+            commands: commands
+                .map(|(command, args)| Invocation { command, args })
+                .collect(),
+            caller: self.caller.map(ToString::to_string),
+            reply: reply.to_vec(),
+            ..Call::default()
+        }
     }
 
     /// The command numbers (ids) of all commands in the job.

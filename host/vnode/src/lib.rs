@@ -46,6 +46,8 @@ mod frames;
 mod golden;
 pub mod guard;
 pub mod guest_version;
+#[doc(hidden)]
+pub mod history;
 mod job;
 #[cfg(test)]
 mod module_order;
@@ -58,6 +60,8 @@ mod outcome;
 pub mod procedure;
 #[doc(hidden)]
 pub mod procedure_pool;
+#[doc(hidden)]
+pub mod replay;
 pub mod replica;
 mod replication;
 pub mod request;
@@ -67,6 +71,8 @@ pub mod seeds;
 mod serial;
 pub mod service;
 mod shared_instances;
+#[doc(hidden)]
+pub mod spans;
 mod stats;
 pub mod strong;
 pub mod tag;

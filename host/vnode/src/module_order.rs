@@ -10,10 +10,10 @@ use self::checker::{backward_imports, imports, rank, sources};
 /// The crate's modules in dependency order. A module and its submodules may import only from the
 /// modules listed before it.
 const ORDER: &str = "
-    args trace stats failure request seeds order op caller tag strong replica origin
+    args trace spans stats failure request seeds order op caller tag strong replica origin
     procedure_pool guest_version figures guard comparison service procedure
-    dry_run runner transaction tasks backup
-    rows serial cold job outcome touched shared_instances frames trial replication commit
+    dry_run runner transaction tasks backup history
+    rows serial cold job outcome replay touched shared_instances frames trial replication commit
     typed turn batch admission vnode call compat golden";
 
 #[test]

@@ -94,6 +94,8 @@ pub(crate) enum Serial<'a> {
     Cleanup(&'a [u8]),
     /// An encoded [`BackupRequest`](crate::backup::BackupRequest).
     Backup(&'a [u8]),
+    /// An encoded [`HistoryRequest`](crate::history::HistoryRequest).
+    History(&'a [u8]),
 }
 
 /// An encoded [`TaskRequest`](crate::tasks::TaskRequest), with its options.

@@ -7,7 +7,8 @@
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
-use vnode_replica::tasks::Receipt;
+use vnode_replica::history::Source;
+use vnode_replica::tasks::{Kind, Receipt};
 use vnode_replica::{Replica, ReplicaError};
 use vnode_wasm::{Refusal, VnodeState};
 
@@ -18,7 +19,7 @@ pub use crate::op::Trigger;
 pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 #[doc(hidden)]
-pub use crate::op::codec::{args_of_wait, strip_shared};
+pub use crate::op::codec::{args_of_wait, split_timed, strip_shared};
 
 impl Trigger {
     /// Checks whether the command must be skipped, because it has already run or its task has
@@ -81,6 +82,17 @@ impl Trigger {
     /// Whether a task runs the command, and so must be told of the guest's failure in a receipt.
     pub(crate) fn is_of_task(self) -> bool {
         !matches!(self, Trigger::Waiter(_) | Trigger::Query(_))
+    }
+
+    /// The source under which the history lists the command.
+    pub(crate) fn source(self) -> Source {
+        match self {
+            Trigger::Waiter(_) | Trigger::Query(_) => Source::Client,
+            Trigger::Task(task) if task.id.kind == Kind::Timer => Source::Timer,
+            Trigger::Task(_) => Source::Response,
+            Trigger::Message(..) => Source::Message,
+            Trigger::Step(..) => Source::Workflow,
+        }
     }
 
     /// Stages the receipt of a task's command, if a duplicate could arrive. Returns it as a reply.

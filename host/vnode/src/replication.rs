@@ -16,6 +16,7 @@ use crate::order::Order;
 use crate::replica::DONE;
 use crate::request::{HeldReplies, Replies, ReplyTo, Request, Written};
 use crate::runner::GuestRunner;
+use crate::spans::Moments;
 use crate::strong::{Event, Status};
 
 /// How a vnode's commits reach the other replicas.
@@ -51,7 +52,7 @@ impl Replication {
     pub(crate) fn submit<'a>(
         &mut self,
         (runner, order): (&mut GuestRunner, &mut Order),
-        commit: Option<Commit>,
+        (commit, moments): (Option<Commit>, Moments),
         answers: impl Iterator<Item = Answered<'a>>,
         replies: &mut Replies,
     ) {
@@ -60,10 +61,16 @@ impl Replication {
         // Publications wait for the same commit and quorum as their command's reply.
         let subscribers = published.map(|published| ReplyTo::Subscribers(published.into()));
         match self {
-            Replication::Causal { .. } => {
-                submit_causal((runner, order), commit, answers, subscribers, replies)
+            Replication::Causal { .. } => submit_causal(
+                (runner, order),
+                (commit, moments),
+                answers,
+                subscribers,
+                replies,
+            ),
+            Replication::Strong(strong) => {
+                strong.submit(runner, (answers, moments), subscribers, replies)
             }
-            Replication::Strong(strong) => strong.submit(runner, answers, subscribers, replies),
         }
     }
 
@@ -222,7 +229,7 @@ fn awaits_rows(runner: &GuestRunner) -> bool {
 
 fn submit_causal<'a>(
     (runner, order): (&mut GuestRunner, &mut Order),
-    commit: Option<Commit>,
+    (commit, moments): (Option<Commit>, Moments),
     answers: impl Iterator<Item = Answered<'a>>,
     subscribers: Option<ReplyTo>,
     replies: &mut Replies,
@@ -231,12 +238,16 @@ fn submit_causal<'a>(
     // the vnode's last commit is durable.
     let seen = runner.last_commit();
     let (mut written, mut is_command) = (None, true);
+    let slow_before = (runner.service().tracer()).and_then(|tracer| tracer.slow_before(&moments));
     for Answered {
         mut request,
         result,
         wrote,
     } in answers
     {
+        if request.subject().is_reported(slow_before) {
+            report(runner, (&request, result.as_ref().err()), &moments);
+        }
         is_command = request.work.is_named();
         let replicates = request.replicates() || !is_command && request.consistency.n > 1;
         match (result, commit.filter(|_| wrote)) {
@@ -277,6 +288,20 @@ fn submit_causal<'a>(
     match written {
         Some(written) if is_command => replies.push_written(written),
         written => replies.written.extend(written),
+    }
+}
+
+/// Reports the stages of a causal command up to its commit.
+#[cold]
+fn report(
+    runner: &mut GuestRunner,
+    (request, failure): (&Request, Option<&Failure>),
+    moments: &Moments,
+) {
+    let (site, _) = runner.split();
+    let label = || site.label(request.command, failure.map(|one| one.code().into()));
+    if let Some(tracer) = site.service.tracer() {
+        tracer.report(&request.subject(), moments, label);
     }
 }
 

@@ -15,6 +15,7 @@ use vnode_store::Commit;
 use vnode_wasm::{CoveragePage, Placement};
 
 use crate::args::CommandArgs;
+use crate::spans::Subject;
 use crate::trace::Trace;
 
 use self::replies::Exchange;
@@ -328,6 +329,16 @@ impl Request {
     /// The sort key that orders the commands of one connection as they were sent.
     pub(crate) fn rank(&self) -> (Instant, u64) {
         (self.arrived, self.id)
+    }
+
+    /// What a report of the request's stages needs.
+    #[inline]
+    pub(crate) fn subject(&self) -> Subject {
+        Subject {
+            id: self.id,
+            arrived: self.arrived,
+            parent: self.words.trace().map(Box::new),
+        }
     }
 
     /// The properties that must be equal for requests to share a commit.

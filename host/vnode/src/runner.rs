@@ -81,6 +81,8 @@ pub(crate) struct GuestRunner {
     /// The guest version assigned to this vnode.
     version: Arc<GuestVersion>,
     partition: PartitionId,
+    /// When the vnode began to run the commands of its next commit.
+    begun: Instant,
     guest: Guest,
     /// The new version under test during a guarded rollout. While this field is set, `guest` is an
     /// instance of the old version.
@@ -110,11 +112,13 @@ impl GuestRunner {
         replica.count_ranges_in(Arc::clone(&service.ranges));
         replica.limit_storage_by(Arc::clone(service.quota().storage_gate()));
         replica.report_tasks_to(Arc::clone(&service.agenda));
+        replica.record_on(Arc::clone(&service.timeline));
         state.count_keys_in(Arc::clone(&service.key_events));
         state.keep_lines_in(Arc::clone(&service.log));
         GuestRunner {
             service,
             version,
+            begun: Instant::now(),
             partition: state.partition(),
             guest: Guest::Ended(Box::new(state)),
             candidate: None,
@@ -324,7 +328,7 @@ impl GuestRunner {
         match &self.guest {
             Guest::Down { why, .. } => Failure::Down {
                 partition: self.partition,
-                service: self.service.placement.service.clone(),
+                service: self.service.name().into(),
                 why: why.clone(),
             },
             _ => Failure::Usage("the vnode has stopped".into()),

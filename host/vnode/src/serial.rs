@@ -10,7 +10,7 @@ use crate::op::Serial;
 use crate::op::codec::memo_of;
 use crate::request::Request;
 use crate::runner::GuestRunner;
-use crate::{backup, tasks, transaction};
+use crate::{backup, history, tasks, transaction};
 
 /// Commits the request's changes, and returns its reply and commit.
 pub(crate) fn serve(
@@ -29,14 +29,16 @@ pub(crate) fn serve(
             transaction::watch_version(runner.try_state()?, key, request.now_ms)?,
             None,
         )),
-        Serial::Tasks(asked) => {
-            runner.commit_staged(|replica| tasks::serve(replica, request, asked))
-        }
+        Serial::Tasks(asked) => runner.commit_staged(|replica| {
+            replica.observe_time(request.now_ms)?;
+            tasks::serve(replica, request, asked)
+        }),
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
         Serial::Cleanup(step) => {
             runner.commit_staged(|replica| tasks::clean_up(replica, request, step))
         }
         Serial::Backup(encoded) => backup::serve(runner, request, encoded, true),
+        Serial::History(encoded) => Ok((history::serve(runner, request, encoded)?, None)),
     }
 }
 

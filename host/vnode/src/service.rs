@@ -11,13 +11,14 @@ pub mod settings;
 pub mod traffic;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_config::Replication;
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
+use vnode_replica::history::Timeline;
 use vnode_replica::tasks::Agenda;
 use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
 use vnode_ring::service::{Entry, Mode, Settings, is_staged, serving_name, storage_name};
@@ -33,6 +34,7 @@ use self::traffic::Traffic;
 use crate::guard::Guard;
 use crate::guest_version::{Counters, GuestVersion, consistency};
 use crate::request::Consistency;
+use crate::spans::Tracer;
 pub use crate::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
 use crate::strong::coordination::Coordination;
 
@@ -70,7 +72,12 @@ pub struct Service {
     pub log: Arc<GuestLog>,
     /// The guest's failures and call times on this node.
     pub guest_stats: GuestStats,
+    /// Whether the service records its history, and the time of its records.
+    #[doc(hidden)]
+    pub timeline: Arc<Timeline>,
+    tracer: OnceLock<Arc<Tracer>>,
     quota: QuotaMeter,
+    name: Arc<str>,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
@@ -150,7 +157,7 @@ impl Service {
     pub fn from_spec(index: u16, guest: &Arc<Guest>, spec: ServiceSpec) -> Service {
         let name = serving_name(&spec.name);
         let placement = Placement {
-            service: name.into(),
+            service: spec.settings.origin().unwrap_or(name).into(),
             hash: spec.settings.placement.hash(spec.hash),
             n: settings::causal_replicas(&spec.settings),
         };
@@ -180,7 +187,10 @@ impl Service {
             guest_stats: GuestStats::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.engine().limits().value_bytes_max),
+            timeline: Arc::default(),
+            tracer: OnceLock::new(),
             quota: QuotaMeter::new(spec.executors),
+            name: name.into(),
             generation: spec.generation,
             storage_name: storage_name(&known.name, spec.generation),
             flags: spec.flags,
@@ -200,7 +210,7 @@ impl Service {
     pub fn name(&self) -> &str {
         match self.is_staged() {
             true => &self.storage_name,
-            false => &self.placement.service,
+            false => &self.name,
         }
     }
 
@@ -235,6 +245,17 @@ impl Service {
     #[inline]
     pub fn quota(&self) -> &QuotaMeter {
         &self.quota
+    }
+
+    /// Makes the service's vnodes report the stages of commands to the node's tracer.
+    #[doc(hidden)]
+    pub fn report_to(&self, tracer: &Arc<Tracer>) {
+        self.tracer.get_or_init(|| Arc::clone(tracer));
+    }
+
+    #[inline]
+    pub(crate) fn tracer(&self) -> Option<&Tracer> {
+        self.tracer.get().map(Arc::as_ref)
     }
 
     /// The service's generation in the cluster map; see [`Entry::generation`].
@@ -314,7 +335,7 @@ impl Service {
             .store(settings::causal_replicas(wanted), Ordering::Relaxed);
         let (replication, within) = (settings::replication(wanted), known.timeout());
         for version in &mut known.guest_versions {
-            let guest = version.guest.configured(&self.placement.service, wanted);
+            let guest = version.guest.configured(&self.name, wanted);
             *version = Arc::new(version.reconfigured(guest, replication, within));
         }
     }
@@ -337,12 +358,13 @@ impl Service {
     }
 
     /// Whether an entry of the cluster map describes this service. Returns false if the node's
-    /// flags started the service with a different key placement (sharded or single). In that case
-    /// the service has not run any command.
+    /// flags started the service with a different key placement. In that case the service has not
+    /// run any command.
     pub fn is_of(&self, entry: &Entry) -> bool {
         entry.is_hosted()
             && entry.generation == self.generation
             && entry.settings.placement == self.known().settings.placement
+            && entry.settings.origin().unwrap_or(&self.name) == &*self.placement.service
     }
 
     /// Whether rows with these two hashes can be changed in one atomic commit, for every ring size.

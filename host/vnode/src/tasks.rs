@@ -5,6 +5,7 @@
 //! replies wait for the in-sync set like any other reply, so no task runs before it is committed.
 
 use bincode::{Decode, Encode};
+use vnode_protocol::trace_context::EncodedContext;
 use vnode_replica::Replica;
 use vnode_replica::tasks::{Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
@@ -56,8 +57,8 @@ pub(crate) fn serve(
     let mut reply = [DONE, &encode(&listing)].concat();
     if asked.with_identities {
         let tasks = listing.tasks.iter();
-        let identities = tasks.map(|task| replica.task_identity(task.version.id));
-        reply.extend(encode(&identities.collect::<Result<Vec<_>, _>>()?));
+        let lineages = tasks.map(|task| replica.task_lineage(task.version.id));
+        reply.extend(encode(&lineages.collect::<Result<Vec<_>, _>>()?));
     }
     Ok(reply)
 }
@@ -90,10 +91,14 @@ pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     answer_of(answer)
 }
 
-/// Decodes a list of tasks and their identities. There are no identities unless the request
-/// included [`IDENTITIES`] and the vnode's node supports that argument.
+/// A task's identity, and the span that it continues.
 #[doc(hidden)]
-pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<u64>>), Failure> {
+pub type Lineage = (u64, Option<EncodedContext>);
+
+/// Decodes a list of tasks and their lineages. There are none unless the request included
+/// [`IDENTITIES`] and the vnode's node supports that argument.
+#[doc(hidden)]
+pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<Lineage>>), Failure> {
     match answer.strip_prefix(DONE).and_then(decode) {
         Some(both) => Ok(both),
         None => Ok((listing_of(answer)?, Vec::new())),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::{Protocol, write};
+use vnode_ring::PartitionId;
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_wasm::random::seed;
@@ -19,9 +20,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::failure::Failure;
 pub use crate::op::Transaction;
-use crate::op::codec;
 #[doc(hidden)]
-pub use crate::op::codec::attach_database;
+pub use crate::op::codec::{attach_database, detach_database};
 use crate::request::Request;
 use crate::runner::GuestRunner;
 
@@ -44,24 +44,38 @@ pub(crate) fn steps(
             return Ok(None);
         }
     }
-    let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), request.id));
+    let find = |name: &str| {
+        let number = runner.service().command_number(name)?;
+        Some((number, runner.version().command(number)?))
+    };
     let is_server = runner.version().guest.server().is_some();
-    let mut steps = Vec::with_capacity(transaction.commands.len());
-    for (name, args) in transaction.commands {
-        let (name, database) = codec::detach_database(&name);
-        let number = runner.service().command_number(name).unwrap_or(u16::MAX);
-        let spec = runner.version().command(number);
-        let spec = spec.filter(|spec| spec.takes(args.len() + 1) && (is_server || !spec.covers()));
-        let spec = spec.ok_or_else(|| runner.missing_command())?;
+    let at = (request.range, request.now_ms, request.id);
+    let steps = plan(transaction.commands, (find, is_server), at);
+    steps.map(Some).ok_or_else(|| runner.missing_command())
+}
+
+/// Splits commands into their guest calls. `find` returns a command's number and declaration.
+/// Returns `None` if the guest cannot run one of the commands in a transaction.
+pub(crate) fn plan<'a>(
+    commands: Vec<(String, Vec<Vec<u8>>)>,
+    (find, is_server): (impl Fn(&str) -> Option<(u16, &'a CommandSpec)>, bool),
+    (range, now_ms, id): (PartitionId, u64, u64),
+) -> Option<Vec<Step>> {
+    let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), id));
+    let mut steps = Vec::with_capacity(commands.len());
+    for (name, args) in commands {
+        let (name, database) = detach_database(&name);
+        let (number, spec) = find(name)?;
+        (spec.takes(args.len() + 1) && (is_server || !spec.covers())).then_some(())?;
         let call = |(args, request_id)| TypedCommand {
             name: name.to_owned(),
             args,
             request_id,
             fallback: false,
             scope: Scope {
-                range: request.range,
+                range,
                 writes: spec.writes(),
-                now_ms: request.now_ms,
+                now_ms,
                 seed: seed(request_id),
             },
         };
@@ -76,7 +90,7 @@ pub(crate) fn steps(
             calls,
         });
     }
-    Ok(Some(steps))
+    Some(steps)
 }
 
 /// Returns, as a RESP value, the version of a key that `WATCH` compares. If the key has no `{tag}`,

@@ -14,7 +14,7 @@ use vnode_wasm::Instance;
 use crate::commit::{Finished, Outbox};
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
-use crate::job::{Args, command_of};
+use crate::job::{Args, Job, command_of};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 use crate::typed::{self, Retry};
@@ -114,6 +114,14 @@ impl Turn {
                 Ok(prepared.map_err(|refusal| Failure::of_refusal(refusal, instance.peek())))
             }),
         };
+        if matches!(prepared, Ok(Ok(())))
+            && runner.service().timeline.era() != 0
+            && let Some(command) = command_of(version, &request, &args)
+            && let Some((_, instance)) = runner.running()
+        {
+            let reply = self.replies.get(start..).unwrap_or_default();
+            Job::plain(request.command, command, request.words.caller()).record(instance, reply);
+        }
         drop(args);
         let state = runner.state()?;
         if !matches!(prepared, Ok(Ok(()))) {

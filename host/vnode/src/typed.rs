@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_protocol::trace_context::TraceContext;
 use vnode_store::{Commit, StoreError};
 use vnode_wasm::app::watch_identity;
-use vnode_wasm::{CommandRef, CoveragePage, Done, TypedCommand};
+use vnode_wasm::{CommandRef, CoveragePage, Done, Refusal, TypedCommand};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
@@ -47,7 +48,13 @@ pub(crate) fn invoke(
     let trigger = invocation.origin.and_then(|origin| origin.decode());
     let version = Arc::clone(runner.version());
     let args: Args<'_> = request.words.args().collect();
+    let is_timed = trigger.is_some_and(Trigger::is_of_task) && runner.service().timeline.era() != 0;
+    set_trace(runner, request, true);
     let run = || {
+        if is_timed {
+            let observed = runner.try_replica()?.observe_time(request.now_ms);
+            observed.map_err(Refusal::from)?;
+        }
         if let (Some(trigger), Some(replica)) = (trigger, runner.replica())
             && let Some(reply) = trigger.earlier_reply(replica, (request.hash, request.now_ms))?
         {
@@ -57,12 +64,12 @@ pub(crate) fn invoke(
             let watched = runner.service().placement.watched(request.hash);
             runner.try_replica()?.watch_for(watched, watcher);
         }
-        let steps = match invocation.body {
-            Body::Command => None,
+        let (steps, transaction) = match invocation.body {
+            Body::Command => (None, None),
             Body::Transaction(encoded) => {
                 match transaction::steps(runner, encoded.decode()?, request)? {
                     None => return Ok(Ok((transaction::aborted(), None))),
-                    steps => steps,
+                    steps => (steps, Some(encoded)),
                 }
             }
         };
@@ -72,6 +79,7 @@ pub(crate) fn invoke(
             memo: memo.as_ref(),
             origin: trigger.map(|trigger| (trigger, request.hash)),
             steps: steps.as_deref(),
+            transaction,
             ..Job::plain(request.command, command, request.words.caller())
         };
         match trial.execute(runner, &job, budget) {
@@ -96,6 +104,7 @@ pub(crate) fn invoke(
         }
     };
     let (done, is_personal) = watch_identity(run);
+    set_trace(runner, request, false);
     let (reply, ended) = match done {
         Ok(done) => (Ok(done?), Ended::Ok),
         Err(failure) => {
@@ -105,8 +114,28 @@ pub(crate) fn invoke(
     };
     Ok(match trigger {
         Some(Trigger::Query(_)) if !is_personal => (share(reply), Some(ended)),
+        _ if is_timed => {
+            let time_ms = runner.service().timeline.time(request.now_ms);
+            let timed = reply.map(|(reply, commit)| (codec::timed_reply(time_ms, &reply), commit));
+            (timed, Some(ended))
+        }
         _ => (reply, Some(ended)),
     })
+}
+
+/// Makes the messages and requests of a traced command continue its trace, while it `is_running`.
+#[inline]
+fn set_trace(runner: &mut GuestRunner, request: &Request, is_running: bool) {
+    let Some(parent) = request.words.trace() else {
+        return;
+    };
+    let own = runner
+        .service()
+        .tracer()
+        .map(|tracer| tracer.child(parent, request.id));
+    if let Some(replica) = runner.replica() {
+        replica.set_trace(own.filter(|_| is_running).map(TraceContext::to_bytes));
+    }
 }
 
 /// Marks the guest's reply or error as the same for every user.

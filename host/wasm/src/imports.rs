@@ -175,7 +175,7 @@ impl VnodeState {
     /// The labels for the guest's log lines. `None` if the lines are dropped.
     fn log_origin(&self) -> Option<Origin> {
         (!self.quiet && !self.replica().is_dry_run()).then(|| Origin {
-            service: self.placement().service.to_string(),
+            service: self.guest().descriptor().name.clone(),
             partition: match self.is_shared() {
                 true => "several".into(),
                 false => self.scope().range.to_string(),

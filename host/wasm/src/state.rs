@@ -8,6 +8,7 @@
 //! - [`databases`] gives each numbered database its own keys.
 //! - [`dry_run`] lets a second guest run on the same rows without changing them.
 //! - [`expiry`] implements deadlines.
+//! - [`history`] records commands, and restores rows.
 //! - [`range`] implements ordered reads within a tag.
 //! - [`deferred`] collects timers, messages and publications.
 //! - [`workflow_rows`] reads and writes the logs of workflows.
@@ -17,6 +18,7 @@ mod databases;
 pub(crate) mod deferred;
 mod dry_run;
 mod expiry;
+mod history;
 mod range;
 mod savepoint;
 mod tag_hash;

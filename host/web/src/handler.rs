@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use vnode_protocol::app::pattern::RESERVED;
 use vnode_protocol::app::{Route, Visibility};
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_runtime::observe::spans;
 use vnode_runtime::router::procedure::{self, HttpRequest, Input, Invoke, Liveness};
 
 use crate::clients::{self, Ticket};
@@ -303,8 +304,13 @@ impl<'a> Handler<'a> {
             executor: Some(self.executor),
             liveness: Liveness::None,
         };
+        let trace = self
+            .request
+            .headers
+            .get(spans::HEADER)
+            .map(HeaderValue::as_bytes);
         exchange::respond(
-            procedure::serve(&self.web.runtime, invoke).await,
+            spans::continuing(trace, procedure::serve(&self.web.runtime, invoke)).await,
             site.manifest(),
         )
     }

@@ -12,6 +12,7 @@ use vnode_store::{Batch, Change, StoreError};
 
 use super::is_transient;
 use crate::cursor;
+use crate::history::keys::is_history;
 use crate::rows::RowStore;
 
 /// The size of one page of changed rows, in bytes.
@@ -89,7 +90,7 @@ impl Watch {
     /// Records the rows that a batch changes. Returns false if the watch must be dropped.
     pub(super) fn note_batch(&mut self, batch: &Batch) -> bool {
         for change in batch.changes() {
-            if self.span.contains(&change.row.hash) {
+            if self.span.contains(&change.row.hash) && !is_history(change.row) {
                 self.note(&change);
             }
         }

@@ -3,11 +3,13 @@
 use std::mem;
 use std::sync::Arc;
 
+use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::PartitionId;
 use vnode_ring::strong::encode;
 use vnode_store::{Page, RowKey, StoreError};
 
 use super::Replica;
+use crate::history::Source;
 use crate::tasks::{
     self, Agenda, Cause, Census, CleanupStep, Deferred, HoldStep, Kind, Listing, Publication,
     Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
@@ -46,8 +48,15 @@ impl Replica {
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
+        let lineage = (cause, self.trace);
         self.task_writer()
-            .stage_caused((hash, ran_for), cause, deferred, now_ms)
+            .stage_caused((hash, ran_for), lineage, deferred, now_ms)
+    }
+
+    /// Sets the span that the messages and requests staged from now on continue.
+    #[doc(hidden)]
+    pub fn set_trace(&mut self, trace: Option<EncodedContext>) {
+        self.trace = trace;
     }
 
     /// Stages the outcome of a task, unless its row has changed since `version`.
@@ -183,10 +192,13 @@ impl Replica {
         tasks::stored_task(&mut self.rows, id)
     }
 
-    /// The identity of a task; `None` if the task does not exist.
+    /// The identity of a task and the span that it continues; `None` if the task does not exist.
     #[doc(hidden)]
-    pub fn task_identity(&mut self, id: TaskId) -> Result<Option<u64>, ReplicaError> {
-        tasks::task_identity(&mut self.rows, id)
+    pub fn task_lineage(
+        &mut self,
+        id: TaskId,
+    ) -> Result<Option<(u64, Option<EncodedContext>)>, ReplicaError> {
+        tasks::task_lineage(&mut self.rows, id)
     }
 
     /// Whether the last commit changed a task or stored the receipt of a message.
@@ -295,7 +307,7 @@ impl Replica {
             removals.len(),
             mem::replace(self.rows.staged_mut(), removals),
         );
-        self.log.append(&mut self.rows, &mut self.indexes)?;
+        self.append_as(Source::Expiry)?;
         *self.rows.staged_mut() = staged;
         self.indexes.expiry.count(rows);
         Ok(())

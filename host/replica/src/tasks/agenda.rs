@@ -14,7 +14,8 @@ use super::census::Tally;
 use super::{Backlog, Census, Kind};
 use crate::Watcher;
 
-/// What a replica must know about its node to accept a message, a publication or a backup.
+/// What a replica must know about its node to accept a message, a publication or a backup, and to
+/// record its history.
 #[doc(hidden)]
 pub trait NodeState: Send + Sync {
     /// Whether an attempt to deliver a message that began at `begun_ms` is so old that the
@@ -26,6 +27,12 @@ pub trait NodeState: Send + Sync {
 
     /// The counter of the bytes that the node's replicas use to track changes for backups.
     fn watch_memory(&self) -> Arc<AtomicUsize>;
+
+    /// The time on the node's clock.
+    fn now_ms(&self) -> u64;
+
+    /// Whether the arguments of a command must not be recorded. `None` is the replica's service.
+    fn is_sensitive(&self, service: Option<&str>, command: &str) -> bool;
 }
 
 /// The timer schedule, shared by the replicas of one service on one node.

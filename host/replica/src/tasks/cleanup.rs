@@ -99,7 +99,7 @@ pub(crate) fn find_records(
         max_bytes: STEP_BYTES,
     };
     let (mut found, mut reached) = (Records::default(), Vec::new());
-    let page = store.scan(&scan, &mut |row, object| {
+    let page = store.scan_current(&scan, &mut |row, object| {
         cursor::set(&mut reached, row);
         if is_record(row.key, object) {
             match is_old(row.key, object, before_ms) {

@@ -72,6 +72,7 @@ fn task_rows_with_and_without_the_identity_field_match_golden_bytes() {
             let bytes = encode(&Row {
                 task: task.clone(),
                 identity,
+                trace: None,
             });
             assert_bytes(&format!("row-{kind}{suffix}"), &bytes);
             let read: Row = decode(&bytes).unwrap();

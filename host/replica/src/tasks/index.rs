@@ -279,7 +279,7 @@ impl TaskQueues {
                 max_rows: STEP_ROWS,
                 max_bytes: STEP_BYTES,
             };
-            let page = store.scan(&scan, &mut |row, object| {
+            let page = store.scan_current(&scan, &mut |row, object| {
                 cursor::set(&mut index.reached, row);
                 if let Some(id) = TaskId::of_row(row) {
                     index.queues.set(id, state_of(row.key, Some(object)));

@@ -7,6 +7,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::HashId;
 use vnode_store::RowKey;
 
@@ -309,12 +310,19 @@ pub(super) struct Row {
     /// [`Cause`](super::Cause). It is encoded after `task`, and only at feature level 3 or higher.
     /// If it is `None`, the identity is derived from the task's id or its row's version.
     pub(super) identity: Option<u64>,
+    /// The span of the command that sent a message or request. It is encoded only after an
+    /// identity.
+    pub(super) trace: Option<EncodedContext>,
 }
 
 impl Encode for Row {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.task.encode(encoder)?;
-        self.identity.map_or(Ok(()), |one| one.encode(encoder))
+        let Some(identity) = self.identity else {
+            return Ok(());
+        };
+        identity.encode(encoder)?;
+        self.trace.map_or(Ok(()), |trace| trace.encode(encoder))
     }
 }
 
@@ -323,6 +331,7 @@ impl Decode<()> for Row {
         Ok(Row {
             task: Task::decode(decoder)?,
             identity: u64::decode(decoder).ok(),
+            trace: EncodedContext::decode(decoder).ok(),
         })
     }
 }

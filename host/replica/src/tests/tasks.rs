@@ -182,7 +182,7 @@ fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
     replica.commit().unwrap();
     let mut identities = Vec::new();
     while let Some(sent) = take(replica, Kind::Message, now_ms).pop() {
-        identities.push(replica.task_identity(sent.version.id).unwrap().unwrap());
+        identities.push(replica.task_lineage(sent.version.id).unwrap().unwrap().0);
         settle(replica, &sent, Settlement::Succeeded, now_ms);
     }
     identities
@@ -376,9 +376,9 @@ fn rerunning_a_command_resends_its_message_with_the_same_task_identity_but_a_new
             .unwrap();
         replica.commit().unwrap();
         let sent = take(&mut replica, Kind::Message, NOW_MS).remove(0);
-        let identity = replica.task_identity(sent.version.id).unwrap();
+        let identity = replica.task_lineage(sent.version.id).unwrap();
         settle(&mut replica, &sent, Settlement::Succeeded, NOW_MS);
-        (identity.unwrap(), sent.version.id.nonce)
+        (identity.unwrap().0, sent.version.id.nonce)
     });
     assert_eq!(first.0, second.0);
     assert_ne!(first.1, second.1);

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::effects::PausedEffects;
+use super::history::{RetentionChange, Retentions};
 use super::late_rollbacks::Acknowledged;
 use super::leases::{LeaseEvent, Leases};
 use super::quotas::{Quota, Quotas};
@@ -39,6 +40,8 @@ pub enum Extension {
     Web(String, WebEvent),
     /// An operator acknowledges that the rollout of a service with this id was rolled back.
     RollbackAcknowledged(String, u64),
+    /// An operator turns the history of a service on or off, or changes how much it keeps.
+    RetentionChanged(String, RetentionChange),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -57,6 +60,8 @@ pub(super) struct Extended {
     pub(super) sites: Sites,
     /// See [`ClusterMap::late_rollback`].
     pub(super) acknowledged: Acknowledged,
+    /// See [`ClusterMap::retention`].
+    pub(super) retentions: Retentions,
 }
 
 impl ClusterMap {
@@ -70,6 +75,9 @@ impl ClusterMap {
             Extension::Web(service, event) => self.apply_web_event(&service, event)?,
             Extension::RollbackAcknowledged(service, id) => {
                 self.extended.acknowledged.0.insert(service, id);
+            }
+            Extension::RetentionChanged(service, change) => {
+                self.change_retention(&service, change)?;
             }
         }
         Ok(())

@@ -15,6 +15,9 @@ pub const N_MAX: u16 = 8;
 pub const CONFIG_BYTES_MAX: usize = 16 * 1024;
 /// The maximum length of a configuration key, in bytes.
 const CONFIG_KEY_BYTES_MAX: usize = 128;
+/// The configuration key that holds [`Settings::origin`]. [`Settings`] is part of released formats,
+/// and cannot gain a field.
+const ORIGIN_KEY: &str = "vnode:restored-from";
 
 /// Replication, limits and configuration of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +125,21 @@ pub struct Change {
 }
 
 impl Settings {
+    /// The service from whose history this one was restored. The copy hashes its keys, and names
+    /// its messages, as that service does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn origin(&self) -> Option<&str> {
+        self.config.get(ORIGIN_KEY).map(String::as_str)
+    }
+
+    /// Makes these the settings of a copy of `service`, unless they are a copy's already.
+    #[doc(hidden)]
+    pub fn set_origin(&mut self, service: &str) {
+        let origin = self.config.entry(ORIGIN_KEY.into());
+        origin.or_insert_with(|| service.into());
+    }
+
     /// Returns these settings with `change` applied. If only `n` changes, a quorum that was a
     /// majority of the old `n` becomes a majority of the new one.
     ///
@@ -135,6 +153,9 @@ impl Settings {
         };
         let limit = |new: Option<u64>, old| new.or(old).filter(|limit| *limit > 0);
         let (new, old) = (change.limits, self.limits);
+        if change.config.contains_key(ORIGIN_KEY) {
+            return Err(format!("the configuration key {ORIGIN_KEY} is the host's"));
+        }
         let mut config = self.config.clone();
         for (key, value) in &change.config {
             match value {
@@ -185,6 +206,9 @@ impl Settings {
             let why = "the placement of a service cannot change; deploy it under another name \
                        and copy the rows, or purge it first";
             return Err(why.into());
+        }
+        if let Some(origin) = before.origin() {
+            self.set_origin(origin);
         }
         self.mode = match (before.mode, self.mode) {
             (Mode::Strong, Mode::Causal) => {

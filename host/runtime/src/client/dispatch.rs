@@ -203,7 +203,8 @@ impl Task {
                 }
                 match plan {
                     Ok((Route::One { partition, hash }, consistency))
-                        if !command_table.needs_task(target) =>
+                        if !command_table.needs_task(target)
+                            && !self.runtime.tracer().wants_trace(time.arrived) =>
                     {
                         let place = Place {
                             partition,
@@ -259,8 +260,8 @@ impl Task {
                 Reply::Whole(reply)
             }
             Waits::Transaction => {
-                let timer = Box::new(SlowTimer::of_transaction(words));
-                Box::pin(self.exec(silent)).await;
+                let mut timer = Box::new(SlowTimer::of_transaction(words));
+                Box::pin(timer.run(&self.runtime, Box::pin(self.exec(silent)), |()| b"")).await;
                 return self.stop_timer(*timer);
             }
             Waits::Request(request) => self.meanwhile(Box::pin(self.serve_request(*request))).await,
@@ -299,7 +300,7 @@ impl Task {
             .syntax(command.target)
             .reply_form(command.words.len());
         // Box the timer, to keep the future of every connection's task small.
-        let timer = Box::new(SlowTimer::start(
+        let mut timer = Box::new(SlowTimer::start(
             &self.runtime,
             command.target,
             &command.words,
@@ -313,7 +314,11 @@ impl Task {
             self.connection.state.borrow_mut().blocking = Blocking::Yes;
         }
         let call = call::execute_for(&self.runtime, command, token, (client, || self.interrupt()));
-        let (mut reply, steps) = self.meanwhile(call).await;
+        let call = std::pin::pin!(call);
+        let timed = timer.run(&self.runtime, call, |(reply, _)| {
+            reply.error().unwrap_or_default()
+        });
+        let (mut reply, steps) = self.meanwhile(Box::pin(timed)).await;
         self.connection.state.borrow_mut().blocking = Blocking::No;
         if let Reply::Whole(reply) = &mut reply {
             self.reword(reply);
@@ -513,14 +518,10 @@ impl Task {
             silent,
             form: command_table.syntax(target).reply_form(words.len()),
         });
-        self.connection
-            .state
-            .borrow_mut()
-            .timings
-            .sent(seq, &words, time.arrived);
         let mut executor = self.executor.borrow_mut();
         let index = u16::try_from(executor.index()).unwrap_or(u16::MAX);
         let id = executor.next_id();
+        (self.connection.state.borrow_mut().timings).sent((seq, id), &words, time.arrived);
         hot_keys::offer(&self.runtime, command_table, (target, &words), id);
         let may_overtake = self
             .connection

@@ -27,9 +27,9 @@ struct Batch {
     arrived: Instant,
     /// The first [`WORDS_MAX`] arguments of each command, concatenated.
     words: CommandArgs,
-    /// For each command: the index of its first argument in `words`, and its number of arguments
-    /// before truncation.
-    commands: SmallVec<[(u32, u32); 2]>,
+    /// For each command: the index of its first argument in `words`, its number of arguments
+    /// before truncation, and the id of its request.
+    commands: SmallVec<[(u32, u32, u64); 2]>,
     unanswered: usize,
 }
 
@@ -38,17 +38,18 @@ impl Batch {
         self.first_seq.wrapping_add(short(self.commands.len()))
     }
 
-    fn command(&self, seq: u32) -> Option<(usize, usize)> {
-        let (start, count) = self
+    fn command(&self, seq: u32) -> Option<(usize, usize, u64)> {
+        let (start, count, id) = self
             .commands
             .get(seq.wrapping_sub(self.first_seq) as usize)?;
-        Some((*start as usize, *count as usize))
+        Some((*start as usize, *count as usize, *id))
     }
 }
 
 impl Timings {
-    /// Records a dispatched command whose reply has the sequence number `seq`.
-    pub(crate) fn sent(&mut self, seq: u32, words: &CommandArgs, arrived: Instant) {
+    /// Records a dispatched command whose reply has the sequence number `seq`, and whose request
+    /// has the id `id`.
+    pub(crate) fn sent(&mut self, (seq, id): (u32, u64), words: &CommandArgs, arrived: Instant) {
         let continues = self.batches.back().is_some_and(|last| {
             last.next_seq() == seq && last.arrived == arrived && last.words.shares_buffer(words)
         });
@@ -63,7 +64,7 @@ impl Timings {
         }
         if let Some(batch) = self.batches.back_mut() {
             let start = short(batch.words.len());
-            batch.commands.push((start, short(words.len())));
+            batch.commands.push((start, short(words.len()), id));
             batch.words.append(words, WORDS_MAX);
             batch.unanswered += 1;
         }
@@ -79,7 +80,7 @@ impl Timings {
         &mut self,
         now: Instant,
         threshold: Duration,
-        mut slow: impl FnMut(Duration, Vec<Vec<u8>>),
+        mut slow: impl FnMut(Duration, Vec<Vec<u8>>, u64),
     ) {
         let oldest = self.batches.front().map_or(0, |batch| batch.first_seq);
         let mut at = 0;
@@ -97,7 +98,7 @@ impl Timings {
             let Some(batch) = self.batches.get_mut(at) else {
                 continue;
             };
-            let Some((start, count)) = batch.command(seq) else {
+            let Some((start, count, id)) = batch.command(seq) else {
                 continue;
             };
             batch.unanswered -= 1;
@@ -107,7 +108,7 @@ impl Timings {
                 .is_some_and(|due| due <= now)
             {
                 let words = (start..start + count).map(|position| batch.words.get(position));
-                slow(now - batch.arrived, shorten(words, count));
+                slow(now - batch.arrived, shorten(words, count), id);
             }
             if batch.unanswered == 0 {
                 // Release this batch's read buffer now. The batch itself may stay queued for a long
@@ -144,7 +145,7 @@ mod tests {
     fn slow_at(timings: &mut Timings, answered: &[u32], now: Instant) -> Vec<String> {
         answered.iter().for_each(|seq| timings.answered(*seq));
         let mut slow = Vec::new();
-        timings.check(now, THRESHOLD, |_, words| {
+        timings.check(now, THRESHOLD, |_, words, _| {
             slow.push(String::from_utf8(words.join(&b' ')).unwrap());
         });
         slow
@@ -157,10 +158,14 @@ mod tests {
         // The sequence numbers wrap around. Number 0 is skipped, as if a built-in command had used
         // it.
         for (seq, key) in [(u32::MAX - 1, 4..5), (u32::MAX, 6..7), (1, 8..9)] {
-            timings.sent(seq, &CommandArgs::new(read.clone(), &[0..3, key]), start);
+            timings.sent(
+                (seq, 0),
+                &CommandArgs::new(read.clone(), &[0..3, key]),
+                start,
+            );
         }
         let later = start + THRESHOLD;
-        timings.sent(2, &CommandArgs::copy([&b"ping"[..]]), later);
+        timings.sent((2, 0), &CommandArgs::copy([&b"ping"[..]]), later);
         assert_eq!(timings.batches.len(), 3);
         assert!(slow_at(&mut timings, &[u32::MAX - 1], start).is_empty());
         assert_eq!(slow_at(&mut timings, &[2, 1], later), ["get c"]);

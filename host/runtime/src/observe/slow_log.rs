@@ -1,20 +1,27 @@
 //! The log of slow commands from this node's clients, and `SLOWLOG`.
 //!
 //! Only guest commands and `EXEC` are timed. Built-ins, including `AUTH` and `HELLO`, are never
-//! logged.
+//! logged. The stages of a command are measured at its vnode, and fetched from there afterwards.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
+use vnode::spans::{Label, SpanKind, Stages, Tracer};
+use vnode::trace::first_word;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 
 use crate::Runtime;
+use crate::observe::spans::{self, Spent};
+use crate::peer::rpc::extension::Extension;
 
 /// Limits on the arguments that one slow log entry keeps, as in Redis.
 pub(crate) const WORDS_MAX: usize = 32;
@@ -23,6 +30,9 @@ const WORD_BYTES_MAX: usize = 128;
 const REDACTED: &[u8] = b"(redacted)";
 /// How many entries `SLOWLOG GET` returns if the client gives no count.
 const GET_DEFAULT: usize = 10;
+/// How often the stages of new entries are fetched, and how long a node may take to answer.
+const EXPLAIN_EVERY: Duration = Duration::from_millis(250);
+const EXPLAIN_WITHIN: Duration = Duration::from_secs(1);
 
 /// One slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,16 +51,31 @@ pub struct SlowEntry {
     pub client_name: String,
 }
 
+/// Where the time of a slow command went, summed over its requests.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Breakdown {
+    /// The time in which a procedure took steps.
+    pub procedure: Duration,
+    /// The stages of those requests that were themselves slow.
+    pub stages: Stages,
+    /// The requests whose stages have not been fetched yet.
+    unexplained: Vec<u64>,
+}
+
 /// The latest slow commands. Nothing is recorded until the log is configured.
 pub struct SlowLog {
     threshold_us: AtomicU64,
     kept: Mutex<Kept>,
+    pub(super) tracer: Arc<Tracer>,
+    has_news: Notify,
+    explaining: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Kept {
     /// The logged commands, newest first.
-    entries: VecDeque<SlowEntry>,
+    entries: VecDeque<(SlowEntry, Breakdown)>,
     entries_max: usize,
     next_id: u64,
 }
@@ -60,6 +85,9 @@ impl Default for SlowLog {
         SlowLog {
             threshold_us: AtomicU64::new(u64::MAX),
             kept: Mutex::default(),
+            tracer: Arc::default(),
+            has_news: Notify::new(),
+            explaining: tokio::sync::Mutex::default(),
         }
     }
 }
@@ -71,6 +99,8 @@ impl SlowLog {
         let us = us.filter(|_| entries_max > 0).unwrap_or(u64::MAX);
         self.kept.lock().entries_max = entries_max;
         self.threshold_us.store(us, Ordering::Relaxed);
+        // A request can be the reason for a slow command without being as slow itself.
+        self.tracer.keep_slow(self.threshold() / 2);
     }
 
     pub(crate) fn threshold(&self) -> Duration {
@@ -81,18 +111,25 @@ impl SlowLog {
     pub(crate) fn record(
         &self,
         (time_ms, took): (u64, Duration),
-        words: Vec<Vec<u8>>,
+        (words, spent): (Vec<Vec<u8>>, Spent),
         (address, client_name): (&str, &str),
     ) {
         let kept = &mut *self.kept.lock();
-        kept.entries.push_front(SlowEntry {
+        let entry = SlowEntry {
             id: kept.next_id,
             time_ms,
             took,
             words,
             address: address.to_owned(),
             client_name: client_name.to_owned(),
-        });
+        };
+        let breakdown = Breakdown {
+            procedure: spent.procedure,
+            stages: Stages::default(),
+            unexplained: spent.requests.into_vec(),
+        };
+        kept.entries.push_front((entry, breakdown));
+        self.has_news.notify_one();
         kept.entries.truncate(kept.entries_max);
         kept.next_id += 1;
     }
@@ -100,7 +137,11 @@ impl SlowLog {
     /// The newest `count` entries, newest first.
     pub fn newest(&self, count: usize) -> Vec<SlowEntry> {
         let kept = self.kept.lock();
-        kept.entries.iter().take(count).cloned().collect()
+        kept.entries
+            .iter()
+            .take(count)
+            .map(|(entry, _)| entry.clone())
+            .collect()
     }
 
     /// The number of commands recorded since the node started.
@@ -139,6 +180,43 @@ impl SlowLog {
     }
 }
 
+/// The newest `count` entries, newest first, each with its breakdown.
+#[doc(hidden)]
+pub async fn explained(runtime: &Runtime, count: usize) -> Vec<(SlowEntry, Breakdown)> {
+    let log = &runtime.observations.slow_log;
+    let _explaining = log.explaining.lock().await;
+    let (ids, next_id) = {
+        let kept = log.kept.lock();
+        let ids = kept.entries.iter().flat_map(|(_, one)| &one.unexplained);
+        (BTreeSet::from_iter(ids.copied()), kept.next_id)
+    };
+    let mut found = BTreeMap::from_iter(log.tracer.stages_of(&ids));
+    let elsewhere = BTreeSet::from_iter(ids.into_iter().filter(|id| !found.contains_key(id)));
+    if !elsewhere.is_empty() {
+        let request = Extension::Stages(elsewhere);
+        let answers: Vec<Vec<(u64, Stages)>> = request.call_peers(runtime, EXPLAIN_WITHIN).await;
+        found.extend(answers.into_iter().flatten());
+    }
+    let entries = &mut log.kept.lock().entries;
+    for (_, breakdown) in entries.iter_mut().filter(|(entry, _)| entry.id < next_id) {
+        for id in std::mem::take(&mut breakdown.unexplained) {
+            breakdown.stages += found.get(&id).copied().unwrap_or_default();
+        }
+    }
+    entries.iter().take(count).cloned().collect()
+}
+
+/// Fetches the stages of new entries before their vnodes' nodes forget them. Runs until the node
+/// stops.
+#[doc(hidden)]
+pub async fn explain(runtime: Arc<Runtime>) {
+    loop {
+        runtime.observations.slow_log.has_news.notified().await;
+        sleep(EXPLAIN_EVERY).await;
+        explained(&runtime, 0).await;
+    }
+}
+
 fn int(number: impl TryInto<i64>) -> Value {
     Value::Int(number.try_into().unwrap_or(i64::MAX))
 }
@@ -149,6 +227,9 @@ pub struct SlowTimer {
     /// The command's name and arguments. `None` for a blocking command such as `BLPOP`, whose wait
     /// does not count as slow.
     words: Option<CommandArgs>,
+    /// `None` for `EXEC`.
+    target: Option<GuestCommand>,
+    spent: Spent,
 }
 
 impl SlowTimer {
@@ -162,6 +243,8 @@ impl SlowTimer {
         SlowTimer {
             begun: Instant::now(),
             words: (!table.may_wait(target)).then(logged),
+            target: Some(target),
+            spent: Spent::default(),
         }
     }
 
@@ -170,7 +253,32 @@ impl SlowTimer {
         SlowTimer {
             begun: Instant::now(),
             words: Some(words),
+            target: None,
+            spent: Spent::default(),
         }
+    }
+
+    /// Runs the command in a span, if it is traced, and notes what it spends its time on.
+    /// `reply_of` returns at least the start of a result's reply.
+    #[doc(hidden)]
+    pub async fn run<T>(
+        &mut self,
+        runtime: &Runtime,
+        command: impl Future<Output = T> + Unpin,
+        reply_of: fn(&T) -> &[u8],
+    ) -> T {
+        let (parent, target) = (spans::current_or_new(runtime, self.begun), self.target);
+        let describe = move |result: &T| Label {
+            name: target.map_or("EXEC".into(), |target| full_name(runtime, target)),
+            kind: SpanKind::Server,
+            error: Some(reply_of(result))
+                .filter(|one| one.starts_with(b"-"))
+                .map(first_word),
+        };
+        let traced = pin!(spans::within(runtime, parent, command, describe));
+        let (result, spent) = spans::measured(traced).await;
+        self.spent = spent;
+        result
     }
 
     /// Records the command if it was slow.
@@ -179,9 +287,19 @@ impl SlowTimer {
         if let Some(words) = self.words.filter(|_| took >= log.threshold()) {
             let words = shorten(words.iter(), words.len());
             let time = (runtime.clock.now_ms(), took);
-            log.record(time, words, (address, client_name));
+            log.record(time, (words, self.spent), (address, client_name));
         }
     }
+}
+
+/// A command's name with that of its service.
+pub(crate) fn full_name(runtime: &Runtime, target: GuestCommand) -> String {
+    let (table, service) = (
+        runtime.registry.command_table(),
+        runtime.service_at(target.service),
+    );
+    let command = table.spec(target).map_or("", |spec| &spec.name);
+    format!("{}.{command}", service.map_or("", |service| service.name()))
 }
 
 /// Copies a command's arguments for the slow log, truncating them and redacting secrets. `count` is

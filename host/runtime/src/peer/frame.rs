@@ -10,6 +10,7 @@
 //!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  flags:u8
 //!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
 //!             [caller:text]                                                  with flag 2; flag 1 is "traced"
+//!             [trace context:25 bytes]                                       with flag 8
 //!             [witness:u64]                                                  with flag 4
 //!             (end  id:u64  reply:text)*                                     delegated replies, sent after it has run
 //! reply     = 2:u8  id:u64  answer
@@ -33,6 +34,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::request::{Consistency, Entrusted, LinkEnd, ReplyTo, Request, Work};
+use vnode_protocol::trace_context::TraceContext;
 use vnode_ring::{PartitionId, Role};
 
 /// Maximum frame size in bytes: the largest request or reply, plus a header.
@@ -49,6 +51,8 @@ const TRACED: u8 = 1;
 const HAS_CALLER: u8 = 2;
 /// Flag: the frame carries the sender's digest of the key. It is sent only from feature level 2.
 const HAS_WITNESS: u8 = 4;
+/// Flag: the command is part of a distributed trace. It is sent only from feature level 3.
+const HAS_CONTEXT: u8 = 8;
 
 /// A malformed frame, with the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -293,6 +297,9 @@ impl<'a> Reader<'a> {
         if flags & HAS_CALLER != 0 {
             words = words.sent_by(Some(&self.str()?.into()));
         }
+        if flags & HAS_CONTEXT != 0 {
+            words.set_trace(TraceContext::from_bytes(self.array()?));
+        }
         Ok(words)
     }
 
@@ -451,9 +458,10 @@ pub(crate) fn put_command(
             Role::Primary => 0,
             Role::Fallback => 1,
         };
-        let caller = request.words.caller();
+        let (caller, context) = (request.words.caller(), request.words.trace());
         let flags = request.trace.as_ref().map_or(0, |_| TRACED)
             | caller.map_or(0, |_| HAS_CALLER)
+            | context.map_or(0, |_| HAS_CONTEXT)
             | witness.map_or(0, |_| HAS_WITNESS);
         out.extend_from_slice(&[role, request.work.to_wire(), flags]);
         let of = request.consistency;
@@ -465,6 +473,9 @@ pub(crate) fn put_command(
         }
         if let Some(caller) = caller {
             put_text(out, caller.as_bytes());
+        }
+        if let Some(context) = context {
+            out.extend_from_slice(&context.to_bytes());
         }
         out.extend(witness.into_iter().flat_map(u64::to_le_bytes));
         for Entrusted { end, id, reply } in entrusted {

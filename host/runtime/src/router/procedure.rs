@@ -8,11 +8,12 @@ mod query;
 mod stepper;
 
 use std::net::IpAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::{Candidate, Execution, Log};
@@ -29,6 +30,8 @@ pub use self::query::QueryRun;
 use self::stepper::Stepper;
 use crate::Runtime;
 use crate::observe::overloads::Cause;
+use crate::observe::slow_log::{SlowTimer, full_name};
+use crate::observe::spans;
 use crate::router::once::Token;
 use crate::router::{reply, retry, route};
 
@@ -85,13 +88,20 @@ pub async fn serve(runtime: &Arc<Runtime>, invoke: Invoke) -> Outcome {
     let (_guard, target) = (runtime.router.begin_call(), invoke.target);
     let is_procedure = runtime.registry.command_table().is_procedure(target);
     let liveness = invoke.liveness.clone();
-    let outcome = run(runtime, invoke).await.unwrap_or_else(|failure| {
-        let error = reply::encode(&failure);
-        if let Liveness::Query(query) = liveness {
-            query.note_failure(&error);
-        }
-        Outcome::Reply(error)
+    let running = pin!(async {
+        run(runtime, invoke).await.unwrap_or_else(|failure| {
+            let error = reply::encode(&failure);
+            if let Liveness::Query(query) = liveness {
+                query.note_failure(&error);
+            }
+            Outcome::Reply(error)
+        })
     });
+    // The slow log does not get the arguments of end users.
+    let name = CommandArgs::one(full_name(runtime, target).into());
+    let mut timer = SlowTimer::start(runtime, target, &name);
+    let outcome = timer.run(runtime, running, Outcome::reply).await;
+    timer.stop(runtime, "web", "");
     if is_procedure {
         runtime
             .registry
@@ -243,7 +253,9 @@ impl Procedure<'_> {
         self.hold(BASE_BYTES + size_of_input(&self.log.input))?;
         let mut calls_made = 0;
         loop {
+            let begun = Instant::now();
             let step = self.serving.step(&self.log).await;
+            spans::note_step(self.runtime, begun);
             let step = step.map_err(|error| self.report(error))?;
             if self.candidate.is_some() {
                 Box::pin(self.compare(&step)).await;

@@ -22,7 +22,8 @@ pub struct Items {
 
 impl Reply {
     /// The encoded error, if the reply is one.
-    pub(crate) fn error(&self) -> Option<&[u8]> {
+    #[doc(hidden)]
+    pub fn error(&self) -> Option<&[u8]> {
         match self {
             Reply::Whole(bytes) if bytes.starts_with(b"-") => Some(bytes),
             _ => None,

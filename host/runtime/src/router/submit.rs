@@ -9,6 +9,7 @@ use vnode::request::{Consistency, ReplyTo, Request, Work};
 use vnode::service::Service;
 use vnode_ring::{PartitionId, Role};
 
+use crate::observe::spans;
 use crate::scheduler::inbox::Message;
 use crate::{REPLY_GRACE, Runtime};
 
@@ -103,9 +104,11 @@ pub(crate) async fn submit_on(
 pub(crate) async fn submit_at(
     runtime: &Runtime,
     (executor, now_ms): (Option<usize>, u64),
-    submission: Submission,
+    mut submission: Submission,
     writes: bool,
 ) -> Result<Vec<u8>, Failure> {
+    let words = submission.work.is_named().then_some(&mut submission.words);
+    spans::note_request(runtime, submission.id, words);
     let (scheduler, (reply_to, reply)) = (&runtime.scheduler, oneshot::channel());
     let of_vnode = || scheduler.executor_of(scheduler.cell(submission.service, submission.range));
     let executor = executor.unwrap_or_else(of_vnode);

@@ -1,18 +1,23 @@
 //! Makes one attempt to run a task, and records its outcome.
 
+use std::pin::pin;
+
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, receipt_of};
+use vnode::origin::{Origin, receipt_of, split_timed};
 use vnode::request::Work;
 use vnode::service::{Service, TaskOutcome};
+use vnode::spans::{Label, SpanKind};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
 use vnode_ring::strong::encode;
 
-use super::{cleanup, http, is_paused, request, step, stream_of};
+use super::{cleanup, http, is_own_name, is_paused, request, step, stream_of, time_of};
 use crate::Runtime;
+use crate::observe::spans;
 use crate::router::permissions;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit_at};
@@ -28,6 +33,8 @@ pub(super) struct Taken {
     pub(super) stored: StoredTask,
     /// The identity of a message, if the cluster's feature level supports sending it.
     pub(super) identity: Option<u64>,
+    /// The span of the command that created the task, if it was traced.
+    pub(super) trace: Option<TraceContext>,
     /// When the dispatcher asked for the task.
     pub(super) at_ms: u64,
 }
@@ -65,7 +72,9 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
         let failed = Settlement::Failed(why, Some(attempts_max));
         (TaskOutcome::Rejected, Some(failed), delay_ms)
     };
-    let attempted = attempt(runtime, service, taken, (is_repeat, is_last)).await;
+    let attempting = pin!(attempt(runtime, service, taken, (is_repeat, is_last)));
+    let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());
+    let attempted = spans::within(runtime, taken.trace, attempting, describe).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => {
@@ -94,6 +103,23 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
     }
 }
 
+/// Describes an attempt for its span. URLs, arguments and error texts may contain secrets.
+fn describe(action: &Action, failed: Option<&Failed>) -> Label {
+    let (name, kind) = match action {
+        Action::Http { request, .. } => (format!("HTTP {}", request.method), SpanKind::Client),
+        Action::Message { service, run } => (
+            format!("message {service}.{}", run.command),
+            SpanKind::Internal,
+        ),
+        Action::Timer { .. } => ("timer".into(), SpanKind::Internal),
+    };
+    let error = failed.map(|failed| match failed {
+        Failed::Deferred(failure) => failure.code().into(),
+        Failed::Rejected(_) | Failed::Postponed(..) => "REJECTED".into(),
+    });
+    Label { name, kind, error }
+}
+
 /// Runs the task, and returns the outcome that the caller must still record. Returns `None` if the
 /// task ran a command on its own tag, since that command completes the task in the same commit.
 async fn attempt(
@@ -109,8 +135,15 @@ async fn attempt(
     let id = version.id;
     let complete = async |run: &Invocation| {
         let words = Origin::Task(*version).words(args_of(run));
-        let (target, now_ms) = (find(runtime, service, run)?, runtime.clock.now_ms());
-        let reply = invoke(runtime, (service, target), run, (words, id.hash), now_ms).await?;
+        let (target, now_ms) = (find(runtime, service, run)?, time_of(runtime, service));
+        let reply = invoke(
+            runtime,
+            (service, service, target),
+            run,
+            (words, id.hash),
+            now_ms,
+        )
+        .await?;
         receipt_of(&reply)?.map(|()| None).map_err(Failed::Rejected)
     };
     if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
@@ -125,13 +158,13 @@ async fn attempt(
                 Some(cause) => origin.caused_words(cause, args_of(run)),
                 None => origin.words(args_of(run)),
             };
-            let (receiver, key) = (receiver(runtime, to)?, args_of(run).next());
+            let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let target = find(runtime, receiver, run)?;
             permissions::check_not_reserved(runtime, target)
                 .map_err(|failure| Failed::Rejected(failure.to_string()))?;
             let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
-            let sent_at = taken.sent_at(runtime, receiver)?;
-            let reply = invoke(runtime, (receiver, target), run, to, sent_at).await?;
+            let sent_at = taken.sent_at(runtime, (service, receiver))?;
+            let reply = invoke(runtime, (service, receiver, target), run, to, sent_at).await?;
             receipt_of(&reply)?.map_err(Failed::Rejected)?;
             Ok(Some(Settlement::Succeeded))
         }
@@ -188,11 +221,14 @@ impl Taken {
     }
 
     /// The time at which a message is sent, unless its receipt could have been removed by then.
-    pub(super) fn sent_at(&self, runtime: &Runtime, receiver: &Service) -> Result<u64, Failure> {
-        let now_ms = runtime.clock.now_ms();
-        match cleanup::is_stale(runtime, receiver, (self.at_ms, now_ms)) {
+    pub(super) fn sent_at(
+        &self,
+        runtime: &Runtime,
+        (sender, receiver): (&Service, &Service),
+    ) -> Result<u64, Failure> {
+        match cleanup::is_stale(runtime, receiver, (self.at_ms, runtime.clock.now_ms())) {
             true => Err(Failure::NotActive("the delivery attempt is too old".into())),
-            false => Ok(now_ms),
+            false => Ok(time_of(runtime, sender)),
         }
     }
 }
@@ -201,7 +237,14 @@ pub(super) fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> + Clone {
     run.args.iter().map(Vec::as_slice)
 }
 
-pub(super) fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {
+pub(super) fn receiver<'a>(
+    runtime: &'a Runtime,
+    sender: &'a Service,
+    name: &str,
+) -> Result<&'a Service, Failed> {
+    if is_own_name(sender, name) {
+        return Ok(sender);
+    }
     let view = runtime.view();
     let services = view.map().services();
     let mut hosted = services.hosted().into_iter().map(|(known, _)| known);
@@ -228,11 +271,11 @@ pub(super) fn find(
     target.ok_or_else(|| rejected(service, run, "does not exist"))
 }
 
-/// Runs a task's command, and returns its reply. The command is rejected unless it is a write and
-/// the tag of its key hashes to `hash`.
+/// Runs the command of a task of `sender`, and returns its reply. The command is rejected unless it
+/// is a write and the tag of its key hashes to `hash`.
 pub(super) async fn invoke(
     runtime: &Runtime,
-    (service, target): (&Service, GuestCommand),
+    (sender, service, target): (&Service, &Service, GuestCommand),
     run: &Invocation,
     (words, hash): (CommandArgs, u64),
     now_ms: u64,
@@ -266,5 +309,10 @@ pub(super) async fn invoke(
         consistency: runtime.registry.consistency(&commands, target),
         is_traced: false,
     };
-    Ok(submit_at(runtime, (None, now_ms), submission, true).await?)
+    let reply = submit_at(runtime, (None, now_ms), submission, true).await?;
+    let Some((time_ms, reply)) = split_timed(&reply) else {
+        return Ok(reply);
+    };
+    sender.timeline.observe(time_ms);
+    Ok(reply.to_vec())
 }

@@ -12,6 +12,7 @@ use vnode_replica::tasks::HttpRequest;
 use super::secrets;
 use crate::Runtime;
 use crate::blocking::run_on_own_thread;
+use crate::observe::spans;
 
 /// Timeout for a request and its whole response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,7 +52,15 @@ pub(super) async fn send(
             "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`";
         return Err(why.into());
     }
-    let request = secrets::fill_in(runtime.view().map(), service.name(), request.clone())?;
+    let mut request = secrets::fill_in(runtime.view().map(), service.name(), request.clone())?;
+    if !request
+        .headers
+        .iter()
+        .any(|(name, _)| name.eq_ignore_ascii_case(spans::HEADER))
+    {
+        let trace = spans::current().map(|context| (spans::HEADER.into(), context.to_string()));
+        request.headers.extend(trace);
+    }
     let now_ms = runtime.clock.now_ms();
     let exchange = move || exchange(request, &idempotency_key, now_ms);
     let sent = run_on_own_thread(("http-request", None), exchange).await;

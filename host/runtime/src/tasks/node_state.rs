@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use vnode::service::Service;
 use vnode_replica::tasks::NodeState;
 
-use super::cleanup;
+use super::{cleanup, is_sensitive};
 use crate::{Runtime, pubsub};
 
 /// The node, as one service sees it.
@@ -40,5 +40,16 @@ impl NodeState for Node {
 
     fn watch_memory(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.watch_memory)
+    }
+
+    fn now_ms(&self) -> u64 {
+        (self.runtime.upgrade()).map_or(0, |runtime| runtime.clock.now_ms())
+    }
+
+    fn is_sensitive(&self, service: Option<&str>, command: &str) -> bool {
+        self.runtime.upgrade().is_none_or(|runtime| {
+            let own = runtime.service_at(self.service);
+            own.is_none_or(|own| is_sensitive(&runtime, own, service, command))
+        })
     }
 }

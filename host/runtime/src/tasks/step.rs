@@ -59,7 +59,7 @@ async fn call(
 ) -> Result<Vec<u8>, Failed> {
     let (Call { service, run }, caller) =
         call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
-    let receiver = service.map_or(Ok(own), |name| receiver(runtime, &name))?;
+    let receiver = service.map_or(Ok(own), |name| receiver(runtime, own, &name))?;
     let (table, caller) = (runtime.registry.command_table(), caller.map(Arc::from));
     let plain = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
     let plain = plain.sent_by(caller.as_ref());
@@ -94,8 +94,8 @@ async fn call(
         .sent_by(caller.as_ref());
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
     let target = target.map_or_else(|| find(runtime, receiver, &run), Ok)?;
-    let sent_at = taken.sent_at(runtime, receiver)?;
-    let reply = invoke(runtime, (receiver, target), &run, to, sent_at).await?;
+    let sent_at = taken.sent_at(runtime, (own, receiver))?;
+    let reply = invoke(runtime, (own, receiver, target), &run, to, sent_at).await?;
     Ok(result_of(&reply)?.to_vec())
 }
 

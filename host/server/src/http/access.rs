@@ -55,6 +55,13 @@ impl Identity {
         self.caller.as_ref().is_none_or(allows)
     }
 
+    /// Refuses a login that has been revoked since the request began.
+    pub(super) fn check_current(&self) -> Result<(), Problem> {
+        let view = self.node.runtime().view();
+        let is_current = |caller: &Caller| caller.is_current(view.map().users());
+        (self.caller.as_ref().is_none_or(is_current).then_some(())).ok_or_else(not_logged_in)
+    }
+
     /// Completes when the login is revoked.
     pub(super) async fn revoked(self) {
         self.node

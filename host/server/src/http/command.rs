@@ -27,6 +27,7 @@ use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_runtime::client::permissions;
 use vnode_runtime::observe::slow_log::SlowTimer;
+use vnode_runtime::observe::spans;
 use vnode_runtime::router::once::Token;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
@@ -147,12 +148,21 @@ pub(super) async fn run(
         }
         return stream(Arc::clone(node), target, words);
     }
-    let timer = SlowTimer::start(node.runtime(), target, &words);
+    let mut timer = SlowTimer::start(node.runtime(), target, &words);
+    let answering = pin!(answer(node, executor, target, words, (&call, token)));
+    let timed = timer.run(node.runtime(), answering, |answered| match answered {
+        Ok((reply, _)) => reply.error().unwrap_or_default(),
+        Err(_) => b"-ERR",
+    });
+    let trace = parts
+        .headers
+        .get(spans::HEADER)
+        .map(|value| value.as_bytes());
     let answered = tokio::select! {
         biased;
         // A blocking command may wait forever, so abort it when the login is revoked.
         () = identity.revoked() => Err(revoked()),
-        answer = answer(node, executor, target, words, (&call, token)) => answer,
+        answer = spans::continuing(trace, timed) => answer,
     };
 
     timer.stop(node.runtime(), "http", "");

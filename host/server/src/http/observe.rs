@@ -6,8 +6,10 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode_api::observe::{
-    HotKeys, LimitQuery, LogLevel, Logs, LogsQuery, SetLogLevel, SlowCommand, SlowLog,
+    ExplainedCommand, ExplainedLog, HotKeys, LimitQuery, LogLevel, Logs, LogsQuery, SetLogLevel,
+    SlowCommand, StageTimes,
 };
+use vnode_runtime::observe::slow_log::explained;
 
 use super::Node;
 use super::body::JsonBody;
@@ -80,19 +82,31 @@ pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>)
     path = "/v1/slowlog",
     tag = "monitoring",
     params(LimitQuery),
-    responses((status = 200, description = "The entries of `SLOWLOG GET`", body = SlowLog)),
+    responses((status = 200, description = "The entries of `SLOWLOG GET`, with their stages", body = ExplainedLog)),
 )]
-pub(super) async fn slow_log(State(node): Node, Query(query): Query<LimitQuery>) -> Json<SlowLog> {
-    let log = &node.runtime().observations.slow_log;
-    let entries = log.newest(limit(query.limit) as usize).into_iter();
-    let entries = entries.map(|entry| SlowCommand {
-        id: entry.id,
-        time: rfc3339(UNIX_EPOCH + Duration::from_millis(entry.time_ms)),
-        duration_us: u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX),
-        arguments: entry.words.iter().map(|word| text(word)).collect(),
-        client: entry.address,
+pub(super) async fn slow_log(
+    State(node): Node,
+    Query(query): Query<LimitQuery>,
+) -> Json<ExplainedLog> {
+    let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    let entries = explained(node.runtime(), limit(query.limit) as usize).await;
+    let entries = entries.into_iter().map(|(entry, spent)| ExplainedCommand {
+        command: SlowCommand {
+            id: entry.id,
+            time: rfc3339(UNIX_EPOCH + Duration::from_millis(entry.time_ms)),
+            duration_us: us(entry.took),
+            arguments: entry.words.iter().map(|word| text(word)).collect(),
+            client: entry.address,
+        },
+        stages: StageTimes {
+            procedure_us: us(spent.procedure),
+            queue_us: us(spent.stages.queue),
+            guest_us: us(spent.stages.guest),
+            sync_us: us(spent.stages.sync),
+            replication_us: us(spent.stages.replication),
+        },
     });
-    Json(SlowLog {
+    Json(ExplainedLog {
         entries: entries.collect(),
     })
 }

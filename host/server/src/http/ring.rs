@@ -110,7 +110,7 @@ pub(super) async fn preflist(
     let replicas = vnode_runtime::replication::replicas::preflist(&view, service, &hash, n);
     Ok(Json(Preflist {
         key: query.key,
-        service: placement.service.to_string(),
+        service: service.name().to_owned(),
         hash: hash.to_string(),
         partition: view.ring().size().first_replica(&hash).number(),
         replicas: replicas.into_iter().map(replica).collect(),

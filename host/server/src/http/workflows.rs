@@ -1,6 +1,6 @@
 //! Lists, shows and controls workflows, and checks them against a new version.
 
-mod report;
+pub(super) mod report;
 
 use std::cmp::Reverse;
 use std::sync::Arc;

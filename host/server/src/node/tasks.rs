@@ -9,10 +9,11 @@ use vnode_cluster::dead;
 use vnode_cluster::driver::tend_voters;
 use vnode_handoff::{aliases, convert, hinted, ownership, refill, resize, substitute, trim};
 use vnode_rollout::{adopt, driver, leases, schemas, services};
+use vnode_runtime::observe::slow_log;
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
-use vnode_runtime::{expiry, keyspace, pubsub, quotas, strong, tasks};
+use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, strong, tasks};
 
 use super::Shared;
 use crate::health::{clocks, gossip};
@@ -47,6 +48,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("row expiry", runtime, expiry::sweep);
     supervisor.spawn("quotas", runtime, quotas::watch);
+    supervisor.spawn("history retention", runtime, history::retention::run);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);
     supervisor.spawn("timers and messages", runtime, tasks::dispatch);
     supervisor.spawn("publication relay", runtime, pubsub::relay::run);
@@ -85,8 +87,9 @@ pub(super) async fn start_adoption(node: &Shared) {
 /// Starts the monitoring tasks, which simulated nodes leave out. Needs a tokio runtime.
 pub(super) fn start_monitoring(node: &Arc<Shared>) {
     let (config, supervisor) = (&node.config, &node.health().supervisor);
-    let slow_log = &node.runtime().observations.slow_log;
-    slow_log.configure(config.slowlog_threshold, config.slowlog_entries_max);
+    let log = &node.runtime().observations.slow_log;
+    log.configure(config.slowlog_threshold, config.slowlog_entries_max);
+    supervisor.spawn("slow log", node.runtime(), slow_log::explain);
     supervisor.spawn("peer clocks", node.health(), clocks::compare);
     supervisor.spawn(
         "ring changes",

@@ -114,6 +114,14 @@ impl Remote {
             .map(drop)
     }
 
+    /// Sends any request, and repeats it while the cluster recovers from a failure.
+    pub(in crate::cli) fn retrying<T>(
+        &self,
+        request: impl Fn(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry(|| request(&self.client))
+    }
+
     fn retry<T>(&self, request: impl Fn() -> Result<T, ClientError>) -> Result<T, ClientError> {
         let started = Instant::now();
         loop {

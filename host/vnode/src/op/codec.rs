@@ -11,6 +11,7 @@
 //! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
 //! | after that | bincode | the arguments of its later runs, if they change |
 //! | a reply | `+\n`, then the reply | the read of a live query has not asked who its user is |
+//! | a task's reply | `+\t`, a `u64`, then the reply | the time of the receiver's history |
 //!
 //! A marker can replace a command's name, because the request also carries the command's number. No
 //! name contains a marker, and no valid RESP reply starts with a marker.
@@ -38,6 +39,7 @@ const TRIGGER: u8 = 0xfd;
 const CALLER: char = ' ';
 const WAITS: &[u8] = b"+\r";
 const SHARED: &[u8] = b"+\n";
+const TIMED: &[u8] = b"+\t";
 
 /// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest) to get the task counts of a range.
 /// Older hosts refuse it.
@@ -46,6 +48,10 @@ pub const CENSUS: &[u8] = b"\xffcensus";
 /// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest), and followed by a
 /// [`CleanupStep`](vnode_replica::tasks::CleanupStep). Older hosts refuse it.
 pub const CLEANUP: &[u8] = b"\xffcleanup";
+
+/// Sent instead of a [`BackupRequest`](crate::backup::BackupRequest), and followed by a
+/// [`HistoryRequest`](crate::history::HistoryRequest). Older hosts refuse it.
+pub const HISTORY: &[u8] = b"\xffhistory";
 
 /// An argument that follows a [`TaskRequest`](crate::tasks::TaskRequest). It asks the vnode to
 /// append each task's identity to the list of tasks in its reply. Older hosts ignore it.
@@ -135,6 +141,7 @@ impl<'a> Op<'a> {
                 delay_min_ms: decode(second()).unwrap_or(0),
                 with_identities: second() == IDENTITIES,
             })),
+            Work::Backup if first == HISTORY => Op::Serial(Serial::History(second())),
             Work::Backup => Op::Serial(Serial::Backup(first)),
             Work::Replicate => Op::Replicate(first),
             Work::Notify => Op::Event(first),
@@ -268,7 +275,8 @@ pub fn attach_database(name: &str, database: u8) -> String {
 }
 
 /// Splits the result of [`attach_database`].
-pub(crate) fn detach_database(name: &str) -> (&str, u8) {
+#[doc(hidden)]
+pub fn detach_database(name: &str) -> (&str, u8) {
     let parts = name.split_once(CALLER);
     let parts = parts.and_then(|(name, database)| Some((name, database.parse().ok()?)));
     parts.unwrap_or((name, 0))
@@ -302,6 +310,18 @@ pub(crate) fn shared_reply(reply: &[u8]) -> Vec<u8> {
 #[doc(hidden)]
 pub fn strip_shared(reply: &[u8]) -> Option<&[u8]> {
     reply.strip_prefix(SHARED)
+}
+
+/// Adds the time of a service's history to the reply of a task's command.
+pub(crate) fn timed_reply(time_ms: u64, reply: &[u8]) -> Vec<u8> {
+    [TIMED, &time_ms.to_le_bytes(), reply].concat()
+}
+
+/// Splits the result of [`timed_reply`].
+#[doc(hidden)]
+pub fn split_timed(reply: &[u8]) -> Option<(u64, &[u8])> {
+    let (time_ms, reply) = reply.strip_prefix(TIMED)?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*time_ms), reply))
 }
 
 /// The arguments of a merge request: the rows, followed by their checksum in a bulk transfer.

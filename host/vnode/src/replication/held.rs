@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::{Replies, ReplyTo};
 use crate::runner::Site;
+use crate::spans::{Moments, Subject};
 use crate::strong::coordination::Layout;
 use crate::trace::{Step, first_word, traced};
 
@@ -22,6 +23,7 @@ pub(super) struct Held {
     replies: Vec<HeldReply>,
     /// When the last of the requests times out.
     deadline: Option<Instant>,
+    moments: Moments,
 }
 
 struct HeldReply {
@@ -30,15 +32,17 @@ struct HeldReply {
     end: usize,
     /// Whether the request wrote anything. If so, a failure leaves its outcome unknown.
     wrote: bool,
-    /// When the request arrived, if it is traced.
-    traced_since: Option<Instant>,
+    /// Whether the reply is sent with the steps of `VNODE.TRACE`.
+    has_steps: bool,
+    command: u16,
+    subject: Subject,
 }
 
 impl Held {
     /// Collects the replies that must wait for confirmation from the in-sync set. `has_written` is
     /// true if the replies depend on a new log entry.
     pub(super) fn new<'a>(
-        answers: impl Iterator<Item = Answered<'a>>,
+        (answers, moments): (impl Iterator<Item = Answered<'a>>, Moments),
         subscribers: Option<ReplyTo>,
         has_written: bool,
     ) -> Held {
@@ -47,6 +51,7 @@ impl Held {
             bytes: Vec::with_capacity(count * REPLY_BYTES),
             replies: Vec::with_capacity(count),
             deadline: None,
+            moments,
         };
         for Answered {
             request,
@@ -59,24 +64,31 @@ impl Held {
                 Err(failure) => failure.write(&mut held.bytes),
             }
             held.deadline = Some(request.arrived + request.consistency.within());
-            let traced_since = request.trace.is_some().then_some(request.arrived);
-            held.end_reply(request.reply_to, wrote && has_written, traced_since);
+            held.replies.push(HeldReply {
+                end: held.bytes.len(),
+                wrote: wrote && has_written,
+                has_steps: request.trace.is_some(),
+                command: request.command,
+                subject: request.subject(),
+                to: request.reply_to,
+            });
         }
-        if let Some(subscribers) = subscribers {
+        if let Some(to) = subscribers {
             held.bytes.extend_from_slice(DONE);
-            held.end_reply(subscribers, has_written, None);
+            held.replies.push(HeldReply {
+                to,
+                end: held.bytes.len(),
+                wrote: has_written,
+                has_steps: false,
+                command: 0,
+                subject: Subject {
+                    id: 0,
+                    arrived: moments.committed,
+                    parent: None,
+                },
+            });
         }
         held
-    }
-
-    fn end_reply(&mut self, to: ReplyTo, wrote: bool, traced_since: Option<Instant>) {
-        let end = self.bytes.len();
-        self.replies.push(HeldReply {
-            to,
-            end,
-            wrote,
-            traced_since,
-        });
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -88,21 +100,41 @@ impl Held {
     }
 
     /// Sends the replies that were held back. Call this only after replication has confirmed them.
-    pub(super) fn send(self, layout: &Layout, site: Site<'_>, replies: &mut Replies) {
-        let mut start = 0;
+    /// `answered` has the last answers of this node's disk and of a follower.
+    pub(super) fn send(
+        self,
+        (layout, site): (&Layout, Site<'_>),
+        answered: [Option<Instant>; 2],
+        replies: &mut Replies,
+    ) {
+        let committed = self.moments.committed;
+        let [synced, replicated] = answered.map(|at| at.map_or(committed, |at| at.max(committed)));
+        let moments = Moments {
+            synced,
+            replicated,
+            ..self.moments
+        };
+        let (mut start, tracer) = (0, site.service.tracer());
+        let slow_before = tracer.and_then(|tracer| tracer.slow_before(&moments));
         for HeldReply {
             to,
             end,
-            traced_since,
+            has_steps,
+            command,
+            subject,
             ..
         } in self.replies
         {
             let reply = self.bytes.get(start..end).unwrap_or_default();
             start = end;
-            let Some(arrived) = traced_since else {
+            if let Some(tracer) = tracer.filter(|_| subject.is_reported(slow_before)) {
+                let error = || reply.starts_with(b"-").then(|| first_word(reply));
+                tracer.report(&subject, &moments, || site.label(command, error()));
+            }
+            if !has_steps {
                 replies.answer(to, None, false, reply);
                 continue;
-            };
+            }
             let step = |(nth, node): (usize, &NodeName)| Step {
                 node: node.clone(),
                 partition: site.partition.number(),
@@ -111,7 +143,7 @@ impl Held {
                     true => first_word(reply),
                     false => "ok".into(),
                 },
-                took: arrived.elapsed(),
+                took: subject.arrived.elapsed(),
                 version: (nth == 0).then(|| Arc::clone(site.version.version())),
                 part: None,
             };

@@ -18,6 +18,7 @@ use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::{Replies, ReplyTo};
 use crate::runner::{GuestRunner, Site};
+use crate::spans::Moments;
 use crate::strong::coordination::Layout;
 use crate::strong::{Exchange, Status};
 
@@ -32,6 +33,8 @@ pub(crate) struct Strong {
     is_discarding: bool,
     proposes: bool,
     effects: Vec<Effect>,
+    /// When the last answer of this node's disk arrived, and the last answer of a follower.
+    answered: [Option<Instant>; 2],
 }
 
 impl Strong {
@@ -53,6 +56,7 @@ impl Strong {
             is_discarding: false,
             proposes: false,
             effects: Vec::new(),
+            answered: [None; 2],
         })
     }
 
@@ -100,7 +104,7 @@ impl Strong {
     pub(super) fn submit<'a>(
         &mut self,
         runner: &mut GuestRunner,
-        answers: impl Iterator<Item = Answered<'a>>,
+        (answers, moments): (impl Iterator<Item = Answered<'a>>, Moments),
         subscribers: Option<ReplyTo>,
         replies: &mut Replies,
     ) {
@@ -108,7 +112,7 @@ impl Strong {
         let has_written = replica
             .as_ref()
             .is_some_and(|replica| replica.has_written());
-        let held = Held::new(answers, subscribers, has_written);
+        let held = Held::new((answers, moments), subscribers, has_written);
         if held.is_empty() {
             return;
         }
@@ -147,6 +151,12 @@ impl Strong {
         answer: Answer,
         replica: &mut Replica,
     ) {
+        let [synced, replicated] = &mut self.answered;
+        *(if member == self.layout.identity.me {
+            synced
+        } else {
+            replicated
+        }) = Some(Instant::now());
         self.machine.on_answer(member, id, answer, replica);
     }
 
@@ -185,7 +195,7 @@ impl Strong {
             .for_each(|batch| self.machine.wrote(batch));
         self.machine.advance(replica, &mut self.effects);
         while let Some(held) = self.machine.release() {
-            held.send(&self.layout, site, replies);
+            held.send((&self.layout, site), self.answered, replies);
         }
 
         let term = match self.machine.admission() {

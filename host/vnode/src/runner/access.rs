@@ -14,6 +14,7 @@ use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
 use crate::request::Request;
 use crate::service::Service;
+use crate::spans::Label;
 
 /// A vnode's identity and the guest versions that it runs.
 #[derive(Clone, Copy)]
@@ -27,6 +28,16 @@ pub(crate) struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
+    /// Describes the span of a command at this vnode.
+    pub(crate) fn label(self, command: u16, error: Option<String>) -> Label {
+        let command = self.version.command(command).map_or("", |spec| &spec.name);
+        let name = format!("vnode {}.{command}", self.service.name());
+        Label {
+            error,
+            ..Label::internal(name)
+        }
+    }
+
     /// The rows of a command's declared keys.
     pub(crate) fn declared_rows(self, request: &'a Request) -> impl Iterator<Item = RowKey<'a>> {
         let spec = self.version.command(request.command).into_iter();
@@ -69,6 +80,16 @@ impl GuestRunner {
 
     pub(crate) fn partition(&self) -> PartitionId {
         self.partition
+    }
+
+    /// Notes that the vnode turns to its next commands, which ends their time in the queue.
+    #[inline]
+    pub(crate) fn begin_turn(&mut self) {
+        self.begun = Instant::now();
+    }
+
+    pub(crate) fn begun(&self) -> Instant {
+        self.begun
     }
 
     /// The assigned guest version.

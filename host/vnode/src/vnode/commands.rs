@@ -114,6 +114,7 @@ impl Vnode {
         if !matches!(step, Next::Offload | Next::Serial) {
             self.runner.note_use();
         }
+        self.runner.begin_turn();
         let (runner, trial, mut out) = self.parts(replies, stats);
         let alike = |runner: &GuestRunner, next: &Request| {
             next_step(&status, &head_of(runner, trial, next)) == step
@@ -160,6 +161,7 @@ impl Vnode {
         stats: &[CommandStats],
         budget: Duration,
     ) -> Option<Box<Request>> {
+        self.runner.begin_turn();
         let status = self.status(false);
         let step = self.next_step(&status, &request);
         match self.run_alone(request, step, replies, stats, budget) {

@@ -47,7 +47,7 @@ impl caller::Host for VnodeState {
 
 impl Host for VnodeState {
     fn signed_in_user(&mut self) -> Option<User> {
-        end_user(self.caller.as_deref(), &self.placement().service)
+        end_user(self.caller.as_deref(), &self.guest().descriptor().name)
     }
 
     fn now_ms(&mut self) -> u64 {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vnode_store::{Liveness, RowKey};
+use vnode_store::{Batch, Liveness, RowKey};
 
 /// The buffer capacities that the undo log retains between commits.
 const UNDO_KEPT: usize = 16;
@@ -70,6 +70,20 @@ impl Writes {
 
     pub(super) fn changed_since_savepoint(&self) -> bool {
         !self.undo.is_empty()
+    }
+
+    /// The rows that were written since the savepoint, as they are now. A row may occur twice.
+    pub(super) fn since_savepoint(&self) -> Batch {
+        let starts = self.undo.iter().map(|(start, _)| *start);
+        let ends = starts.clone().skip(1).chain([self.undo_cursors.len()]);
+        let cursors = starts
+            .zip(ends)
+            .filter_map(|(start, end)| self.undo_cursors.get(start..end));
+        let mut rows = Batch::new();
+        for (at, write) in cursors.filter_map(|at| self.rows.get_key_value(at)) {
+            rows.pass_on(vnode_replica::cursor::row(at), &write.object);
+        }
+        rows
     }
 
     pub(super) fn roll_back_to_savepoint(&mut self) {

@@ -1,6 +1,7 @@
 //! RPCs that were added after [`Rpc`](super::Rpc) was released. That enum is part of the public
 //! API, so it cannot gain variants.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -28,6 +29,8 @@ pub enum Extension {
     ServerStats,
     /// Asks for the node's [subscriptions](crate::pubsub::census::here).
     Subscriptions(Question),
+    /// Asks for the [stages](vnode::spans::Stages) of those requests that were slow on the node.
+    Stages(BTreeSet<u64>),
 }
 
 /// Which subscriptions a node is asked for. The order of the variants is wire format.

@@ -47,6 +47,10 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/web", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
+    ("GET", "/v1/services/{service}/history", Cluster(Read)),
+    ("GET", "/v1/services/{service}/changes", Cluster(Read)),
+    ("GET", "/v1/services/{service}/entity", Cluster(Read)),
+    ("GET", "/v1/services/{service}/entity/history", Cluster(Read)),
     // Reading events needs access to all services, because events can contain the trap messages of
     // any guest.
     ("GET", "/v1/events", AllServices(Read)),
@@ -72,6 +76,10 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE", "/v1/services/{service}/dead-letters/{id}", Service(Deploy)),
     ("POST", "/v1/services/{service}/effects/pause", Service(Deploy)),
     ("POST", "/v1/services/{service}/effects/resume", Service(Deploy)),
+    ("PATCH", "/v1/services/{service}/history", Service(Deploy)),
+    ("POST", "/v1/services/{service}/history/read", Service(Deploy)),
+    ("POST", "/v1/services/{service}/entity/restore", Service(Deploy)),
+    ("POST", "/v1/services/{service}/entity/erase", Service(Deploy)),
     ("PATCH", "/v1/services/{service}/web", Service(Deploy)),
     ("GET", "/v1/services/{service}/secrets", Service(Deploy)),
     ("PUT", "/v1/services/{service}/secrets/{name}", Service(Deploy)),

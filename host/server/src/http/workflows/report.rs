@@ -6,7 +6,7 @@ use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_workflow::{Entry, Head, Kind, Log, Phase, State, error_text};
 
-pub(super) fn summary(head: &Head) -> Workflow {
+pub(in crate::http) fn summary(head: &Head) -> Workflow {
     Workflow {
         id: String::from_utf8_lossy(head.id()).into_owned(),
         name: head.name.clone(),

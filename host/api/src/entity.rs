@@ -1,0 +1,136 @@
+//! API types for inspecting, restoring and erasing one entity: the rows whose keys have one tag.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::history::{ChangedRow, EntityChange, RowName};
+use crate::workflows::Workflow;
+
+/// Selects an entity, and a page of its rows or of its history.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct EntityQuery {
+    /// The entity's tag, or any of its keys.
+    pub tag: String,
+    /// The `next` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub cursor: Option<String>,
+    /// The most changes of a history to return, from 1 to 10 000; 1000 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub limit: Option<usize>,
+}
+
+/// A page of what an entity stores.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Entity {
+    /// The entity's tag.
+    pub tag: Value,
+    /// The range that it belongs to.
+    pub partition: u16,
+    /// The nodes that store it, the one that runs its commands first.
+    pub nodes: Vec<String>,
+    /// The guest's rows.
+    pub rows: Vec<EntityRow>,
+    /// Its timers, and the messages and HTTP requests that it has yet to deliver.
+    pub tasks: Vec<EntityTask>,
+    /// The workflows whose id has its tag.
+    pub workflows: Vec<Workflow>,
+    /// The cursor of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+/// One row of an entity.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct EntityRow {
+    /// Which row it is.
+    #[serde(flatten)]
+    pub row: RowName,
+    /// The stored value. Of concurrent values, this is the latest.
+    pub value: Value,
+    /// When the value expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+}
+
+/// A timer, message or HTTP request of an entity.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct EntityTask {
+    /// `timer`, `message` or `http`.
+    pub kind: String,
+    /// What it does.
+    pub action: String,
+    /// When it is tried next; null for a dead letter.
+    pub due: Option<String>,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// Why the last attempt failed.
+    pub error: String,
+}
+
+/// A page of an entity's history.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct EntityHistory {
+    /// The changes, newest first.
+    pub changes: Vec<EntityChange>,
+    /// The earliest time to which the entity can be restored.
+    pub since: String,
+    /// The cursor of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+/// Takes an entity back to an earlier time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EntityRestore {
+    /// The entity's tag.
+    pub tag: String,
+    /// A time in RFC 3339, or a duration ago.
+    pub to: String,
+    /// Only report what would change.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What restoring an entity changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct EntityRestored {
+    /// The time that the entity is taken back to.
+    pub to: String,
+    /// Whether that has been done.
+    pub restored: bool,
+    /// The number of changes since that time.
+    pub changes: usize,
+    /// The rows and timers, each from its current value to its earlier one.
+    pub rows: Vec<ChangedRow>,
+    /// The latest messages, HTTP requests and publications of those changes. None is taken back.
+    pub effects: Vec<SentEffect>,
+    /// The number of all such effects.
+    pub effect_count: usize,
+}
+
+/// An effect that cannot be taken back.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SentEffect {
+    /// When its command was committed.
+    pub time: String,
+    /// What it does.
+    pub action: String,
+}
+
+/// Names the entity to erase, or the one that was erased.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Erasure {
+    /// The entity's tag.
+    pub tag: String,
+}

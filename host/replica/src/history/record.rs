@@ -1,0 +1,184 @@
+//! What a record holds. The order of fields and variants is stored format.
+
+use bincode::{Decode, Encode};
+use vnode_store::RowKey;
+
+use crate::tasks::{Deferred, Invocation};
+
+/// What one command, or one action of the host, did to one entity.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Record {
+    /// When it was committed, by the service's [`Timeline`](super::Timeline).
+    pub time_ms: u64,
+    /// The hash of the entity's tag.
+    pub hash: u64,
+    /// The total size of the bucket's earlier records, including deleted ones.
+    pub offset: u64,
+    /// A call that changes several entities has a record for each. This is the position of this
+    /// one among them, and their number.
+    pub part: (u32, u32),
+    /// The cause.
+    pub call: Call,
+    /// The rows that changed, internal ones included.
+    pub rows: Vec<RowChange>,
+}
+
+/// The first fields of a [`Record`], which can be decoded without the rest.
+#[derive(Clone, Copy, Decode)]
+pub(super) struct Head {
+    pub(super) time_ms: u64,
+    pub(super) hash: u64,
+    pub(super) offset: u64,
+}
+
+impl Head {
+    pub(super) fn of(record: &[u8]) -> Option<Head> {
+        let decoded = bincode::decode_from_slice(record, bincode::config::standard());
+        decoded.ok().map(|(head, _)| head)
+    }
+}
+
+impl Record {
+    /// Each changed row with its key in the store.
+    pub fn changes(&self) -> impl Iterator<Item = (RowKey<'_>, &RowChange)> {
+        let (hash, rows) = (self.hash, self.rows.iter());
+        rows.map(move |change| {
+            (
+                RowKey {
+                    hash,
+                    key: &change.key,
+                },
+                change,
+            )
+        })
+    }
+}
+
+/// One changed row.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RowChange {
+    /// The row's key.
+    pub key: Vec<u8>,
+    /// Its encoded object before the change; `None` if it did not exist.
+    pub before: Option<Vec<u8>>,
+    /// Its encoded object after the change; `None` if it was deleted.
+    pub after: Option<Vec<u8>>,
+}
+
+/// What caused a change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Call {
+    /// Who started it.
+    pub source: Source,
+    /// The command, or the commands of a transaction. An operator's action has one without a name.
+    pub commands: Vec<Invocation>,
+    /// The user, as a request names it.
+    pub caller: Option<String>,
+    /// The version of the guest.
+    pub version: String,
+    /// The time that the guest was given.
+    pub now_ms: u64,
+    /// The guest's reply, in RESP3.
+    pub reply: Vec<u8>,
+    /// The timers, messages, requests and publications of the call.
+    pub effects: Vec<Deferred>,
+    /// Whether arguments or the reply were left out.
+    pub is_partial: bool,
+}
+
+impl Call {
+    /// An action that runs no guest code. `args` describe it to users.
+    pub fn of_host(source: Source, args: Vec<Vec<u8>>, now_ms: u64) -> Call {
+        let command = String::new();
+        Call {
+            source,
+            commands: vec![Invocation { command, args }],
+            now_ms,
+            ..Call::default()
+        }
+    }
+
+    /// The command that users see: `EXEC` for a transaction, and the source in parentheses if no
+    /// guest ran.
+    pub fn name(&self) -> String {
+        match (self.source, self.commands.first()) {
+            (Source::Transaction, _) => "EXEC".into(),
+            (source, Some(lead)) if source.is_guest() => lead.command.clone(),
+            (source, _) => format!("({})", source.name()),
+        }
+    }
+
+    /// A copy without arguments, reply and effects.
+    #[must_use]
+    pub fn outline(&self) -> Call {
+        let commands = self.commands.iter().map(|one| Invocation {
+            command: one.command.clone(),
+            args: Vec::new(),
+        });
+        Call {
+            commands: commands.collect(),
+            caller: self.caller.clone(),
+            version: self.version.clone(),
+            reply: Vec::new(),
+            effects: Vec::new(),
+            is_partial: true,
+            ..*self
+        }
+    }
+}
+
+/// Who started a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Source {
+    /// The host, for example when it removes a delivered message from its outbox.
+    #[default]
+    Host,
+    /// A client or a procedure sent a command.
+    Client,
+    /// A client sent a transaction.
+    Transaction,
+    /// A client sent a coverage command, and this is one page of it.
+    Coverage,
+    /// A timer fired.
+    Timer,
+    /// A message arrived.
+    Message,
+    /// An HTTP request, or a step of a workflow, got its response.
+    Response,
+    /// A workflow called a command.
+    Workflow,
+    /// Rows reached their deadline.
+    Expiry,
+    /// An operator imported rows.
+    Import,
+    /// An operator restored the entity.
+    Restore,
+    /// An operator erased the entity. The record has no rows.
+    Erase,
+}
+
+impl Source {
+    /// The name that users see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Source::Host => "host",
+            Source::Client => "client",
+            Source::Transaction => "transaction",
+            Source::Coverage => "coverage",
+            Source::Timer => "timer",
+            Source::Message => "message",
+            Source::Response => "response",
+            Source::Workflow => "workflow",
+            Source::Expiry => "expiry",
+            Source::Import => "import",
+            Source::Restore => "restore",
+            Source::Erase => "erase",
+        }
+    }
+
+    /// Whether guest code made the change.
+    pub fn is_guest(self) -> bool {
+        use Source::{Erase, Expiry, Host, Import, Restore};
+        !matches!(self, Host | Expiry | Import | Restore | Erase)
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps the arguments of sensitive commands out of the history's copies of tasks.
+
+use vnode_ring::strong::{decode, encode};
+use vnode_ring::{VersionRef, encode_successor};
+use vnode_store::RowKey;
+
+use super::task::Row;
+use super::{Action, Deferred, NodeState, is_task};
+use crate::internal;
+
+const WITHHELD: &str = "the history does not keep the arguments of a sensitive command";
+
+/// Removes all arguments but the key, if the action runs a sensitive command. Returns whether it
+/// does. Without a node to ask, every command counts as sensitive.
+fn withhold(node: Option<&dyn NodeState>, action: &mut Action) -> bool {
+    let (service, run) = match action {
+        Action::Message { service, run } => (Some(service.as_str()), run),
+        Action::Timer { run, .. }
+        | Action::Http {
+            on_response: Some(run),
+            ..
+        } => (None, run),
+        Action::Http { .. } => return false,
+    };
+    let is_sensitive = node.is_none_or(|node| node.is_sensitive(service, &run.command));
+    if is_sensitive {
+        run.args.truncate(1);
+    }
+    is_sensitive
+}
+
+/// Returns whether arguments were removed.
+pub(crate) fn withhold_from_effect(node: Option<&dyn NodeState>, effect: &mut Deferred) -> bool {
+    match effect {
+        Deferred::Add(_, action) => withhold(node, action),
+        Deferred::Cancel(_) | Deferred::Publish(_) => false,
+    }
+}
+
+/// Rewrites the object of a sensitive task. It becomes a dead letter, so that restoring it shows
+/// the loss instead of running the command with other arguments.
+pub(crate) fn withhold_from_row(
+    node: Option<&dyn NodeState>,
+    row: RowKey<'_>,
+    object: &mut Vec<u8>,
+) {
+    let rewritten = || {
+        let version = internal::version(row.key, object)?;
+        let mut stored: Row = decode(version.value?)?;
+        withhold(node, &mut stored.task.action).then_some(())?;
+        (stored.task.due_ms, stored.task.error) = (None, WITHHELD.into());
+        let (value, mut rewritten) = (encode(&stored), Vec::new());
+        let value = Some(value.as_slice());
+        encode_successor(None, VersionRef { value, ..version }, &mut rewritten);
+        Some(rewritten)
+    };
+    if let Some(rewritten) = is_task(row).then(rewritten).flatten() {
+        *object = rewritten;
+    }
+}

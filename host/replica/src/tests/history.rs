@@ -1,0 +1,171 @@
+//! The history of a strong replica, against a list of what was written.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use vnode_ring::Object;
+use vnode_ring::strong::{Installed, Page, Position};
+use vnode_store::Batch;
+
+use super::strong::primary;
+use super::{NOW_MS, range, ring, row, write};
+use crate::Replica;
+use crate::history::{BucketSpan, Call, ChangeId, Entry, OlderQuery, Source, Timeline};
+
+const ERA: u64 = 5;
+const AT: (u64, u64) = (ERA, NOW_MS);
+
+/// The time, the entity, and the values before and after.
+type Change = (u64, u64, Option<Vec<u8>>, Option<Vec<u8>>);
+
+fn recording(mut replica: Replica, era: u64) -> Replica {
+    let timeline = Arc::<Timeline>::default();
+    timeline.set_era(era);
+    replica.record_on(timeline);
+    replica
+}
+
+fn span() -> BucketSpan {
+    BucketSpan::of_range(ring(), range())
+}
+
+fn write_at(replica: &mut Replica, now_ms: u64, nth: u16, value: Option<&str>) {
+    replica.note_call(
+        Call::of_host(Source::Import, Vec::new(), now_ms),
+        Batch::new(),
+    );
+    write(replica, row(nth), value);
+}
+
+fn change(entry: &Entry) -> Change {
+    let record = entry.record().unwrap();
+    let value = |object: &Option<Vec<u8>>| {
+        Some(
+            Object::decode(object.as_ref()?)
+                .unwrap()
+                .live()
+                .next()?
+                .to_vec(),
+        )
+    };
+    let row = &record.rows[0];
+    (
+        record.time_ms,
+        record.hash,
+        value(&row.before),
+        value(&row.after),
+    )
+}
+
+fn forwards(replica: &mut Replica, limit: usize) -> Vec<Change> {
+    let (mut all, mut after) = (Vec::new(), replica.history_summary(AT).unwrap().pruned);
+    loop {
+        let page = replica
+            .newer_records((span(), after), limit, AT)
+            .unwrap()
+            .unwrap();
+        all.extend(page.entries.iter().map(change));
+        after = page.entries.last().map_or(after, |entry| entry.id);
+        if page.unread_buckets == 0 {
+            return all;
+        }
+    }
+}
+
+fn backwards(replica: &mut Replica, after_ms: u64) -> Vec<Change> {
+    let (mut all, span) = (Vec::new(), span());
+    let mut next = Some(OlderQuery {
+        span,
+        before: None,
+        after_ms,
+        entity: None,
+    });
+    while let Some(query) = next {
+        let page = replica.older_records(query, AT).unwrap();
+        all.extend(page.entries.iter().map(change));
+        next = page.next;
+    }
+    all.sort();
+    all
+}
+
+/// A copy that takes over in the next term, and knows only what the log has carried.
+fn successor(old: &mut Replica) -> Replica {
+    let (mut new, batches) = (primary(), Vec::from_iter(old.take_written()));
+    let last = Position {
+        term: 1,
+        number: batches.len() as u64,
+    };
+    assert_eq!(
+        new.install(&batches, &Page::default(), Some(last)),
+        Installed::Done
+    );
+    new.set_term(Some(2));
+    recording(new, ERA)
+}
+
+/// The number of records and marks that a handoff would send.
+fn stored_rows(replica: &mut Replica) -> usize {
+    let (rows, _) = replica.page(&[], usize::MAX).unwrap();
+    let keys = rows.changes().map(|change| change.row.key);
+    keys.filter(|key| key.starts_with(b"\xffhost:past:"))
+        .count()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn the_history_has_each_change_in_order_through_a_failover_and_pruning(
+        writes in prop::collection::vec((0..6_u16, prop::option::weighted(0.8, 0..9_u8)), 1..60),
+        (failover, pruned, limit) in (0..60_u64, 0..60_u64, 1..9_usize),
+    ) {
+        let mut replica = recording(primary(), ERA);
+        let (mut model, mut values) = (Vec::<Change>::new(), <[Option<Vec<u8>>; 6]>::default());
+        for (step, (entity, value)) in (0..).zip(writes) {
+            if step == failover {
+                replica = successor(&mut replica);
+            }
+            // Some entities share a bucket.
+            let (nth, value) = (entity * entity, value.map(|value| value.to_string()));
+            write_at(&mut replica, NOW_MS + 1 + step, nth, value.as_deref());
+            let after = value.map(String::into_bytes);
+            let before = std::mem::replace(&mut values[usize::from(entity)], after.clone());
+            if before.is_some() || after.is_some() {
+                model.push((NOW_MS + 1 + step, row(nth).hash, before, after));
+            }
+        }
+        prop_assert_eq!(&forwards(&mut replica, limit), &model);
+
+        let count = model.len();
+        while replica.prune_history((NOW_MS + 1 + pruned, u64::MAX), AT).unwrap() {}
+        model.retain(|change| change.0 > NOW_MS + pruned);
+        prop_assert_eq!(&forwards(&mut replica, limit), &model);
+        prop_assert_eq!(&backwards(&mut replica, 0), &model);
+        let from_start = replica.newer_records((span(), ChangeId::default()), 1, AT).unwrap();
+        prop_assert_eq!(from_start.is_none(), model.len() < count);
+        prop_assert_eq!(replica.history_summary(AT).unwrap().bytes == 0, model.is_empty());
+    }
+}
+
+#[test]
+fn no_later_change_gets_a_time_that_a_reader_has_passed() {
+    let mut replica = recording(primary(), ERA);
+    assert_eq!(backwards(&mut replica, NOW_MS + 500), []);
+    write_at(&mut replica, NOW_MS, 1, Some("late"));
+    assert_eq!(backwards(&mut replica, NOW_MS + 500).len(), 1);
+}
+
+#[test]
+fn a_sweep_deletes_the_rows_of_other_eras_only() {
+    let mut replica = recording(primary(), ERA - 1);
+    write_at(&mut replica, NOW_MS, 1, Some("old"));
+    let mut replica = recording(replica, ERA);
+    write_at(&mut replica, NOW_MS, 1, Some("new"));
+    while replica.sweep_history(ERA).unwrap() {}
+    assert_eq!(forwards(&mut replica, 9).len(), 1);
+    assert_eq!(stored_rows(&mut replica), span().iter().count() + 1);
+    while replica.sweep_history(0).unwrap() {}
+    assert_eq!(stored_rows(&mut replica), 0);
+    assert_eq!(super::values(&mut replica, row(1)), ["new"]);
+}

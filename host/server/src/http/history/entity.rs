@@ -1,0 +1,349 @@
+//! Shows, restores and erases one entity.
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::Value;
+use vnode::service::Service;
+use vnode_access::{Resource, Role};
+use vnode_api::entity::{
+    Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, EntityTask,
+    Erasure, SentEffect,
+};
+use vnode_api::history::{ChangedRow, RowName};
+use vnode_api::time;
+use vnode_replica::history::{Call, RowChange, Source};
+use vnode_replica::tasks::{Task, task_in};
+use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
+use vnode_ring::strong::{decode, encode};
+use vnode_ring::{Life, ObjectRef};
+use vnode_runtime::history::{History, entity, past};
+use vnode_runtime::replication::replicas::preflist;
+use vnode_store::{Change, Changes, RowKey};
+use vnode_workflow::{Head, State as WorkflowState};
+
+use super::viewer::{Viewer, changed_row};
+use super::{cursor, failed, limit, parameters, rows};
+use crate::http::Node;
+use crate::http::access::Identity;
+use crate::http::body::JsonBody;
+use crate::http::problem::Problem;
+use crate::http::services::find;
+use crate::http::workflows::report;
+use crate::shared::Shared;
+
+/// Show the rows, timers, messages and workflows of an entity
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/entity",
+    tag = "history",
+    params(("service" = String, Path, description = "Name of the service"), EntityQuery),
+    responses(
+        (status = 200, description = "A page of what the entity stores", body = Entity),
+        (status = 404, description = "The service does not exist"),
+        (status = 503, description = "The entity's range is unavailable"),
+    ),
+)]
+pub(in crate::http) async fn show_entity(
+    State(node): Node,
+    Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
+    query: Result<Query<EntityQuery>, QueryRejection>,
+) -> Result<Json<Entity>, Problem> {
+    let query = parameters(query, "tag and cursor")?;
+    let service = find(&node, &name)?;
+    let viewer = authorized(&node, &service, &identity, &query.tag)?;
+    let (placement, key) = (&service.placement, query.tag.as_bytes());
+    let hash = placement.hash.hash(placement.service.as_bytes(), key);
+    let from = query.cursor.map(|text| cursor(&text, Some)).transpose()?;
+    let from = vnode_replica::cursor::encode(hash.prefix(), &from.unwrap_or_default());
+    let page = past::rows(node.runtime(), &service, (from, hash.prefix()));
+    let (page, view) = (page.await.map_err(failed)?, node.runtime().view());
+    let nodes = preflist(&view, &service, &hash, service.n()).into_iter();
+    let next = page.next.as_deref().map(vnode_replica::cursor::row);
+    let mut entity = Entity {
+        tag: rows::json(placement.hash.tag(key)),
+        partition: view.ring().size().first_replica(&hash).number(),
+        nodes: nodes.map(|replica| replica.node.into()).collect(),
+        // A cursor is a key, which a user who is limited to prefixes may not be allowed to see.
+        next: next
+            .filter(|row| viewer.sees_row(row.key))
+            .map(|row| URL_SAFE_NO_PAD.encode(row.key)),
+        ..Entity::default()
+    };
+    let now_ms = node.runtime().clock.now_ms();
+    for Change { row, object, .. } in Changes::new(&page.rows) {
+        add(
+            &mut entity,
+            &viewer,
+            (row, object.unwrap_or_default()),
+            now_ms,
+        );
+    }
+    Ok(Json(entity))
+}
+
+/// Refuses a user who is limited to keys that are not the entity's.
+fn authorized<'a>(
+    node: &'a Shared,
+    service: &'a Service,
+    identity: &'a Identity,
+    tag: &str,
+) -> Result<Viewer<'a>, Problem> {
+    let viewer = Viewer::new(node.runtime(), service, identity)?;
+    if !viewer.sees_tag(tag.as_bytes()) {
+        identity.authorize(Role::Read, Resource::Key(service.name(), tag.as_bytes()))?;
+    }
+    Ok(viewer)
+}
+
+fn add(entity: &mut Entity, viewer: &Viewer<'_>, (row, object): (RowKey<'_>, &[u8]), now_ms: u64) {
+    if !is_internal(row.key, object) {
+        let life = ObjectRef::parse(object).map(|object| object.life(now_ms, false));
+        if matches!(life, Ok(Life::Until(_))) && viewer.sees_row(row.key) {
+            let (row, (value, expires)) = (rows::name(row.key), rows::value(Some(object)));
+            entity.rows.push(EntityRow {
+                row,
+                value,
+                expires,
+            });
+        }
+    } else if viewer.sees_all {
+        let task = task_in(row, object).map(|(_, task)| describe(viewer, &task, now_ms));
+        entity.tasks.extend(task);
+        entity
+            .workflows
+            .extend(workflow_in(row, object).as_ref().map(report::summary));
+    }
+}
+
+fn describe(viewer: &Viewer<'_>, task: &Task, now_ms: u64) -> EntityTask {
+    EntityTask {
+        kind: task.action.kind().name().into(),
+        action: viewer.action(&task.action),
+        due: task.due_ms.map(|due_ms| time::format(due_ms.max(now_ms))),
+        attempts: task.attempts,
+        // An error may quote a URL or a response.
+        error: Some(task.error.clone())
+            .filter(|_| viewer.may_deploy())
+            .unwrap_or_default(),
+    }
+}
+
+/// The workflow whose head a row holds.
+fn workflow_in(row: RowKey<'_>, object: &[u8]) -> Option<Head> {
+    let is_head = is_workflow_key(row.key) && row.key.len() == workflow_key(b"", None).len();
+    decode(Replica::internal_value(row.key, object).filter(|_| is_head)?)
+}
+
+/// List the changes of an entity
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/entity/history",
+    tag = "history",
+    params(("service" = String, Path, description = "Name of the service"), EntityQuery),
+    responses(
+        (status = 200, description = "A page of changes, newest first", body = EntityHistory),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "The service keeps no history"),
+        (status = 503, description = "The entity's range is unavailable"),
+    ),
+)]
+pub(in crate::http) async fn show_entity_history(
+    State(node): Node,
+    Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
+    query: Result<Query<EntityQuery>, QueryRejection>,
+) -> Result<Json<EntityHistory>, Problem> {
+    let query = parameters(query, "tag, cursor and limit")?;
+    let service = find(&node, &name)?;
+    let viewer = authorized(&node, &service, &identity, &query.tag)?;
+    let before = query
+        .cursor
+        .map(|text| cursor(&text, |bytes| decode(&bytes)));
+    let from = (
+        service.placement.hash_of(query.tag.as_bytes()),
+        before.transpose()?,
+    );
+    let history = History::of(node.runtime(), &service)?;
+    let page = history.of_entity(from, limit(query.limit)?, |id, record| {
+        viewer.change(id, record)
+    });
+    let page = page.await?;
+    Ok(Json(EntityHistory {
+        changes: page.changes,
+        since: time::format(page.since_ms),
+        next: page.next.map(|id| URL_SAFE_NO_PAD.encode(encode(&id))),
+    }))
+}
+
+/// Restore an entity to an earlier time
+///
+/// Its rows and timers are written back in one commit, which is recorded like any other. Messages,
+/// HTTP requests and workflows are not taken back.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/entity/restore",
+    tag = "history",
+    params(("service" = String, Path, description = "Name of the service")),
+    request_body = EntityRestore,
+    responses(
+        (status = 200, description = "What was changed, or would be", body = EntityRestored),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "The service keeps no history"),
+        (status = 410, description = "The entity's history does not reach back that far"),
+        (status = 422, description = "The time is invalid, or the rows cannot be written"),
+        (status = 503, description = "The entity's range is unavailable"),
+    ),
+)]
+pub(in crate::http) async fn restore_entity(
+    State(node): Node,
+    Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
+    JsonBody(request): JsonBody<EntityRestore>,
+) -> Result<Json<EntityRestored>, Problem> {
+    let service = find(&node, &name)?;
+    let viewer = Viewer::new(node.runtime(), &service, &identity)?;
+    let history = History::of(node.runtime(), &service)?;
+    let to_ms = time::parse_past(&request.to, node.runtime().clock.now_ms());
+    let to_ms = to_ms.map_err(|why| {
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
+    })?;
+    let (to, hash) = (
+        time::format(to_ms),
+        service.placement.hash_of(request.tag.as_bytes()),
+    );
+    let plan = history.plan(hash, to_ms).await?;
+    let rows = plan
+        .rows
+        .iter()
+        .map(|change| restored_row(&viewer, hash, change));
+    let rows = Vec::from_iter(rows.filter(|row| row.before != row.after || row.expires.is_some()));
+    if !request.dry_run && plan.commands > 0 {
+        let call = action(
+            &node,
+            (&service, &identity),
+            Source::Restore,
+            &[&request.tag, &to],
+        );
+        history.restore(&plan, call).await?;
+    }
+    let effects = plan.effects.iter().map(|(time_ms, effect)| SentEffect {
+        time: time::format(*time_ms),
+        action: viewer.effect(effect),
+    });
+    Ok(Json(EntityRestored {
+        to,
+        restored: !request.dry_run,
+        changes: plan.commands,
+        rows,
+        effects: effects.collect(),
+        effect_count: plan.effect_count,
+    }))
+}
+
+fn restored_row(viewer: &Viewer<'_>, hash: u64, change: &RowChange) -> ChangedRow {
+    let timer = |object: &Option<Vec<u8>>| {
+        let (_, task) = task_in(
+            RowKey {
+                hash,
+                key: &change.key,
+            },
+            object.as_ref()?,
+        )?;
+        Some(viewer.action(&task.action))
+    };
+    match (timer(&change.before), timer(&change.after)) {
+        (None, None) => changed_row(change),
+        (before, after) => ChangedRow {
+            row: RowName {
+                key: rows::json(&change.key),
+                kind: Some("timer".into()),
+                table: None,
+                label: Some("timer".into()),
+            },
+            before: before.map_or(Value::Null, Value::String),
+            after: after.map_or(Value::Null, Value::String),
+            expires: None,
+        },
+    }
+}
+
+/// Describes an operator's action for the history. The first of `args` is a key of the entity.
+fn action(
+    node: &Shared,
+    (service, identity): (&Service, &Identity),
+    source: Source,
+    args: &[&str],
+) -> Call {
+    let mut args = Vec::from_iter(args.iter().map(|arg| arg.as_bytes().to_vec()));
+    if let Some(key) = args.first_mut() {
+        *key = service.placement.hash.tag(key).to_vec();
+    }
+    Call {
+        caller: identity.caller().map(|caller| caller.name().to_string()),
+        ..Call::of_host(source, args, node.runtime().clock.now_ms())
+    }
+}
+
+/// Erase an entity and its history
+///
+/// This deletes its rows, timers, dead letters and finished workflows, and cannot be undone. The
+/// change feed reports only that the tag was erased.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/entity/erase",
+    tag = "history",
+    params(("service" = String, Path, description = "Name of the service")),
+    request_body = Erasure,
+    responses(
+        (status = 200, description = "The entity and its history are deleted", body = Erasure),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "The service is not strong, or a workflow of the entity is running"),
+        (status = 503, description = "The entity's range is unavailable; repeat the request"),
+    ),
+)]
+pub(in crate::http) async fn erase_entity(
+    State(node): Node,
+    Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
+    JsonBody(request): JsonBody<Erasure>,
+) -> Result<Json<Erasure>, Problem> {
+    let service = find(&node, &name)?;
+    let conflict = |why: &str, hint: &str| Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
+    if !service.is_strong() {
+        let hint = "delete the keys with the guest's own commands";
+        return conflict("only an entity of a strong service can be erased", hint);
+    }
+    let hash = service.placement.hash_of(request.tag.as_bytes());
+    if has_running_workflow(&node, &service, hash).await? {
+        let hint = "nothing was changed; end it first with `host workflow cancel`";
+        return conflict("a workflow of the entity has not finished", hint);
+    }
+    let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
+    let erased = entity::erase(node.runtime(), &service, (hash, call)).await;
+    erased.map(|()| Json(request)).map_err(failed)
+}
+
+async fn has_running_workflow(
+    node: &Shared,
+    service: &Service,
+    hash: u64,
+) -> Result<bool, Problem> {
+    let mut next = Some(vnode_replica::cursor::encode(hash, b""));
+    while let Some(from) = next {
+        let page = past::rows(node.runtime(), service, (from, hash))
+            .await
+            .map_err(failed)?;
+        let mut heads =
+            Changes::new(&page.rows).filter_map(|one| workflow_in(one.row, one.object?));
+        if heads.any(|head| !matches!(head.state, WorkflowState::Finished { .. })) {
+            return Ok(true);
+        }
+        next = page.next;
+    }
+    Ok(false)
+}

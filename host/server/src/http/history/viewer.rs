@@ -1,0 +1,225 @@
+//! What one user sees of a service's rows and records.
+//!
+//! A user who is limited to key prefixes sees the rows of those keys. Such a user also sees all of
+//! a change whose command they could have sent themselves.
+
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+use vnode::guest_version::GuestVersion;
+use vnode::service::Service;
+use vnode::transaction::detach_database;
+use vnode_access::{Resource, Role};
+use vnode_api::history::{ChangedRow, EntityChange};
+use vnode_api::time;
+use vnode_protocol::app::end_user::EndUser;
+use vnode_protocol::app::{Policy, Visibility};
+use vnode_protocol::descriptor::server::split_database;
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_replica::history::{Call, ChangeId, Record, RowChange, Source};
+use vnode_replica::is_internal;
+use vnode_replica::tasks::{Action, Deferred, Invocation};
+use vnode_runtime::{Runtime, tasks};
+
+use super::rows::{self, json};
+use crate::http::access::Identity;
+use crate::http::problem::Problem;
+
+const ACTION_CHARS_MAX: usize = 1024;
+
+/// A user who may read some or all rows of a service.
+pub(super) struct Viewer<'a> {
+    runtime: &'a Runtime,
+    service: &'a Service,
+    identity: &'a Identity,
+    version: Arc<GuestVersion>,
+    /// Whether the user is limited to no key prefix.
+    pub(super) sees_all: bool,
+}
+
+impl<'a> Viewer<'a> {
+    /// Refuses a user without access to the service. A guest with internal or sensitive commands
+    /// keeps data from its clients, so its rows need the role that could deploy another guest.
+    pub(super) fn new(
+        runtime: &'a Runtime,
+        service: &'a Service,
+        identity: &'a Identity,
+    ) -> Result<Viewer<'a>, Problem> {
+        let hides = |one: &Policy| one.is_sensitive || one.visibility == Visibility::Internal;
+        let mut versions = service.guest_versions().into_iter();
+        let role = match versions.any(|one| one.guest.manifest().policies.values().any(hides)) {
+            true => Role::Deploy,
+            false => Role::Read,
+        };
+        let whole = Resource::Service(service.name());
+        let has_service = identity
+            .caller()
+            .is_none_or(|one| one.grant().has_service(service.name()));
+        identity.authorize(
+            role,
+            if has_service {
+                Resource::Cluster
+            } else {
+                whole
+            },
+        )?;
+        Ok(Viewer {
+            runtime,
+            service,
+            identity,
+            version: service.base_version(),
+            sees_all: identity.may(Role::Read, whole),
+        })
+    }
+
+    fn sees_key(&self, key: &[u8]) -> bool {
+        (self.identity).may(Role::Read, Resource::Key(self.service.name(), key))
+    }
+
+    pub(super) fn sees_row(&self, key: &[u8]) -> bool {
+        self.sees_all || rows::owner(key).is_some_and(|key| self.sees_key(&key))
+    }
+
+    /// Whether the user could have sent the command, and it names the record's entity.
+    fn sees_call(&self, Record { call, hash, .. }: &Record) -> bool {
+        let keys = || call.commands.iter().flat_map(|one| self.keys(one));
+        self.sees_all
+            || call.source != Source::Transaction
+                && keys().all(|key| self.sees_key(key))
+                && keys().any(|key| self.service.placement.hash_of(key) == *hash)
+    }
+
+    fn keys<'b>(&self, Invocation { command, args }: &'b Invocation) -> Vec<&'b [u8]> {
+        let number = self.service.command_number(command).unwrap_or(u16::MAX);
+        let declared = self
+            .version
+            .command(number)
+            .zip(self.version.syntax(number));
+        let word = |position: usize| args.get(position.checked_sub(1)?).map(Vec::as_slice);
+        let keys = declared.map(|(spec, syntax)| syntax.keys(spec, args.len() + 1, word));
+        keys.into_iter().flatten().collect()
+    }
+
+    /// Describes a record, unless it has nothing for this user.
+    pub(super) fn change(&self, id: ChangeId, record: &Record) -> Option<EntityChange> {
+        let (call, is_whole) = (&record.call, self.sees_call(record));
+        let rows = record.rows.iter().filter(|change| {
+            let object = change.after.as_ref().or(change.before.as_ref());
+            !object.is_some_and(|object| is_internal(&change.key, object))
+                && (is_whole || self.sees_row(&change.key))
+        });
+        let rows = Vec::from_iter(rows.map(changed_row));
+        let is_erasure = call.source == Source::Erase && self.sees_erasure(call);
+        if rows.is_empty() && !is_erasure && (!is_whole || call.source == Source::Host) {
+            return None;
+        }
+        let outline = (!is_whole).then(|| call.outline());
+        let shown = outline.as_ref().unwrap_or(call);
+        Some(EntityChange {
+            id: id.to_string(),
+            tag: self.tag(record).map_or(Json::Null, |tag| json(&tag)),
+            time: time::format(record.time_ms),
+            source: call.source.name().into(),
+            command: call.name(),
+            args: args(shown),
+            reply: Value::parse(&shown.reply, &ReplyLimits::default())
+                .map_or(Json::Null, |one| one.to_json()),
+            withheld: shown.is_partial,
+            caller: call.caller.as_deref().and_then(user),
+            version: call.source.is_guest().then(|| call.version.clone()),
+            effects: shown.effects.iter().map(|one| self.effect(one)).collect(),
+            rows,
+        })
+    }
+
+    fn sees_erasure(&self, call: &Call) -> bool {
+        let mut tags = call.commands.iter().flat_map(|one| one.args.first());
+        tags.any(|tag| self.sees_tag(tag))
+    }
+
+    /// Whether the user may access the key that is this tag, or the keys that start with it.
+    pub(super) fn sees_tag(&self, tag: &[u8]) -> bool {
+        self.sees_key(tag) || self.sees_key(&[b"{", tag, b"}"].concat())
+    }
+
+    /// A record stores only the hash of its tag, so this looks for a key with that hash.
+    fn tag(&self, record: &Record) -> Option<Vec<u8>> {
+        let placement = &self.service.placement;
+        let of_rows = record
+            .rows
+            .iter()
+            .filter_map(|change| rows::owner(&change.key));
+        let args = record
+            .call
+            .commands
+            .iter()
+            .flat_map(|one| one.args.iter().cloned());
+        let key = of_rows
+            .chain(args)
+            .find(|key| placement.hash_of(key) == record.hash)?;
+        Some(placement.hash.tag(&key).to_vec())
+    }
+
+    pub(super) fn effect(&self, effect: &Deferred) -> String {
+        match effect {
+            Deferred::Add(_, action) => self.action(action),
+            _ => effect.to_string().chars().take(ACTION_CHARS_MAX).collect(),
+        }
+    }
+
+    /// Describes a task without sensitive arguments. A URL may contain a secret from the service's
+    /// configuration, so it needs the role that may read that.
+    pub(super) fn action(&self, action: &Action) -> String {
+        let mut action = action.clone();
+        let is_sensitive = |service, run: &Invocation| {
+            tasks::is_sensitive(self.runtime, self.service, service, &run.command)
+        };
+        match &mut action {
+            Action::Timer { run, .. } if is_sensitive(None, run) => run.args.truncate(1),
+            Action::Message { service, run } if is_sensitive(Some(service), run) => {
+                run.args.truncate(1)
+            }
+            Action::Http { request, .. } if !self.may_deploy() => request.url = "request".into(),
+            _ => {}
+        }
+        action.to_string().chars().take(ACTION_CHARS_MAX).collect()
+    }
+
+    pub(super) fn may_deploy(&self) -> bool {
+        (self.identity).may(Role::Deploy, Resource::Service(self.service.name()))
+    }
+}
+
+pub(super) fn changed_row(RowChange { key, before, after }: &RowChange) -> ChangedRow {
+    let (after, expires) = rows::value(after.as_deref());
+    ChangedRow {
+        row: rows::name(key),
+        before: rows::value(before.as_deref()).0,
+        after,
+        expires,
+    }
+}
+
+/// The arguments of a call, or the words of each command of a transaction.
+fn args(call: &Call) -> Vec<Json> {
+    let args = |one: &Invocation| Vec::from_iter(one.args.iter().map(|arg| json(arg)));
+    let queued = |one: &Invocation| {
+        let name = Json::from(detach_database(&one.command).0);
+        std::iter::once(name).chain(args(one)).collect::<Json>()
+    };
+    match call.source {
+        Source::Transaction => call.commands.iter().map(queued).collect(),
+        _ => call.commands.iter().flat_map(args).collect(),
+    }
+}
+
+/// The name of a request's caller, without the claims of an end user.
+fn user(caller: &str) -> Option<String> {
+    let caller = split_database(caller).map_or(Some(caller), |(_, user)| user)?;
+    Some(
+        EndUser::decode(caller)
+            .map_or(caller, |user| user.subject)
+            .to_owned(),
+    )
+}

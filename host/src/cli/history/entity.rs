@@ -1,0 +1,291 @@
+//! `host entity`: shows, restores and erases the rows that have one tag.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use vnode_api::entity::{
+    Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, Erasure,
+    SentEffect,
+};
+use vnode_api::text::count;
+
+use super::text::{self, cell, plain};
+use crate::cli::client::Client;
+use crate::cli::output::Session;
+use crate::cli::report::Exit;
+use crate::cli::rollout::long_timeout_client;
+use crate::cli::service_args::name;
+use crate::cli::table::Table;
+
+/// How many columns of a table, and how many effects, are shown. JSON output has more.
+const FIELDS_MAX: usize = 16;
+const EFFECTS_MAX: usize = 20;
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Command {
+    /// Show an entity's rows, tables, timers, messages and workflows, and where it lives
+    Show {
+        #[command(flatten)]
+        entity: Named,
+        /// Stop after about this many rows
+        #[arg(long, default_value_t = 1000)]
+        limit: usize,
+    },
+    /// List an entity's changes, newest first, each with the rows before and after
+    History {
+        #[command(flatten)]
+        entity: Named,
+        /// How many changes to list
+        #[arg(long, default_value_t = 50)]
+        limit: usize,
+    },
+    /// Put an entity's rows and timers back as they were; without --yes, only show what would change
+    Restore {
+        #[command(flatten)]
+        entity: Named,
+        /// A time such as 2026-01-31T14:05:00Z, or a duration ago, such as 10m
+        #[arg(long, value_name = "TIME")]
+        to: String,
+        /// Make the change
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete an entity and its history for good; without --yes, only show what would be deleted
+    Erase {
+        #[command(flatten)]
+        entity: Named,
+        /// Confirm the deletion
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct Named {
+    /// Name of the service
+    #[arg(value_parser = name)]
+    service: String,
+    /// The entity's tag, or any of its keys
+    tag: String,
+}
+
+impl Named {
+    fn path(&self, action: &str) -> String {
+        format!("/v1/services/{}/entity{action}", self.service)
+    }
+
+    fn query(&self, cursor: Option<String>, limit: Option<usize>) -> EntityQuery {
+        let tag = self.tag.clone();
+        EntityQuery { tag, cursor, limit }
+    }
+
+    fn read(&self, client: &Client, limit: usize) -> anyhow::Result<Entity> {
+        let page = |cursor| {
+            client.view::<Entity>(&client.get_with(&self.path(""), &self.query(cursor, None))?)
+        };
+        let mut all = page(None)?;
+        while all.next.is_some() && all.rows.len() < limit {
+            let more = page(all.next)?;
+            all.rows.extend(more.rows);
+            all.tasks.extend(more.tasks);
+            all.workflows.extend(more.workflows);
+            all.next = more.next;
+        }
+        Ok(all)
+    }
+
+    fn history(&self, client: &Client, limit: usize) -> anyhow::Result<EntityHistory> {
+        let page = |cursor, limit: usize| {
+            let query = self.query(cursor, Some(limit.min(1000)));
+            client.view::<EntityHistory>(&client.get_with(&self.path("/history"), &query)?)
+        };
+        let mut all = page(None, limit)?;
+        while all.next.is_some() && all.changes.len() < limit {
+            let more = page(all.next, limit - all.changes.len())?;
+            all.changes.extend(more.changes);
+            all.next = more.next;
+        }
+        Ok(all)
+    }
+}
+
+pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
+    let client = long_timeout_client(session)?;
+    match command {
+        Command::Show { entity, limit } => {
+            let shown = entity.read(&client, *limit)?;
+            print(session, &shown, &entity_text(&shown), Exit::Ok)
+        }
+        Command::History { entity, limit } => {
+            let history = entity.history(&client, *limit)?;
+            let changes = String::from_iter(history.changes.iter().map(text::change));
+            let end = match history.next {
+                Some(_) => "there are older changes; raise --limit to list them".into(),
+                None => format!(
+                    "no earlier change is kept; the history begins at {}",
+                    history.since
+                ),
+            };
+            print(session, &history, &format!("{changes}{end}\n"), Exit::Ok)
+        }
+        Command::Restore { entity, to, yes } => {
+            let request = EntityRestore {
+                tag: entity.tag.clone(),
+                to: to.clone(),
+                dry_run: !yes,
+            };
+            let done: EntityRestored =
+                client.view(&client.post(&entity.path("/restore"), &request)?)?;
+            let exit = if *yes || done.changes == 0 {
+                Exit::Ok
+            } else {
+                Exit::Refused
+            };
+            print(session, &done, &restore_text(&done), exit)
+        }
+        Command::Erase { entity, yes: false } => {
+            let shown = entity.read(&client, 0)?;
+            let text = format!(
+                "{}\nnothing was changed; add --yes to delete these rows, timers, dead letters and \
+                 workflows, and the entity's history\npending messages and HTTP requests are still \
+                 sent, and backups keep their copies\n",
+                entity_text(&shown)
+            );
+            print(session, &shown, &text, Exit::Refused)
+        }
+        Command::Erase { entity, yes: true } => {
+            let tag = entity.tag.clone();
+            let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
+            let text = format!("{} is erased, with its history\n", cell(&entity.tag));
+            print(session, &body, &text, Exit::Ok)
+        }
+    }
+}
+
+fn print(
+    session: &mut Session<'_>,
+    body: &impl Serialize,
+    text: &str,
+    exit: Exit,
+) -> anyhow::Result<Exit> {
+    match session.wants_json() {
+        true => session.print_json(body)?,
+        false => session.print(text)?,
+    }
+    Ok(exit)
+}
+
+fn entity_text(entity: &Entity) -> String {
+    let mut parts = vec![format!(
+        "entity     {}\npartition  {} on {}\n",
+        cell(&plain(&entity.tag)),
+        entity.partition,
+        entity.nodes.join(", ")
+    )];
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for row in entity.rows.iter().filter(|one| !text::is_index(&one.row)) {
+        groups
+            .entry(row.row.table.as_deref())
+            .or_default()
+            .push(row);
+    }
+    parts.extend(groups.into_iter().map(|(table, rows)| match table {
+        None => rows_text(&rows),
+        Some(table) => format!("table {}\n{}", cell(table), records_text(&rows)),
+    }));
+    if !entity.tasks.is_empty() {
+        let mut table = Table::new(&["PENDING", "DUE", ">ATTEMPTS", "ERROR"]);
+        for task in &entity.tasks {
+            let due = task.due.clone().unwrap_or("dead letter".into());
+            table.row([
+                cell(&task.action),
+                due,
+                task.attempts.to_string(),
+                cell(&task.error),
+            ]);
+        }
+        parts.push(table.to_string());
+    }
+    if !entity.workflows.is_empty() {
+        let mut table = Table::new(&["WORKFLOW", "NAME", "STATE"]);
+        for one in &entity.workflows {
+            table.row([cell(&one.id), one.name.clone(), one.state.clone()]);
+        }
+        parts.push(table.to_string());
+    }
+    match (parts.len(), &entity.next) {
+        (_, Some(_)) => parts.push("there are more rows; raise --limit to list them\n".into()),
+        (1, None) => parts.push("it stores nothing\n".into()),
+        _ => {}
+    }
+    parts.join("\n")
+}
+
+fn rows_text(rows: &[&EntityRow]) -> String {
+    let mut table = Table::new(&["KEY", "VALUE"]);
+    for EntityRow {
+        row,
+        value,
+        expires,
+    } in rows
+    {
+        let until = expires.as_ref().map(|at| format!(" (until {at})"));
+        table.row([
+            text::name(row),
+            cell(&plain(value)) + &until.unwrap_or_default(),
+        ]);
+    }
+    table.to_string()
+}
+
+/// A table's records, with a column for each field.
+fn records_text(rows: &[&EntityRow]) -> String {
+    let records: Option<Vec<_>> = rows.iter().map(|row| text::object(&row.value)).collect();
+    let mut fields = Vec::new();
+    for field in records.iter().flatten().flat_map(|record| record.keys()) {
+        if !fields.contains(&field) && fields.len() < FIELDS_MAX {
+            fields.push(field);
+        }
+    }
+    let Some(records) = records.as_ref().filter(|_| !fields.is_empty()) else {
+        return rows_text(rows);
+    };
+    let titles = Vec::from_iter(fields.iter().map(|field| cell(field).replace('>', "›")));
+    let mut table = Table::new(&Vec::from_iter(titles.iter().map(String::as_str)));
+    for record in records {
+        let shown = |field: &&String| record.get(*field).map(|value| cell(&plain(value)));
+        table.cells(fields.iter().map(|field| shown(field).unwrap_or_default()));
+    }
+    table.to_string()
+}
+
+fn restore_text(done: &EntityRestored) -> String {
+    let EntityRestored { to, .. } = done;
+    if done.changes == 0 {
+        return format!("the entity has not changed since {to}\n");
+    }
+    let (changes, rows) = (count(done.changes, "change"), text::rows(&done.rows));
+    let effects = effects_text(&done.effects, done.effect_count);
+    match done.restored {
+        true => format!("restored to {to}, undoing {changes}:\n{rows}{effects}"),
+        false => format!(
+            "restoring to {to} would undo {changes}:\n{rows}{effects}nothing was changed; to \
+             restore, repeat with --to {to} --yes\n"
+        ),
+    }
+}
+
+/// Lists the effects that no restore takes back.
+pub(super) fn effects_text(latest: &[SentEffect], all: usize) -> String {
+    let shown = latest.iter().take(EFFECTS_MAX);
+    let lines =
+        String::from_iter(shown.map(|one| format!("  {}  {}\n", one.time, cell(&one.action))));
+    match (all, all.saturating_sub(EFFECTS_MAX)) {
+        (0, _) => "no message or request has left since then\n".into(),
+        (_, 0) => format!("these have left since then, and cannot be taken back:\n{lines}"),
+        (_, more) => format!(
+            "these have left since then, and cannot be taken back:\n{lines}  and {more} more\n"
+        ),
+    }
+}

@@ -1,0 +1,65 @@
+//! `host changes`: prints the change feed of a service.
+
+use clap::Args;
+use vnode_api::history::{Feed, FeedQuery};
+
+use super::text;
+use crate::cli::backup::remote::Remote;
+use crate::cli::output::{Session, warn};
+use crate::cli::report::Exit;
+use crate::cli::service_args::name;
+
+const WAIT_MS: u64 = 5000;
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct Changes {
+    /// Name of the service
+    #[arg(value_parser = name)]
+    service: String,
+    /// Keep waiting for new changes; with --format json, print each page on one line
+    #[arg(short, long)]
+    follow: bool,
+    /// Continue after an earlier run, or with `latest` after the latest change [default: start at
+    /// the oldest change]
+    #[arg(long, allow_hyphen_values = true)]
+    cursor: Option<String>,
+}
+
+pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyhow::Result<Exit> {
+    let remote = Remote::new(session)?;
+    let path = format!("/v1/services/{}/changes", options.service);
+    let mut query = FeedQuery {
+        cursor: options.cursor.clone(),
+        limit: None,
+        wait_ms: options.follow.then_some(WAIT_MS),
+    };
+    let mut all = Feed::default();
+    loop {
+        let page = remote.retrying(|client| client.view::<Feed>(&client.get_with(&path, &query)?));
+        let page = page.inspect_err(|_| {
+            if let Some(cursor) = query.cursor.as_ref().filter(|_| !session.wants_json()) {
+                warn(&format!("the feed was read up to --cursor {cursor}"));
+            }
+        })?;
+        query.cursor = Some(page.cursor.clone());
+        let is_last = !page.more && !options.follow;
+        match (session.wants_json(), options.follow) {
+            (false, _) => {
+                session.print(&String::from_iter(page.changes.iter().map(text::change)))?
+            }
+            (true, true) if page.changes.is_empty() => {}
+            (true, true) => session.print(&format!("{}\n", serde_json::to_string(&page)?))?,
+            (true, false) => all.changes.extend(page.changes),
+        }
+        session.out.flush()?;
+        if is_last {
+            all.cursor = page.cursor;
+            break;
+        }
+    }
+    match session.wants_json() {
+        true => session.print_json(&all)?,
+        false => session.print(&format!("to continue: --cursor {}\n", all.cursor))?,
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,325 @@
+//! `host service restore`: creates a copy of a service as it was at an earlier time.
+//!
+//! The copy is loaded like a backup: first the current rows, and then the earlier objects of those
+//! that have changed since. Outboxes and receipts are rows too, so they go back together.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use serde::Serialize;
+use vnode_api::backup::{LoadQuery, RestoreRequest, ServiceDefinition};
+use vnode_api::entity::SentEffect;
+use vnode_api::text::count;
+use vnode_api::time;
+use vnode_backup::{Cluster, with_lease};
+use vnode_replica::history::{BucketSpan, Record, RowChange, Source};
+use vnode_replica::is_internal;
+use vnode_replica::tasks::{Action, Deferred, TaskId, task_in};
+use vnode_ring::{ObjectRef, Release};
+use vnode_runtime::history::entity::is_irreversible;
+use vnode_store::{Batch, Changes, RowKey};
+
+use super::entity::effects_text;
+use super::past::{Past, check_reach};
+use crate::cli::backup::remote::Remote;
+use crate::cli::output::Session;
+use crate::cli::progress::spin_while;
+use crate::cli::report::{Exit, Failure};
+use crate::cli::service_args::name;
+
+/// The size of one request that loads rows.
+const LOAD_BYTES: usize = 1 << 20;
+const EFFECTS_MAX: usize = 100;
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct Restore {
+    /// Name of the service, which is not changed
+    #[arg(value_parser = name)]
+    name: String,
+    /// A time such as 2026-01-31T14:05:00Z, or a duration ago, such as 10m
+    #[arg(long, value_name = "TIME")]
+    to: String,
+    /// Name of the new service; its timers, messages and HTTP requests start paused
+    #[arg(long = "as", value_name = "NEW", value_parser = name)]
+    copy: String,
+    /// Only show how the new service would differ
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// How the copy differs from the service.
+#[derive(Default, Serialize)]
+struct Plan {
+    service: String,
+    copy: String,
+    to: String,
+    restored: bool,
+    /// The changes that the copy lacks, and the entities that they concern.
+    changes: usize,
+    entities: usize,
+    /// Some of the effects of those changes that went outside the service, and their number.
+    effects: Vec<SentEffect>,
+    effect_count: usize,
+}
+
+pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyhow::Result<Exit> {
+    let remote = Remote::new(session)?;
+    let past = Past::of(&remote, &options.name)?;
+    let to_ms = time::parse_past(&options.to, past.outline.now_ms).map_err(Failure::usage)?;
+    check_reach(past.outline.since_ms, to_ms)?;
+    let (origin, request) = request(&remote, options)?;
+    let copy = Copy {
+        remote: &remote,
+        past: &past,
+        to_ms,
+        origin,
+    };
+    let mut plan = spin_while(session, "reading the history", || copy.plan(options))?;
+    if !session.wants_json() {
+        session.print(&plan_text(&plan))?;
+    }
+    if !options.dry_run {
+        spin_while(session, "restoring", || copy.create(request))?;
+        plan.restored = true;
+    }
+    let Plan { copy, .. } = &plan;
+    match (session.wants_json(), plan.restored) {
+        (true, _) => session.print_json(&plan)?,
+        (false, false) => session.print("nothing was changed\n")?,
+        (false, true) => session.print(&format!(
+            "{copy} is serving; call its commands as {copy}.COMMAND\nits effects are paused; `host \
+             effects resume {copy}` delivers the messages that were in flight\n"
+        ))?,
+    }
+    Ok(Exit::Ok)
+}
+
+/// The definition of the service, and the request that restores its copy.
+fn request(
+    remote: &Remote,
+    options: &Restore,
+) -> anyhow::Result<(ServiceDefinition, RestoreRequest)> {
+    let catalog = remote.fetch_catalog()?;
+    let find = |name: &str| {
+        let mut services = catalog.services.iter();
+        services.find(|one| one.definition.name.eq_ignore_ascii_case(name))
+    };
+    if find(&options.copy).is_some() {
+        let failure = Failure::refused(format!("there already is a service {}", options.copy));
+        return Err(failure
+            .next("nothing was changed; give --as an unused name")
+            .into());
+    }
+    let origin = find(&options.name);
+    let origin =
+        origin.ok_or_else(|| Failure::new(format!("there is no service {}", options.name)))?;
+    if let Some(obstacle) = &origin.obstacle {
+        let failure =
+            Failure::refused(format!("{} cannot be copied now: {obstacle}", options.name));
+        return Err(failure
+            .next("nothing was changed; try again afterwards")
+            .into());
+    }
+    let mut copy = ServiceDefinition {
+        name: options.copy.clone(),
+        short_names: BTreeSet::new(),
+        is_removed: false,
+        ..origin.definition.clone()
+    };
+    copy.settings.set_origin(&origin.definition.name);
+    let request = RestoreRequest {
+        id: 0,
+        hash: catalog.hash,
+        services: vec![copy],
+        replace: false,
+    };
+    Ok((origin.definition.clone(), request))
+}
+
+/// The copy of a service at a time.
+struct Copy<'a> {
+    remote: &'a Remote,
+    past: &'a Past<'a>,
+    to_ms: u64,
+    origin: ServiceDefinition,
+}
+
+impl Copy<'_> {
+    /// Passes each later record to `take`. Fails if any is missing.
+    fn later_records(
+        &self,
+        mut take: impl FnMut(Record) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let all = (BucketSpan::ALL, self.to_ms);
+        let since_ms = self
+            .past
+            .records(all, |_, record| take(record).map(|()| true))?;
+        Ok(check_reach(since_ms, self.to_ms)?)
+    }
+
+    /// Whether an action is a message to another service, which the restore does not rewind.
+    fn leaves(&self, action: &Action) -> bool {
+        let own = [&self.origin.name, &self.past.outline.hashed_name];
+        matches!(action, Action::Message { service, .. }
+            if !own.iter().any(|own| own.eq_ignore_ascii_case(service)))
+    }
+
+    fn plan(&self, options: &Restore) -> anyhow::Result<Plan> {
+        let mut plan = Plan {
+            service: self.origin.name.clone(),
+            copy: options.copy.clone(),
+            to: time::format(self.to_ms),
+            ..Plan::default()
+        };
+        let mut entities = BTreeSet::new();
+        self.later_records(|record| {
+            check_schemas(&record, &self.origin.release)?;
+            if record.call.source != Source::Host {
+                plan.changes += 1;
+                entities.insert(record.hash);
+            }
+            let has_left = |effect: &&Deferred| match effect {
+                Deferred::Add(_, action @ Action::Message { .. }) => self.leaves(action),
+                _ => is_irreversible(effect),
+            };
+            for effect in record
+                .call
+                .effects
+                .iter()
+                .filter(has_left)
+                .filter(|_| record.part.0 == 0)
+            {
+                plan.effect_count += 1;
+                if plan.effects.len() < EFFECTS_MAX {
+                    let (time, action) = (time::format(record.time_ms), effect.to_string());
+                    plan.effects.push(SentEffect { time, action });
+                }
+            }
+            Ok(())
+        })?;
+        plan.entities = entities.len();
+        plan.effects.sort_by(|a, b| b.time.cmp(&a.time));
+        Ok(plan)
+    }
+
+    fn create(&self, request: RestoreRequest) -> anyhow::Result<()> {
+        let remote = self.remote;
+        let failed = anyhow::Error::from_boxed;
+        remote
+            .offer(&remote.component(&self.origin.name).map_err(failed)?)
+            .map_err(failed)?;
+        with_lease(remote, |id| {
+            let request = RestoreRequest { id, ..request };
+            let names = BTreeSet::from_iter(request.services.iter().map(|one| one.name.clone()));
+            remote.begin_restore(&request).map_err(failed)?;
+            for name in &names {
+                self.load(|rows| {
+                    remote
+                        .load(name, &LoadQuery { restore: id }, rows)
+                        .map_err(failed)
+                })?;
+            }
+            remote
+                .finish_restore_pausing(&request, &names)
+                .map_err(failed)
+        })?
+    }
+
+    /// Passes rows to `load`. The last object of each row is the one that it had at the time.
+    fn load(&self, load: impl Fn(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let mut pending = Batch::new();
+        let mut put = |row: RowKey<'_>, object: Option<&[u8]>| {
+            match object {
+                Some(object) => pending.pass_on(row, object),
+                None => pending.remove(row, false)?,
+            }
+            if pending.as_bytes().len() >= LOAD_BYTES {
+                load(std::mem::take(&mut pending).as_bytes())?;
+            }
+            anyhow::Ok(())
+        };
+        self.past.rows(BucketSpan::ALL, |rows| {
+            Changes::new(rows).try_for_each(|change| put(change.row, change.object))
+        })?;
+        let mut delivered = BTreeSet::new();
+        self.later_records(|record| {
+            if record.call.source == Source::Erase && record.time_ms >= self.past.outline.now_ms {
+                let failure = Failure::refused("an entity was erased while it was being copied");
+                return Err(failure
+                    .next("nothing was changed; run the command again")
+                    .into());
+            }
+            record.changes().try_for_each(|(row, change)| {
+                let is_gone = self.was_delivered_elsewhere(&mut delivered, row, change);
+                put(row, change.before.as_deref().filter(|_| !is_gone))
+            })
+        })?;
+        if !pending.is_empty() {
+            load(pending.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Whether a row is a message that another service has got since, so that the copy must not
+    /// send it again. `delivered` remembers such messages until their first record is reached.
+    fn was_delivered_elsewhere(
+        &self,
+        delivered: &mut BTreeSet<TaskId>,
+        row: RowKey<'_>,
+        change: &RowChange,
+    ) -> bool {
+        let object = change.before.as_ref().or(change.after.as_ref());
+        let Some((id, task)) = object.and_then(|object| task_in(row, object)) else {
+            return false;
+        };
+        // A workflow needs the reply to its call, which the receiver repeats.
+        let is_delivery = change.after.is_none()
+            && task.due_ms.is_some()
+            && self.leaves(&task.action)
+            && !vnode_workflow::tasks::is_own(id.queue, &task.action);
+        match change.before {
+            None => delivered.remove(&id),
+            Some(_) if is_delivery => delivered.insert(id),
+            Some(_) => delivered.contains(&id),
+        }
+    }
+}
+
+/// Fails if the service's guest can no longer read a row as it was before a record.
+fn check_schemas(record: &Record, release: &Release) -> Result<(), Failure> {
+    let objects = record
+        .rows
+        .iter()
+        .filter_map(|one| Some((&one.key, one.before.as_ref()?)));
+    let objects = objects.filter(|(key, object)| !is_internal(key, object));
+    let objects = objects.filter_map(|(_, object)| ObjectRef::parse(object).ok());
+    let mut schemas = objects
+        .flat_map(|one| one.versions())
+        .map(|one| one.content().schema);
+    match schemas
+        .find(|schema| !(release.schema_reads_from..=release.schema_writes).contains(schema))
+    {
+        None => Ok(()),
+        Some(schema) => Err(Failure::refused(format!(
+            "a row had schema {schema} until {}, which version {} cannot read",
+            time::format(record.time_ms),
+            release.version
+        ))
+        .next("nothing was changed; choose a later time, or roll out a version that reads it")),
+    }
+}
+
+fn plan_text(plan: &Plan) -> String {
+    let Plan {
+        service, copy, to, ..
+    } = plan;
+    format!(
+        "{copy} gets the state of {service} at {to}, without its {} of {} since then\n{}",
+        count(plan.changes, "change"),
+        match plan.entities {
+            1 => "1 entity".into(),
+            entities => format!("{entities} entities"),
+        },
+        effects_text(&plan.effects, plan.effect_count)
+    )
+}

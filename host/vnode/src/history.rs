@@ -1,0 +1,203 @@
+//! Serves the requests that read and prune a range's history, and that restore or erase an entity.
+//!
+//! They run no guest command, but are ordered and replicated like one. So a reader never sees a
+//! record whose commit could still be lost.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
+use vnode_replica::tasks::{Kind, task_in};
+use vnode_replica::{Replica, is_internal, is_workflow_key};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::{Batch, RowKey};
+use vnode_wasm::{Refusal, Scope};
+
+use crate::failure::Failure;
+pub use crate::op::codec::HISTORY;
+use crate::replica::DONE;
+use crate::request::Request;
+use crate::runner::GuestRunner;
+
+/// How many pages of new records a restore may have to take in.
+const CATCH_UP_PAGES_MAX: usize = 16;
+const CATCH_UP_RECORDS: usize = 4096;
+
+/// A request to the primary of a range. It is sent with the era that it expects, and the buckets
+/// that the range must have. The order of the variants is part of the wire format.
+#[derive(Debug, Encode, Decode)]
+pub enum HistoryRequest {
+    /// Returns a [`Summary`](vnode_replica::history::Summary) of the range.
+    Summarize,
+    /// Returns up to this many records after an id, as an `Option<NewerPage>`.
+    Newer(ChangeId, usize),
+    /// Returns an [`OlderPage`](vnode_replica::history::OlderPage).
+    Older(OlderQuery),
+    /// Deletes records older than a time, up to a total size. Returns whether more may be left.
+    Prune(u64, u64),
+    /// Deletes rows of other eras. Returns whether more may be left.
+    Sweep,
+    /// Restores an entity. Returns the number of rows, or `None` if it has been erased meanwhile.
+    Restore(Rewind, Call),
+    /// Deletes rows of the entity with this hash. Returns whether more may be left, and the id of
+    /// the erasure's record.
+    Erase(u64, Call),
+    /// Deletes the records that a query finds. Returns the query for the rest.
+    Scrub(OlderQuery),
+}
+
+/// What takes an entity back to an earlier time.
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct Rewind {
+    /// The hash of the entity's tag.
+    pub hash: u64,
+    /// The object that each changed row had at that time.
+    pub rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The last record of the entity's bucket that `rows` takes into account.
+    pub seen: ChangeId,
+}
+
+/// Whether restoring an entity restores this row: a row of the guest, or one of its timers.
+/// Messages, requests and workflows involve others, and go on.
+pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
+    match task_in(row, object) {
+        Some((id, task)) => {
+            id.kind == Kind::Timer && !vnode_workflow::tasks::is_own(id.queue, &task.action)
+        }
+        None => !is_internal(row.key, object),
+    }
+}
+
+/// Whether erasing an entity deletes this row. Pending messages and requests are still sent, and
+/// receipts stay so that no message is applied twice.
+pub fn is_erased(row: RowKey<'_>, object: &[u8]) -> bool {
+    match task_in(row, object) {
+        Some((id, task)) => id.kind == Kind::Timer || task.due_ms.is_none(),
+        None => !is_internal(row.key, object) || is_workflow_key(row.key),
+    }
+}
+
+/// Serves an encoded request, commits its changes, and returns its reply.
+pub(crate) fn serve(
+    runner: &mut GuestRunner,
+    request: &Request,
+    encoded: &[u8],
+) -> Result<Vec<u8>, Failure> {
+    let decoded: Option<(u64, BucketSpan, HistoryRequest)> = decode(encoded);
+    let (era, span, operation) = decoded.ok_or(Refusal::BadRows)?;
+    let partition = runner.partition();
+    let own = BucketSpan::of_range(runner.try_replica()?.ring_size(), partition);
+    if span.first < own.first || span.last > own.last || !runner.service().is_strong() {
+        return Err(Failure::Moving { partition });
+    }
+    let needs_era = !matches!(operation, HistoryRequest::Sweep | HistoryRequest::Erase(..));
+    if era != runner.service().timeline.era() || needs_era && era == 0 {
+        let why = "the history of the service has just been turned on or off";
+        return Err(Failure::NotActive(why.into()));
+    }
+    if matches!(
+        operation,
+        HistoryRequest::Restore(..) | HistoryRequest::Erase(..)
+    ) {
+        // Stop the guest instance, because it may have cached rows that are about to change.
+        runner.rest();
+    }
+    runner.try_state()?.roll_back();
+    let (replica, at) = (runner.try_replica()?, (era, request.now_ms));
+    let answer = match operation {
+        HistoryRequest::Summarize => replica.history_summary(at).map(encoded_answer),
+        HistoryRequest::Newer(after, limit) => {
+            (replica.newer_records((span, after), limit, at)).map(encoded_answer)
+        }
+        HistoryRequest::Older(query) => replica.older_records(query, at).map(encoded_answer),
+        HistoryRequest::Prune(before_ms, bytes) => {
+            (replica.prune_history((before_ms, bytes), at)).map(encoded_answer)
+        }
+        HistoryRequest::Sweep => replica.sweep_history(era).map(encoded_answer),
+        HistoryRequest::Restore(rewind, call) => {
+            return restore(runner, request, (era, rewind), call).map(encoded_answer);
+        }
+        HistoryRequest::Erase(hash, call) => {
+            replica.erase((hash, call), is_erased).map(encoded_answer)
+        }
+        HistoryRequest::Scrub(query) => replica.scrub_history(query, at).map(encoded_answer),
+    };
+    answer.map_err(|error| Failure::of_store(&error, partition))
+}
+
+fn encoded_answer(answer: impl Encode) -> Vec<u8> {
+    [DONE, &encode(&answer)].concat()
+}
+
+/// Restores an entity in one commit, and returns the number of rows.
+fn restore(
+    runner: &mut GuestRunner,
+    request: &Request,
+    (era, mut rewind): (u64, Rewind),
+    call: Call,
+) -> Result<Option<usize>, Failure> {
+    let (budget, now_ms) = (runner.budget(), request.now_ms);
+    let state = runner.try_state()?;
+    if !catch_up(state.replica_mut(), &mut rewind, (era, now_ms))? {
+        return Ok(None);
+    }
+    state.allow(budget);
+    state.begin(Scope {
+        range: request.range,
+        writes: true,
+        now_ms,
+        seed: 0,
+    });
+    let staged = rewind.rows.iter().try_for_each(|(key, earlier)| {
+        let (row, earlier) = (
+            RowKey {
+                hash: rewind.hash,
+                key,
+            },
+            earlier.as_deref(),
+        );
+        let replica = state.replica_mut();
+        let is_timer = |object: &[u8]| task_in(row, object).is_some();
+        match earlier.or(replica.get(row)?).is_some_and(is_timer) {
+            true => Ok(replica.stage_internal_copy(row, earlier, now_ms)?),
+            false if earlier.is_none() && replica.get(row)?.is_none() => Ok(()),
+            false => state.put_recorded(key, earlier),
+        }
+    });
+    staged.inspect_err(|_: &Refusal| state.roll_back())?;
+    state.replica_mut().note_call(call, Batch::new());
+    runner.commit().map(|_| Some(rewind.rows.len()))
+}
+
+/// Adds the rows that have changed since `rewind` was made. Returns false if the entity has been
+/// erased since.
+fn catch_up(replica: &mut Replica, rewind: &mut Rewind, at: (u64, u64)) -> Result<bool, Failure> {
+    for _ in 0..CATCH_UP_PAGES_MAX {
+        let after = (BucketSpan::of_hash(rewind.hash), rewind.seen);
+        let page = replica.newer_records(after, CATCH_UP_RECORDS, at);
+        let Some(page) = page.map_err(Refusal::from)? else {
+            break;
+        };
+        for entry in &page.entries {
+            let record: Record = entry.record().ok_or(Refusal::BadRows)?;
+            rewind.seen = entry.id;
+            if record.hash != rewind.hash {
+                continue;
+            } else if record.call.source == Source::Erase {
+                return Ok(false);
+            }
+            for (row, change) in record.changes() {
+                let object = change.after.as_ref().or(change.before.as_ref());
+                if object.is_some_and(|object| is_restored(row, object)) {
+                    let earlier = rewind.rows.entry(change.key.clone());
+                    earlier.or_insert_with(|| change.before.clone());
+                }
+            }
+        }
+        if page.unread_buckets == 0 {
+            return Ok(true);
+        }
+    }
+    let why = "the service changes too fast to restore the entity; nothing was changed";
+    Err(Failure::NotActive(why.into()))
+}

@@ -1,0 +1,52 @@
+//! Tells the replica which command made which changes, and writes the values of earlier records.
+
+use vnode_replica::history::Call;
+use vnode_ring::{Object, ObjectRef};
+
+use super::{Lifetime, VnodeState};
+use crate::Refusal;
+
+#[doc(hidden)]
+impl VnodeState {
+    /// Records the command that has just run, with its effects and the guest's version. Its
+    /// arguments and reply are left out if it is sensitive.
+    pub fn record(&mut self, mut call: Call) {
+        let guest = self.values.guest();
+        call.version.clone_from(&guest.descriptor().version);
+        call.now_ms = self.scope.now_ms;
+        call.effects = self.deferred();
+        // In a transaction, a database may follow the name.
+        let mut names = call
+            .commands
+            .iter()
+            .flat_map(|one| one.command.split(' ').next());
+        if names.any(|name| guest.manifest().policy(name).is_sensitive) {
+            call = call.outline();
+        }
+        self.replica.note_call(call, self.writes.since_savepoint());
+    }
+
+    /// The values of a recorded object in the guest's schema, and their lifetime.
+    pub fn recorded_values(
+        &mut self,
+        key: &[u8],
+        object: Option<&[u8]>,
+    ) -> Result<(Vec<Vec<u8>>, Lifetime), Refusal> {
+        let Some(object) = object else {
+            return Ok((Vec::new(), Lifetime::Unlimited));
+        };
+        let deadline_ms = ObjectRef::parse(object)?.deadlines().max();
+        let values = self.values.read_all(key, &Object::decode(object)?, 0)?;
+        Ok((
+            values,
+            deadline_ms.map_or(Lifetime::Unlimited, Lifetime::Until),
+        ))
+    }
+
+    /// Writes the value and the deadline of a recorded object, as a command would.
+    pub fn put_recorded(&mut self, key: &[u8], object: Option<&[u8]>) -> Result<(), Refusal> {
+        let (values, lifetime) = self.recorded_values(key, object)?;
+        let value = values.first().map(Vec::as_slice);
+        self.put(key, value, lifetime).map(drop)
+    }
+}
