@@ -75,12 +75,16 @@ function slowTable({ entries }) {
   if (entries.length === 0) return empty('No slow command has been recorded.');
   const newest = entries.toSorted((a, b) => b.id - a.id).slice(0, LISTED_MAX);
   return table(
-    ['Time', '>Took', '*Command', 'Client'],
+    ['Time', '>Took', '*Command', 'Client', '*Stages'],
     newest.map((entry) => [
       clock(entry.time),
       latency(entry.duration_us),
       code(entry.arguments.map(word).join(' ')),
       entry.client,
+      Object.entries(entry.stages ?? {})
+        .filter(([, microseconds]) => microseconds > 0)
+        .map(([name, microseconds]) => `${name.replace('_us', '')} ${latency(microseconds)}`)
+        .join(', '),
     ]),
   );
 }

@@ -3,6 +3,7 @@
 import { Resource, authentication, request } from './api.js';
 import { commandsPage } from './commands.js';
 import { h, patch } from './dom.js';
+import { entitiesPage } from './entities.js';
 import { clock } from './format.js';
 import { guestsPage } from './guests.js';
 import { loginForm } from './login.js';
@@ -28,6 +29,7 @@ const PAGES = [
   { id: 'nodes', title: 'Nodes', open: nodesPage },
   { id: 'transfers', title: 'Transfers', open: transfersPage },
   { id: 'commands', title: 'Commands', open: commandsPage },
+  { id: 'entities', title: 'Entities', open: entitiesPage },
   { id: 'workflows', title: 'Workflows', open: workflowsPage },
   { id: 'guests', title: 'Guests', open: guestsPage },
 ];

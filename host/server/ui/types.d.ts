@@ -167,6 +167,7 @@ declare namespace Api {
       duration_us: number;
       arguments: unknown[];
       client: string;
+      stages?: Record<string, number>;
     }[];
   }
   interface LogEntry {
@@ -329,6 +330,53 @@ declare namespace Api {
     cancel_requested: boolean;
     unread_events: string[];
     steps: WorkflowStep[];
+  }
+  interface RowName {
+    key: unknown;
+    kind?: string;
+    table?: string;
+    label?: string;
+  }
+  interface EntityRow extends RowName {
+    value: unknown;
+    expires?: string;
+  }
+  interface ChangedRow extends RowName {
+    before: unknown;
+    after: unknown;
+  }
+  interface Entity {
+    tag: unknown;
+    partition: number;
+    nodes: string[];
+    rows: EntityRow[];
+    tasks: { action: string; due: string | null; attempts: number; error: string }[];
+    workflows: Workflow[];
+    next: string | null;
+  }
+  interface EntityChange {
+    id: string;
+    time: string;
+    source: string;
+    command: string;
+    args: unknown[];
+    reply: unknown;
+    withheld: boolean;
+    caller: string | null;
+    version: string | null;
+    effects: string[];
+    rows: ChangedRow[];
+  }
+  interface EntityHistory {
+    changes: EntityChange[];
+    since: string;
+    next: string | null;
+  }
+  interface EntityRestored {
+    changes: number;
+    rows: ChangedRow[];
+    effects: { action: string }[];
+    effect_count: number;
   }
 }
 

@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = embed![
     "console.js",
     "dom.js",
     "donut.js",
+    "entities.js",
     "format.js",
     "guests.js",
     "histogram.js",
