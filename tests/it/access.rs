@@ -1,6 +1,7 @@
 //! Access control: users, roles and their limits, on every listener.
 
 mod cluster;
+mod history;
 mod limits;
 mod logins;
 mod roles;

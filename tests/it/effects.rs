@@ -54,7 +54,7 @@ fn total(cluster: &Cluster, metric: &str) -> f64 {
     cluster.alive().filter_map(|node| node.metric(metric)).sum()
 }
 
-fn await_total(cluster: &Cluster, metric: &str, wanted: f64) {
+pub(crate) fn await_total(cluster: &Cluster, metric: &str, wanted: f64) {
     eventually(metric, || (total(cluster, metric) == wanted).then_some(()));
 }
 

@@ -32,6 +32,7 @@ mod effects;
 mod examples;
 mod expiry;
 mod harness;
+mod history;
 mod hostile;
 mod http;
 mod http_commands;

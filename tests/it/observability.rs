@@ -4,6 +4,7 @@ mod commands;
 mod logs;
 mod metrics;
 mod shipped;
+mod traces;
 
 use serde_json::Value;
 use tests::{Node, eventually};

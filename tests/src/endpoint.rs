@@ -19,8 +19,12 @@ pub struct Request {
     pub path: String,
     /// The header `Idempotency-Key`.
     pub key: String,
-    /// The body.
+    /// The header `traceparent`.
+    pub traceparent: String,
+    /// The body, as text.
     pub body: String,
+    /// The body.
+    pub bytes: Vec<u8>,
 }
 
 impl Endpoint {
@@ -71,13 +75,12 @@ fn read(stream: &TcpStream) -> io::Result<Request> {
         .and_then(|text| text.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     input.read_exact(&mut body)?;
+    let header = |name: &str| headers.get(name).copied().unwrap_or_default().into();
     Ok(Request {
         path: head.split(' ').nth(1).unwrap_or_default().into(),
-        key: headers
-            .get("idempotency-key")
-            .copied()
-            .unwrap_or_default()
-            .into(),
+        key: header("idempotency-key"),
+        traceparent: header("traceparent"),
         body: String::from_utf8_lossy(&body).into_owned(),
+        bytes: body,
     })
 }

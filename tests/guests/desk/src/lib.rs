@@ -73,8 +73,10 @@ entity! {
 
         /// Take a password
         #[write(sensitive)]
-        fn unlock(&self, _password: String) -> Result<()> {
-            Ok(())
+        fn unlock(&self, password: String) -> Result<()> {
+            let again = self.unlock(password).into_call()?;
+            effects::set_timer("unlock", context::now_ms() + 3_600_000, again)?;
+            store::put(self.key(), "0")
         }
 
         /// Call an endpoint with a secret
