@@ -111,6 +111,11 @@ fn the_commands_in_the_workflow_guide_work_when_pasted() {
 }
 
 #[test]
+fn the_commands_in_the_history_guide_repair_the_data_of_a_bad_deploy() {
+    paste(&[INSTALL], &["host/docs/guides/history.md"]);
+}
+
+#[test]
 fn the_commands_in_the_cluster_tutorial_work_when_pasted_into_a_shell() {
     paste(&[INSTALL], &["host/docs/tutorial/cluster.md"]);
 }
