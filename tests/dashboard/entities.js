@@ -22,7 +22,8 @@ await scenario(async (page) => {
   const book = { isbn: 1, title: hostile('title'), author: hostile('author'), year: 1999 };
   await command('parity', 'ADD_BOOK', `shelf:${hostile('shelf')}`, JSON.stringify(book));
   await show('parity', `shelf:${hostile('shelf')}`);
-  for (const text of ['books', hostile('title'), hostile('author'), 'node1']) await sees(entity, text);
+  for (const text of ['books', hostile('title'), hostile('author'), 'node1'])
+    await sees(entity, text);
   await sees(history, 'ADD_BOOK');
 
   await command('parity', 'EVOLVE', hostile('workflow'));

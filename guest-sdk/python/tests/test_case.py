@@ -21,7 +21,7 @@ def add(key: Key, amount: int) -> int:
     return total
 
 
-def test_a_case_passes_with_the_recorded_reply_and_rows():
+def test_a_case_passes_with_the_recorded_reply_and_rows() -> None:
     node = TestNode(service)
     node.check_case(CASE)
     assert node.rows()[b"\xffprivate\x00\x03a b\x00note"] == b"x\xff"
@@ -38,6 +38,6 @@ def test_a_case_passes_with_the_recorded_reply_and_rows():
         ("call ", "# ", "no `call` line"),
     ],
 )
-def test_any_other_case_fails(old, new, why):
+def test_any_other_case_fails(old: str, new: str, why: str) -> None:
     with pytest.raises((AssertionError, ValueError), match=why):
         TestNode(service).check_case(CASE.replace(old, new))

@@ -93,7 +93,9 @@ function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows,
   return [
     facts(['Tag', shown(tag)], ['Partition', partition], ['Nodes', nodes.join(', ')]),
     groups.map(([name, group]) =>
-      name === undefined ? rowTable(group) : [h('h3', {}, 'Table ', code(name)), recordTable(group)],
+      name === undefined
+        ? rowTable(group)
+        : [h('h3', {}, 'Table ', code(name)), recordTable(group)],
     ),
     tasks.length > 0 &&
       table(
@@ -115,7 +117,8 @@ function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows,
         ]),
       ),
     rows.length + tasks.length + workflows.length === 0 && !next && empty('It stores nothing.'),
-    next && h('a', { href: link('entities', { service, tag: param('tag'), rows: next }) }, 'More rows'),
+    next &&
+      h('a', { href: link('entities', { service, tag: param('tag'), rows: next }) }, 'More rows'),
   ];
 }
 
@@ -129,7 +132,13 @@ function difference(row) {
   const changed = names.filter((name) => word(old?.get(name)) !== word(now?.get(name)));
   /** @param {unknown} value */
   const side = (value) => (value === undefined ? soft('none') : shown(value));
-  const fields = changed.map((name) => [shown(name), ' ', side(old?.get(name)), ' → ', side(now?.get(name))]);
+  const fields = changed.map((name) => [
+    shown(name),
+    ' ',
+    side(old?.get(name)),
+    ' → ',
+    side(now?.get(name)),
+  ]);
   const parts = fields.length > 0 ? stacked(fields) : [shown(before), ' → ', shown(after)];
   return ['~ ', rowName(row), ': ', parts];
 }
@@ -157,7 +166,11 @@ function changeTable(service, { changes, since, next }, restore) {
   return [
     rows.length > 0 && table(['Time', '*Command', '*By', '*Rows', 'To this state'], rows),
     next
-      ? h('a', { href: link('entities', { service, tag: param('tag'), changes: next }) }, 'Older changes')
+      ? h(
+          'a',
+          { href: link('entities', { service, tag: param('tag'), changes: next }) },
+          'Older changes',
+        )
       : empty(`No earlier change is kept. The history begins at ${clock(since)}.`),
   ];
 }
@@ -170,7 +183,10 @@ const restorePlan = ({ changes, rows, effects, effect_count }) => [
     notice(
       'warn',
       'These have left, and cannot be taken back:',
-      stacked(effects.map(({ action }) => shown(action)), effect_count),
+      stacked(
+        effects.map(({ action }) => shown(action)),
+        effect_count,
+      ),
     ),
 ];
 
@@ -221,7 +237,10 @@ export function entitiesPage(store) {
       const query = (cursor) => url`?tag=${param('tag')}` + (cursor && url`&cursor=${cursor}`);
       await Promise.all([
         entity.load(base() + query(param('rows')), AGE_MS),
-        history.load(`${base()}/history${query(param('changes'))}&limit=${CHANGES_PER_PAGE}`, AGE_MS),
+        history.load(
+          `${base()}/history${query(param('changes'))}&limit=${CHANGES_PER_PAGE}`,
+          AGE_MS,
+        ),
       ]);
     },
     render() {
@@ -234,7 +253,10 @@ export function entitiesPage(store) {
       past.hidden = !service() || !param('tag');
       patch(tabs, serviceTabs(store, 'entities'));
       patch(details, !past.hidden && loaded(entity, (value) => entityDetails(service(), value)));
-      patch(changes, loaded(history, (value) => changeTable(service(), value, restore)));
+      patch(
+        changes,
+        loaded(history, (value) => changeTable(service(), value, restore)),
+      );
     },
   };
 }

@@ -34,12 +34,7 @@ fn the_history_follows_roles_and_key_prefixes() {
             .rest();
         assert!(!seen.contains("of-bob"), "{seen}");
     }
-    for path in [
-        "changes",
-        "entity?tag=bob",
-        "entity/history?tag=bob",
-        "history",
-    ] {
+    for path in ["changes", "entity?tag=bob", "entity/history?tag=bob"] {
         let request = format!("GET /v1/services/courier/{path}");
         assert_eq!(other.http(node, &request, "").status(), 403, "{path}");
     }

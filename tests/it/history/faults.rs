@@ -54,7 +54,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// The process of `tests/tools/mirror.py`. Dropping it kills it.
+/// The process of `tests/clients/mirror.py`. Dropping it kills it.
 struct Mirror(Child);
 
 impl Drop for Mirror {
@@ -66,7 +66,7 @@ impl Drop for Mirror {
 fn mirror(cluster: &Cluster) -> Command {
     let mut command = tool("python3").unwrap();
     let feed = format!("http://{}/v1/services/wallet/changes", cluster.node(1).http);
-    command.arg(root().join("tests/tools/mirror.py"));
+    command.arg(root().join("tests/clients/mirror.py"));
     command.arg(cluster.folder().join("mirror.db")).arg(feed);
     command
 }
