@@ -4,6 +4,8 @@
 mod faults;
 
 use serde_json::{Value, json};
+use tests::resp::Reply;
+use tests::site::Site;
 use tests::{Cluster, Node, arg, eventually, guest, text};
 
 use crate::dashboard::{scenario_at, succeeds};
@@ -152,7 +154,10 @@ fn an_entity_is_restored_after_a_preview_and_erased_with_its_history() {
         &["entity", "erase", "wallet", "ann"],
         &["{ann}balance", "--yes"],
     );
-    host(node, "entity erase wallet ann --yes");
+    eventually("the message to be settled", || {
+        let erased = node.cli(&["entity", "erase", "wallet", "ann", "--yes"]);
+        erased.status.success().then_some(())
+    });
     assert_has(&host(node, "entity show wallet ann"), "it stores nothing");
     let left = changes(node, "wallet");
     let commands = Vec::from_iter(
@@ -194,6 +199,71 @@ fn a_restore_brings_back_timers_and_a_transaction_is_one_change() {
         entity["tasks"][0]["action"].as_str().unwrap(),
         "NOTE k late",
     );
+}
+
+#[test]
+fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
+    let cluster = cluster_of(1, "parity-rust", &in_memory());
+    let node = cluster.node(1);
+    for service in ["courier", "wallet"] {
+        deploy(node, service, &[]);
+    }
+    for service in ["courier", "parity"] {
+        host(node, &format!("service set {service} --history 1h"));
+    }
+    host(node, "effects pause courier");
+    retry(node, "NOTE k a");
+    let before = moment(node, "courier k");
+    retry(node, "TELL k wallet DEPOSIT ann 1");
+    node.refuses(&["entity", "erase", "courier", "k", "--yes"], &["message"]);
+    host(
+        node,
+        &format!("service restore courier --to {before} --as copy"),
+    );
+    retry(node, "copy.TELL k wallet DEPOSIT ann 10");
+    for (service, total) in [("copy", 10), ("courier", 11)] {
+        host(node, &format!("effects resume {service}"));
+        eventually("the deposit", || {
+            (balance(node, "wallet", "ann") == total).then_some(())
+        });
+    }
+
+    host(node, "service restore parity --to 0s --as old");
+    let call = || Site::of(node).call("old/STOCKS", &json!([["tea"]])).status;
+    assert_eq!(call(), 404);
+    host(node, "service set old --mount /old");
+    assert_eq!(call(), 200);
+}
+
+#[test]
+fn the_history_of_a_data_server_neither_evicts_keys_nor_restores_half_a_value() {
+    let cluster = crate::redis::single(1);
+    let (node, value) = (cluster.node(1), "x".repeat(10_000));
+    host(node, "service set redis --history 1h");
+    retry(
+        node,
+        "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru",
+    );
+    retry(node, "SET kept 1");
+    for _ in 0..200 {
+        assert_eq!(retry(node, &format!("SET busy {value}")), Reply::ok());
+    }
+    assert_eq!(retry(node, "EXISTS kept busy").int(), 2);
+    for nth in 0..200 {
+        retry(node, &format!("SET k{nth} {value}"));
+    }
+    assert!((50..150).contains(&retry(node, "DBSIZE").int()));
+    node.refuses(
+        &["entity", "erase", "redis", "kept", "--yes"],
+        &["other tags"],
+    );
+
+    let file = cluster.folder().join("export");
+    retry(node, "FLUSHALL");
+    retry(node, "SET k 1");
+    std::fs::write(&file, node.cli(&["export", "redis"]).stdout).unwrap();
+    retry(node, "SWAPDB 0 1");
+    node.refuses(&["import", arg(&file), "--replace"], &["swapped"]);
 }
 
 #[test]

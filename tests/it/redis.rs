@@ -15,7 +15,7 @@ use tests::resp::{Client, Reply};
 use crate::strong::{await_in_sync, in_memory};
 
 /// Starts an in-memory cluster whose `redis` service has all keys in one range.
-fn single(nodes: usize) -> Cluster {
+pub(crate) fn single(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "single", &in_memory()))
 }
 

@@ -40,6 +40,8 @@ pub struct Entity {
     pub tasks: Vec<EntityTask>,
     /// The workflows whose id has its tag.
     pub workflows: Vec<Workflow>,
+    /// Whether the user is limited to key prefixes, and sees only the rows that have them.
+    pub limited: bool,
     /// The cursor of the next page; null on the last one.
     pub next: Option<String>,
 }

@@ -78,7 +78,9 @@ pub fn create(
         written_bytes,
         shortfalls: shortfalls.into_iter().collect(),
     };
-    let additions = match !senders.is_empty() && cluster.is_at_level_3()? {
+    // Older hosts would hash the keys of a restored copy with the wrong name.
+    let has_copy = definitions().any(|one| one.settings.origin().is_some());
+    let additions = match (has_copy || !senders.is_empty()) && cluster.is_at_level_3()? {
         true => Some(Additions {
             paused_effects: cluster.paused_effects()?,
         }),

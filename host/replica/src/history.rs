@@ -16,7 +16,7 @@ mod read;
 mod record;
 mod write;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 pub(crate) use self::buckets::Buckets;
 pub use self::buckets::Summary;
@@ -38,6 +38,7 @@ const AHEAD_MAX_MS: u64 = 60_000;
 pub struct Timeline {
     era: AtomicU64,
     latest_ms: AtomicU64,
+    has_recorded: AtomicBool,
 }
 
 impl Timeline {
@@ -50,6 +51,15 @@ impl Timeline {
     /// Starts an era, or with 0 stops recording.
     pub fn set_era(&self, era: u64) {
         self.era.store(era, Ordering::Release);
+    }
+
+    /// Notes that the service has, or once had, a history.
+    pub fn note_recorded(&self) {
+        self.has_recorded.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn may_have_records(&self) -> bool {
+        self.has_recorded.load(Ordering::Acquire)
     }
 
     /// Makes later records no older than `time_ms`.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{Life, ObjectRef, PartitionId, RingSize, database_key, is_database_order};
 use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
 
-use crate::history::scan_without_history;
+use crate::history::{keys::is_history, scan_without_history};
 use crate::{cursor, internal};
 
 /// The row and byte limits for one step of the scan that counts keys.
@@ -101,6 +101,8 @@ struct Tally {
     order: Vec<u8>,
     /// The number of rows scanned so far, of any kind.
     rows: u64,
+    /// The size of those rows.
+    bytes: u64,
     /// The cursor of the last row scanned; empty before the first.
     reached: Vec<u8>,
     is_complete: bool,
@@ -136,6 +138,14 @@ impl KeyCounter {
         let numbers = tally.other_databases.keys().chain(&tally.order).copied();
         let counts = numbers.filter(|number| *number != 0);
         (tally.is_complete).then(|| counts.map(|one| (one, tally.shown_as(one))).collect())
+    }
+
+    /// The size of the rows that have been scanned, without the history.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        let mut tally = self.0.lock();
+        tally.renew();
+        tally.bytes
     }
 
     /// The number of keys in a database, by the number in its rows. `None` until the scan is
@@ -174,6 +184,7 @@ impl Tally {
 
     fn insert(&mut self, key: &[u8], object: &[u8]) {
         self.rows += 1;
+        self.bytes += (key.len() + object.len()) as u64;
         if let Some((database, count)) = KeyCount::of_row(key, object) {
             self.of(database).add(count);
         } else if is_database_order(key) {
@@ -184,6 +195,7 @@ impl Tally {
 
     fn remove(&mut self, key: &[u8], object: &[u8]) {
         self.rows = self.rows.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub((key.len() + object.len()) as u64);
         if let Some((database, count)) = KeyCount::of_row(key, object) {
             self.of(database).subtract(count);
         } else if is_database_order(key) {
@@ -230,7 +242,7 @@ impl KeyCounters {
         }
         for change in batch.changes() {
             let (row, range) = (change.row, ring_size.range_of(change.row.hash));
-            let Some(counter) = self.0.get(&range) else {
+            let Some(counter) = self.0.get(&range).filter(|_| !is_history(row)) else {
                 continue;
             };
             let old = store.get(row)?;

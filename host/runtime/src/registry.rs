@@ -170,6 +170,9 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
 /// before it could have a gap, or belong to other rows.
 pub(crate) fn follow_history(service: &Service, map: &ClusterMap) {
     let retention = map.retention(service.name_in(map));
+    if retention.is_some() {
+        service.timeline.note_recorded();
+    }
     let era = retention.filter(|one| one.keep_ms > 0).map(|retention| {
         let began = format!(
             "{} {} {}",

@@ -275,7 +275,17 @@ async fn request_tasks(
 }
 
 /// The cluster-wide id of a tag's queue. A service that is purged and redeployed gets new ids.
-fn stream_of(runtime: &Runtime, service: &Service, (hash, queue): (u64, u64)) -> u64 {
+/// A restored copy has the ids of its origin, because their receipts are among its rows.
+fn stream_of(runtime: &Runtime, service: &Service, queue: (u64, u64)) -> u64 {
+    stream_as(runtime, (service, &service.placement.service), queue)
+}
+
+/// Like [`stream_of`], as if the service had this name.
+fn stream_as(
+    runtime: &Runtime,
+    (service, name): (&Service, &str),
+    (hash, queue): (u64, u64),
+) -> u64 {
     let view = runtime.view();
     // Look the service up by storage name, since a later deployment may reuse its plain name.
     let entry = view.map().services().stored_as(service.storage_name());
@@ -286,14 +296,14 @@ fn stream_of(runtime: &Runtime, service: &Service, (hash, queue): (u64, u64)) ->
     };
     let queue = [hash, queue].map(u64::to_le_bytes);
     digest(
-        storage_name(&service.placement.service, generation).as_bytes(),
+        storage_name(name, generation).as_bytes(),
         queue.as_flattened(),
     )
 }
 
 /// Whether a service's guest means that service by `name`. A copy that was restored from a history
 /// still has the name of its origin in its rows.
-fn is_own_name(service: &Service, name: &str) -> bool {
+pub(crate) fn is_own_name(service: &Service, name: &str) -> bool {
     name.eq_ignore_ascii_case(&service.placement.service)
 }
 

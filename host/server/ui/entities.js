@@ -89,10 +89,14 @@ function recordTable(rows) {
  * @param {Api.Entity} entity
  */
 function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows, next }) {
-  const groups = [...Map.groupBy(rows.filter(isData), (row) => row.table)];
+  const data = rows.filter(isData);
+  const groups = [...new Set(data.map((row) => row.table))].map((name) => ({
+    name,
+    group: data.filter((row) => row.table === name),
+  }));
   return [
     facts(['Tag', shown(tag)], ['Partition', partition], ['Nodes', nodes.join(', ')]),
-    groups.map(([name, group]) =>
+    groups.map(({ name, group }) =>
       name === undefined
         ? rowTable(group)
         : [h('h3', {}, 'Table ', code(name)), recordTable(group)],

@@ -54,9 +54,11 @@ pub(super) fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a CatalogEn
 }
 
 pub(super) fn header(catalog: &Catalog, entry: &CatalogEntry) -> Header {
+    // The private rows of a restored copy fit only services that hash as its origin does.
+    let origin = entry.definition.settings.origin();
     Header {
         vnode_export: lines::VERSION,
-        service: entry.definition.name.clone(),
+        service: origin.unwrap_or(&entry.definition.name).into(),
         hash: entry.definition.settings.placement.hash(catalog.hash),
     }
 }

@@ -44,6 +44,8 @@ pub enum HistoryRequest {
     Erase(u64, Call),
     /// Deletes the records that a query finds. Returns the query for the rest.
     Scrub(OlderQuery),
+    /// Returns where a reader of all kept records starts in each span of the range.
+    Starts,
 }
 
 /// What takes an entity back to an earlier time.
@@ -68,8 +70,8 @@ pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
     }
 }
 
-/// Whether erasing an entity deletes this row. Pending messages and requests are still sent, and
-/// receipts stay so that no message is applied twice.
+/// Whether erasing an entity deletes this row. A message or request that has just been added is
+/// still sent, and receipts stay so that no message is applied twice.
 pub fn is_erased(row: RowKey<'_>, object: &[u8]) -> bool {
     match task_in(row, object) {
         Some((id, task)) => id.kind == Kind::Timer || task.due_ms.is_none(),
@@ -113,6 +115,7 @@ pub(crate) fn serve(
         HistoryRequest::Prune(before_ms, bytes) => {
             (replica.prune_history((before_ms, bytes), at)).map(encoded_answer)
         }
+        HistoryRequest::Starts => replica.history_starts(at).map(encoded_answer),
         HistoryRequest::Sweep => replica.sweep_history(era).map(encoded_answer),
         HistoryRequest::Restore(rewind, call) => {
             return restore(runner, request, (era, rewind), call).map(encoded_answer);
@@ -158,7 +161,11 @@ fn restore(
         );
         let replica = state.replica_mut();
         let is_timer = |object: &[u8]| task_in(row, object).is_some();
+        let is_withheld =
+            |object: &[u8]| task_in(row, object).is_some_and(|(_, one)| one.is_withheld());
         match earlier.or(replica.get(row)?).is_some_and(is_timer) {
+            // A timer that works is better than one that has lost its arguments.
+            true if earlier.is_some_and(is_withheld) && replica.get(row)?.is_some() => Ok(()),
             true => Ok(replica.stage_internal_copy(row, earlier, now_ms)?),
             false if earlier.is_none() && replica.get(row)?.is_none() => Ok(()),
             false => state.put_recorded(key, earlier),

@@ -3,6 +3,7 @@
 //! The copy is taken back in time record by record. A command runs once its own record is undone,
 //! so it sees exactly the rows that it saw then, and one difference cannot cause further ones.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +36,44 @@ pub enum Verdict {
     Same,
     /// They differ. Each difference has the recorded result as `running`.
     Differs(Vec<Difference>),
-    /// They differ, but so do two runs of the guest with different random values.
+    /// They differ only where runs of the guest with different random values do.
     Random,
     /// The record lacks what it takes to run the command again.
     Skipped,
+}
+
+/// The parts of a command's outcome that depend on its random values.
+#[derive(Default)]
+struct RandomParts {
+    reply: bool,
+    deferred: bool,
+    rows: BTreeSet<Vec<u8>>,
+    /// Whether it writes different keys.
+    has_keys: bool,
+}
+
+impl RandomParts {
+    /// Adds the parts in which two runs differ.
+    fn extend(&mut self, one: &Outcome, other: &Outcome) {
+        self.reply |= one.reply != other.reply;
+        self.deferred |= one.deferred != other.deferred;
+        self.has_keys |= one.effects.keys().ne(other.effects.keys());
+        let differs = |key: &&Vec<u8>| {
+            one.effects.get(*key) != other.effects.get(*key)
+                || one.lifetimes.get(*key) != other.lifetimes.get(*key)
+        };
+        let keys = one.effects.keys().chain(other.effects.keys());
+        self.rows.extend(keys.filter(differs).cloned());
+    }
+
+    fn remove_from(&self, outcome: &mut Outcome) {
+        if self.reply {
+            outcome.reply = Ok(Vec::new());
+        }
+        outcome.deferred.retain(|_| !self.deferred);
+        outcome.effects.retain(|key, _| !self.rows.contains(key));
+        outcome.lifetimes.retain(|key, _| !self.rows.contains(key));
+    }
 }
 
 /// A range's rows, and the guest that runs on them.
@@ -137,13 +172,28 @@ impl Replay {
         if call.is_partial || call.source == Source::Coverage {
             return Ok(Verdict::Skipped);
         }
-        let (recorded, first) = (self.recorded(call, records), self.run(call, 0)?);
-        let recorded = recorded.unwrap_or_else(|why| failed("UNREADABLE", &why));
+        let (recorded, mut first) = (self.recorded(call, records), self.run(call, 0)?);
+        let mut recorded = recorded.unwrap_or_else(|why| failed("UNREADABLE", &why));
         if recorded.distance(&first) == Distance::Same {
             return Ok(Verdict::Same);
         }
+        let mut random = RandomParts::default();
         for variant in 1..=RERUNS {
-            if self.run(call, variant)?.distance(&first) != Distance::Same {
+            let mut other = self.run(call, variant)?;
+            random.remove_from(&mut other);
+            random.extend(&first, &other);
+            random.remove_from(&mut first);
+            random.remove_from(&mut recorded);
+            if random.has_keys {
+                // The command may also have chosen these keys at random.
+                recorded
+                    .effects
+                    .retain(|key, _| first.effects.contains_key(key));
+                recorded
+                    .lifetimes
+                    .retain(|key, _| first.effects.contains_key(key));
+            }
+            if recorded.distance(&first) == Distance::Same {
                 return Ok(Verdict::Random);
             }
         }
@@ -262,4 +312,29 @@ impl Replay {
 
 fn failed(code: &str, why: &dyn std::fmt::Display) -> Outcome {
     Outcome::of_reply(Err((code.into(), why.to_string())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_parts_that_vary_between_runs_count_as_random() {
+        let run = |id: &[u8], count: &[u8]| {
+            let mut outcome = Outcome::of_reply(Ok(id.to_vec()));
+            let rows = [(&b"id"[..], id), (b"count", count)];
+            outcome.effects = rows
+                .map(|(key, value)| (key.into(), vec![value.into()]))
+                .into();
+            outcome
+        };
+        let mut random = RandomParts::default();
+        random.extend(&run(b"a", b"1"), &run(b"b", b"1"));
+        let rest = |mut outcome| {
+            random.remove_from(&mut outcome);
+            outcome
+        };
+        assert_eq!(rest(run(b"a", b"1")), rest(run(b"c", b"1")));
+        assert_ne!(rest(run(b"a", b"1")), rest(run(b"c", b"2")));
+    }
 }

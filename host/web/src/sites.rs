@@ -204,6 +204,10 @@ impl Site {
             .web_settings(service.name())
             .cloned()
             .unwrap_or_default();
+        // A restored copy has old data, so it is not published until it is given a mount.
+        if settings.mount.is_empty() && service.settings().origin().is_some() {
+            return None;
+        }
         Some(Site {
             service: Arc::clone(service),
             mount: Mount::parse(&settings.mount).ok()?,

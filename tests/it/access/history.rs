@@ -23,10 +23,14 @@ fn the_history_follows_roles_and_key_prefixes() {
             Reply::ok()
         );
     }
+    root.resp(node).run("SEND ann bob");
     let all = reader.must(node, "changes courier");
     assert!(all.contains("of-bob") && all.contains("by root"), "{all}");
     let own = ann.must(node, "changes courier");
-    assert!(own.contains("of-ann") && !own.contains("bob"), "{own}");
+    assert!(
+        own.contains("of-ann") && !own.contains("of-bob") && !own.contains("{ann}"),
+        "{own}"
+    );
     assert_has(&ann.must(node, "entity history courier ann"), "of-ann");
     for path in ["entity?tag=bob", "entity/history?tag=bob"] {
         let seen = ann

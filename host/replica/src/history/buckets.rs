@@ -40,6 +40,8 @@ pub(crate) struct Buckets {
     all: Vec<Bucket>,
     /// The time of the first record, once it has been looked up.
     pub(super) oldest_ms: Option<u64>,
+    /// The time of the latest record or mark.
+    pub(crate) latest_ms: u64,
 }
 
 /// What a range's history holds.
@@ -51,20 +53,21 @@ pub struct Summary {
     pub since_ms: u64,
     /// The time of the first record.
     pub oldest_ms: Option<u64>,
-    /// The last record that was pruned.
-    pub pruned: ChangeId,
+    /// No record is later than this time.
+    pub latest_ms: u64,
     /// The last record.
     pub last: ChangeId,
+    /// Whether the store is full, or the service has reached its quota.
+    pub is_full: bool,
 }
 
 impl Buckets {
-    /// Reads the buckets, and stages a mark for each that has none. Also returns the time of the
-    /// latest record.
+    /// Reads the buckets, and stages a mark for each that has none.
     pub(crate) fn open(
         store: &mut RowStore,
         (era, term): (u64, u64),
         now_ms: u64,
-    ) -> Result<(Buckets, u64), StoreError> {
+    ) -> Result<Buckets, StoreError> {
         let span = BucketSpan::of_range(store.ring_size(), store.partition());
         let (mut all, mut latest_ms) = (Vec::new(), 0);
         for bucket in span.iter() {
@@ -82,14 +85,14 @@ impl Buckets {
             all.push(Bucket { mark, last, end });
             latest_ms = latest_ms.max(time_ms);
         }
-        let buckets = Buckets {
+        Ok(Buckets {
             era,
             term,
             span,
             all,
             oldest_ms: None,
-        };
-        Ok((buckets, latest_ms))
+            latest_ms,
+        })
     }
 
     /// Whether the buckets were read in this era and term. In another term, another node may have
@@ -120,7 +123,8 @@ impl Buckets {
             bytes: all().map(|one| one.end - one.mark.offset).sum(),
             since_ms: all().map(|one| one.mark.since_ms).max().unwrap_or(0),
             oldest_ms: self.oldest_ms,
-            pruned: all().map(|one| one.mark.pruned).max().unwrap_or_default(),
+            latest_ms: self.latest_ms,
+            is_full: store.check_room(RowKey { hash: 0, key: b"" }, 1).is_err(),
             last: all().map(|one| one.last).max().unwrap_or_default(),
         })
     }

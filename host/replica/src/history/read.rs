@@ -126,6 +126,34 @@ impl Buckets {
         Ok((all, has_more))
     }
 
+    /// Divides the buckets into spans, each with an id that follows its pruned records and precedes
+    /// its kept ones. There are several only after ranges with different logs have merged.
+    pub(crate) fn starts(
+        &self,
+        store: &mut RowStore,
+    ) -> Result<Vec<(BucketSpan, ChangeId)>, StoreError> {
+        let (mut starts, mut first_kept) = (Vec::<(BucketSpan, ChangeId)>::new(), None);
+        for (bucket, ends) in self.within(self.span) {
+            let (own, pruned) = (BucketSpan::one(bucket), ends.mark.pruned);
+            let kept = self
+                .upcoming(store, (own, pruned), 1)?
+                .0
+                .pop()
+                .map(|one| one.id);
+            let first = first_kept.into_iter().chain(kept).min();
+            match starts.last_mut() {
+                Some((span, start)) if first.is_none_or(|first| pruned.max(*start) < first) => {
+                    (span.last, *start, first_kept) = (bucket, pruned.max(*start), first);
+                }
+                _ => {
+                    starts.push((own, pruned));
+                    first_kept = kept;
+                }
+            }
+        }
+        Ok(starts)
+    }
+
     /// Reads up to `limit` records that follow an id. Returns `None` if some have been pruned.
     pub(crate) fn newer(
         &self,

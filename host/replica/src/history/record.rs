@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 use vnode_store::RowKey;
 
-use crate::tasks::{Deferred, Invocation};
+use crate::tasks::{Action, Deferred, Invocation};
 
 /// What one command, or one action of the host, did to one entity.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -108,6 +108,16 @@ impl Call {
         }
     }
 
+    /// Like [`outline`](Self::outline), but still says what kinds of effects have left.
+    #[must_use]
+    pub fn redacted(mut self) -> Call {
+        let effects = std::mem::take(&mut self.effects).into_iter();
+        Call {
+            effects: effects.filter_map(redacted).collect(),
+            ..self.outline()
+        }
+    }
+
     /// A copy without arguments, reply and effects.
     #[must_use]
     pub fn outline(&self) -> Call {
@@ -125,6 +135,27 @@ impl Call {
             ..*self
         }
     }
+}
+
+/// A message, request or publication without its content.
+fn redacted(mut effect: Deferred) -> Option<Deferred> {
+    const WITHHELD: &str = "(withheld)";
+    match &mut effect {
+        Deferred::Cancel(_) | Deferred::Add(_, Action::Timer { .. }) => return None,
+        Deferred::Add(_, Action::Message { run, .. }) => run.args.clear(),
+        Deferred::Add(
+            _,
+            Action::Http {
+                request,
+                on_response,
+            },
+        ) => {
+            (request.url, request.headers) = (WITHHELD.into(), Vec::new());
+            (request.body, *on_response) = (Vec::new(), None);
+        }
+        Deferred::Publish(one) => (one.channel, one.message) = (WITHHELD.into(), Vec::new()),
+    }
+    Some(effect)
 }
 
 /// Who started a change.

@@ -121,6 +121,7 @@ impl Buckets {
         mut record: Record,
     ) -> Result<usize, StoreError> {
         let (era, id) = (self.era, ChangeId::new(position, nth, record.hash));
+        self.latest_ms = record.time_ms;
         // Rows outside the range are left over from a conversion, and belong to no entity.
         let Some(bucket) = self.get_mut(id.bucket) else {
             return Ok(0);

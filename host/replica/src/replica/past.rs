@@ -40,6 +40,11 @@ impl Replica {
         self.history.timeline.era() != 0
     }
 
+    /// Whether the store may have records, even of a history that has been turned off.
+    pub fn may_have_records(&self) -> bool {
+        self.history.timeline.may_have_records()
+    }
+
     /// Names the cause of changes in the next commit. If another call follows in that commit,
     /// `writes` must have the rows as this call has left them.
     pub fn note_call(&mut self, call: Call, writes: Batch) {
@@ -91,10 +96,10 @@ impl Replica {
             return Ok(buckets);
         }
         let (now_ms, staged) = (self.record_time(now_ms), mem::take(self.rows.staged_mut()));
-        let (buckets, latest_ms) = Buckets::open(&mut self.rows, (era, term), now_ms)?;
+        let buckets = Buckets::open(&mut self.rows, (era, term), now_ms)?;
         self.append_unrecorded()?;
         *self.rows.staged_mut() = staged;
-        self.history.timeline.observe(latest_ms);
+        self.history.timeline.observe(buckets.latest_ms);
         Ok(Box::new(buckets))
     }
 
@@ -150,6 +155,14 @@ impl Replica {
     /// What the range's history holds.
     pub fn history_summary(&mut self, at: (u64, u64)) -> Result<Summary, StoreError> {
         self.with_history(at, Buckets::summary)
+    }
+
+    /// Where a reader of all kept records starts in each span of the range's buckets.
+    pub fn history_starts(
+        &mut self,
+        at: (u64, u64),
+    ) -> Result<Vec<(BucketSpan, ChangeId)>, StoreError> {
+        self.with_history(at, |buckets, store| buckets.starts(store))
     }
 
     /// Reads up to `limit` records that follow an id. Returns `None` if some have been pruned.

@@ -5,22 +5,34 @@ use vnode_ring::{VersionRef, encode_successor};
 use vnode_store::RowKey;
 
 use super::task::Row;
-use super::{Action, Deferred, NodeState, is_task};
+use super::{Action, Deferred, Invocation, NodeState, Task, is_task};
 use crate::internal;
 
 const WITHHELD: &str = "the history does not keep the arguments of a sensitive command";
+const SUFFIX: &str = " (withheld)";
+
+impl Task {
+    /// Whether this is the history's copy of a sensitive task, which cannot run.
+    #[doc(hidden)]
+    pub fn is_withheld(&self) -> bool {
+        self.error == WITHHELD
+    }
+}
+
+/// The command that an action runs, and its service if it is a message.
+fn command_of(action: &mut Action) -> Option<(Option<&str>, &mut Invocation)> {
+    match action {
+        Action::Message { service, run } => Some((Some(service), run)),
+        Action::Timer { run, .. } => Some((None, run)),
+        Action::Http { on_response, .. } => Some((None, on_response.as_mut()?)),
+    }
+}
 
 /// Removes all arguments but the key, if the action runs a sensitive command. Returns whether it
 /// does. Without a node to ask, every command counts as sensitive.
 fn withhold(node: Option<&dyn NodeState>, action: &mut Action) -> bool {
-    let (service, run) = match action {
-        Action::Message { service, run } => (Some(service.as_str()), run),
-        Action::Timer { run, .. }
-        | Action::Http {
-            on_response: Some(run),
-            ..
-        } => (None, run),
-        Action::Http { .. } => return false,
+    let Some((service, run)) = command_of(action) else {
+        return false;
     };
     let is_sensitive = node.is_none_or(|node| node.is_sensitive(service, &run.command));
     if is_sensitive {
@@ -49,6 +61,11 @@ pub(crate) fn withhold_from_row(
         let mut stored: Row = decode(version.value?)?;
         withhold(node, &mut stored.task.action).then_some(())?;
         (stored.task.due_ms, stored.task.error) = (None, WITHHELD.into());
+        // Retrying the dead letter must not run the command either.
+        command_of(&mut stored.task.action)?
+            .1
+            .command
+            .push_str(SUFFIX);
         let (value, mut rewritten) = (encode(&stored), Vec::new());
         let value = Some(value.as_slice());
         encode_successor(None, VersionRef { value, ..version }, &mut rewritten);

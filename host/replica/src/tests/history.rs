@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use vnode_protocol::descriptor::MergePolicy::LastWrite;
 use vnode_ring::Object;
 use vnode_ring::strong::{Installed, Page, Position};
 use vnode_store::Batch;
@@ -58,7 +59,10 @@ fn change(entry: &Entry) -> Change {
 }
 
 fn forwards(replica: &mut Replica, limit: usize) -> Vec<Change> {
-    let (mut all, mut after) = (Vec::new(), replica.history_summary(AT).unwrap().pruned);
+    let [(_, mut after)] = replica.history_starts(AT).unwrap()[..] else {
+        panic!("one log has one start");
+    };
+    let mut all = Vec::new();
     loop {
         let page = replica
             .newer_records((span(), after), limit, AT)
@@ -146,6 +150,35 @@ proptest! {
         prop_assert_eq!(from_start.is_none(), model.len() < count);
         prop_assert_eq!(replica.history_summary(AT).unwrap().bytes == 0, model.is_empty());
     }
+}
+
+#[test]
+fn a_reader_starts_before_the_kept_records_of_each_log_that_has_merged() {
+    let [mut quiet, mut busy] = [(); 2].map(|()| recording(primary(), ERA));
+    write_at(&mut quiet, NOW_MS + 9, 1, Some("kept"));
+    for value in ["a", "b", "c"] {
+        write_at(&mut busy, NOW_MS, 1000, Some(value));
+    }
+    while busy.prune_history((NOW_MS + 1, u64::MAX), AT).unwrap() {}
+    let (rows, _) = quiet.page(&[], usize::MAX).unwrap();
+    for change in rows
+        .changes()
+        .filter(|change| change.row.hash < row(512).hash)
+    {
+        busy.stage_restored(change.row, change.object, LastWrite)
+            .unwrap();
+    }
+    busy.commit_locally().unwrap();
+    busy.set_term(Some(2));
+    let starts = busy.history_starts(AT).unwrap();
+    let read = |start| {
+        busy.newer_records(start, 9, AT)
+            .unwrap()
+            .unwrap()
+            .entries
+            .len()
+    };
+    assert_eq!(Vec::from_iter(starts.into_iter().map(read)), [1, 0]);
 }
 
 #[test]

@@ -38,6 +38,12 @@ pub struct RetentionChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Retentions(BTreeMap<String, Retention>);
 
+impl Retentions {
+    pub(super) fn purge(&mut self, service: &str) {
+        self.0.remove(service);
+    }
+}
+
 impl ClusterMap {
     /// The retention of a strong service that has, or once had, a history.
     #[doc(hidden)]

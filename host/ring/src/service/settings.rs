@@ -130,14 +130,21 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn origin(&self) -> Option<&str> {
-        self.config.get(ORIGIN_KEY).map(String::as_str)
+        Some(self.config.get(ORIGIN_KEY)?.split_once(' ')?.0)
     }
 
-    /// Makes these the settings of a copy of `service`, unless they are a copy's already.
+    /// When a copy was created.
     #[doc(hidden)]
-    pub fn set_origin(&mut self, service: &str) {
-        let origin = self.config.entry(ORIGIN_KEY.into());
-        origin.or_insert_with(|| service.into());
+    #[must_use]
+    pub fn restored_at_ms(&self) -> Option<u64> {
+        self.config.get(ORIGIN_KEY)?.split_once(' ')?.1.parse().ok()
+    }
+
+    /// Makes these the settings of a copy of `service`. A copy of a copy has the same origin.
+    #[doc(hidden)]
+    pub fn set_origin(&mut self, service: &str, now_ms: u64) {
+        let origin = format!("{} {now_ms}", self.origin().unwrap_or(service));
+        self.config.insert(ORIGIN_KEY.into(), origin);
     }
 
     /// Returns these settings with `change` applied. If only `n` changes, a quorum that was a
@@ -207,8 +214,8 @@ impl Settings {
                        and copy the rows, or purge it first";
             return Err(why.into());
         }
-        if let Some(origin) = before.origin() {
-            self.set_origin(origin);
+        if let Some(origin) = before.config.get(ORIGIN_KEY) {
+            self.config.insert(ORIGIN_KEY.into(), origin.clone());
         }
         self.mode = match (before.mode, self.mode) {
             (Mode::Strong, Mode::Causal) => {

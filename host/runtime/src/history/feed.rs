@@ -9,7 +9,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use tokio::time::{Instant, sleep_until};
 use vnode::history::HistoryRequest;
-use vnode_replica::history::{BucketSpan, ChangeId, NewerPage, Record, Summary};
+use vnode_replica::history::{BucketSpan, ChangeId, NewerPage, Record};
 use vnode_ring::RingSize;
 use vnode_ring::strong::{decode, encode};
 
@@ -119,19 +119,29 @@ impl History<'_> {
         limit: usize,
         select: &impl Fn(ChangeId, &Record) -> Option<T>,
     ) -> Result<Page<T>, HistoryError> {
-        let position: fn(Summary) -> ChangeId = match start {
-            Start::At(cursor) => return self.page(cursor, limit, select).await,
-            Start::Oldest => |summary| summary.pruned,
-            Start::Latest => |summary| summary.last,
-        };
+        if let Start::At(cursor) = start {
+            return self.page(cursor, limit, select).await;
+        }
         for _ in 0..STARTS_MAX {
             let mut cursor = Cursor {
                 era: self.era,
                 spans: Vec::new(),
                 turn: 0,
             };
-            let summaries = self.summaries().await?.into_iter();
-            cursor.set_spans(summaries.map(|(span, summary)| (span, position(summary))));
+            if let Start::Latest = start {
+                let summaries = self.summaries().await?.into_iter();
+                cursor.set_spans(summaries.map(|(span, summary)| (span, summary.last)));
+            } else {
+                let ranges = BucketSpan::ALL.split(self.runtime.ring_size());
+                let starts = ranges.map(|span| self.call(span, HistoryRequest::Starts));
+                let starts = join_all(starts.collect()).await.into_iter();
+                cursor.set_spans(
+                    starts
+                        .collect::<Result<Vec<Vec<_>>, _>>()?
+                        .into_iter()
+                        .flatten(),
+                );
+            }
             match self.page(cursor, limit, select).await {
                 Err(HistoryError::Gone) => {}
                 page => return page,

@@ -105,7 +105,12 @@ impl History<'_> {
                 encode(&rows(runtime, service, (from, to_hash)).await?)
             }
             PastRequest::Records(era, _) if era != self.era => return Err(HistoryError::Gone),
-            PastRequest::Records(_, query) => encode(&self.older(query).await?),
+            PastRequest::Records(_, mut query) => {
+                // The query moves the service's time, so it must not name the future.
+                query.after_ms =
+                    (query.after_ms).min(service.timeline.time(runtime.clock.now_ms()));
+                encode(&self.older(query).await?)
+            }
         })
     }
 }

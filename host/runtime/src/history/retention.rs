@@ -21,6 +21,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// commits.
 const SLACK_SHARE: u64 = 32;
 const SLACK_MAX_MS: u64 = 60_000;
+/// While a store is full, each check deletes this fraction of the history.
+const YIELDED_SHARE: u64 = 8;
 
 /// Keeps the history of every service within its limits, for as long as the node runs.
 pub async fn run(runtime: Arc<Runtime>) {
@@ -81,7 +83,15 @@ impl History<'_> {
             return Ok(false);
         };
         ranges.retain(|(_, one)| one.oldest_ms.is_some_and(|oldest_ms| oldest_ms < before_ms));
-        let prune = |(span, _)| self.call(span, HistoryRequest::Prune(before_ms, bytes));
+        // The time is an estimate, so each range frees no more than its share.
+        let total: u64 = ranges.iter().map(|(_, one)| one.bytes).sum();
+        let prune = |(span, one): (BucketSpan, Summary)| {
+            let share = (u128::from(bytes) * u128::from(one.bytes)).div_ceil(total.max(1).into());
+            self.call(
+                span,
+                HistoryRequest::Prune(before_ms, share.try_into().unwrap_or(bytes)),
+            )
+        };
         let has_more = any(join_all(ranges.into_iter().map(prune).collect()).await)?;
         // The time that the excess reaches to is an estimate, so check it again.
         Ok(has_more || bytes > retention.bytes_max / SLACK_SHARE && bytes < u64::MAX)
@@ -94,7 +104,7 @@ fn any(answers: Vec<Result<bool, Failure>>) -> Result<bool, Failure> {
         .try_fold(false, |any, one| Ok(one? || any))
 }
 
-/// The records to delete next: those before a time, and in each range at most this many bytes.
+/// The records to delete next: those before a time, and at most this many bytes.
 fn excess(ranges: &[Summary], retention: Retention, now_ms: u64) -> Option<(u64, u64)> {
     let oldest_ms = ranges.iter().filter_map(|one| one.oldest_ms).min()?;
     let expired_ms = now_ms.saturating_sub(retention.keep_ms);
@@ -102,11 +112,17 @@ fn excess(ranges: &[Summary], retention: Retention, now_ms: u64) -> Option<(u64,
         return Some((expired_ms, u64::MAX));
     }
     let total: u64 = ranges.iter().map(|one| one.bytes).sum();
-    let bytes = total
-        .checked_sub(retention.bytes_max)
-        .filter(|bytes| *bytes > 0)?;
+    // Deleting a key adds a record, so only the history itself can make room in a full store.
+    let bytes_max = match ranges.iter().any(|one| one.is_full) {
+        true => retention
+            .bytes_max
+            .min(total - total.div_ceil(YIELDED_SHARE)),
+        false => retention.bytes_max,
+    };
+    let bytes = total.checked_sub(bytes_max).filter(|bytes| *bytes > 0)?;
     // Assume that the records are spread evenly over their time.
-    let period_ms = u128::from(now_ms.saturating_sub(oldest_ms));
+    let latest_ms = ranges.iter().map(|one| one.latest_ms).max()?;
+    let period_ms = u128::from(latest_ms.saturating_sub(oldest_ms));
     let share_ms = u64::try_from(period_ms * u128::from(bytes) / u128::from(total)).ok()?;
     Some((oldest_ms + share_ms + 1, bytes))
 }
@@ -123,7 +139,8 @@ mod tests {
             bytes,
             since_ms: 0,
             oldest_ms,
-            pruned: ChangeId::default(),
+            latest_ms: 10_000,
+            is_full: false,
             last: ChangeId::default(),
         };
         let retention = Retention {
@@ -141,5 +158,15 @@ mod tests {
         let full = [range(Some(8000), 1000), range(Some(9990), 1000)];
         assert_eq!(excess(&full), Some((9001, 1000)));
         assert_eq!(excess(&[range(Some(20_000), 1001)]), Some((20_001, 1)));
+        let burst = Summary {
+            latest_ms: 8100,
+            ..range(Some(8000), 2000)
+        };
+        assert_eq!(excess(&[burst]), Some((8051, 1000)));
+        let without_room = Summary {
+            is_full: true,
+            ..range(Some(9200), 800)
+        };
+        assert_eq!(excess(&[without_room]), Some((9301, 100)));
     }
 }

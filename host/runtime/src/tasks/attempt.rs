@@ -15,7 +15,7 @@ use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
 use vnode_ring::strong::encode;
 
-use super::{cleanup, http, is_own_name, is_paused, request, step, stream_of, time_of};
+use super::{cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of};
 use crate::Runtime;
 use crate::observe::spans;
 use crate::router::permissions;
@@ -152,13 +152,13 @@ async fn attempt(
     match &task.action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
-            let (ticket, cause) = taken.ticket(runtime, service);
+            let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
+            let (ticket, cause) = taken.ticket(runtime, (service, receiver));
             let origin = Origin::Message(task.is_sequenced.then_some(ticket));
             let words = match cause {
                 Some(cause) => origin.caused_words(cause, args_of(run)),
                 None => origin.words(args_of(run)),
             };
-            let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let target = find(runtime, receiver, run)?;
             permissions::check_not_reserved(runtime, target)
                 .map_err(|failure| Failed::Rejected(failure.to_string()))?;
@@ -204,9 +204,23 @@ async fn attempt(
 
 impl Taken {
     /// Identifies this attempt to deliver a message of `sender`, and the tasks that it causes.
-    pub(super) fn ticket(&self, runtime: &Runtime, sender: &Service) -> (Ticket, Option<Cause>) {
-        let id = self.stored.version.id;
-        let stream = stream_of(runtime, sender, (id.hash, id.queue));
+    pub(super) fn ticket(
+        &self,
+        runtime: &Runtime,
+        (sender, receiver): (&Service, &Service),
+    ) -> (Ticket, Option<Cause>) {
+        let (id, set_ms) = (self.stored.version.id, self.stored.task.set_ms);
+        // A copy's own messages to other services must not overtake those of its origin.
+        let is_of_copy = !is_own_name(sender, sender.name())
+            && sender.index != receiver.index
+            && sender
+                .settings()
+                .restored_at_ms()
+                .is_some_and(|at_ms| at_ms < set_ms);
+        let stream = match is_of_copy {
+            true => stream_as(runtime, (sender, sender.name()), (id.hash, id.queue)),
+            false => stream_of(runtime, sender, (id.hash, id.queue)),
+        };
         let ticket = Ticket {
             stream,
             seq: id.seq,

@@ -19,7 +19,7 @@ use vnode_ring::service::{Mode, is_staged};
 use vnode_ring::strong::encode;
 use vnode_ring::{ClusterId, PartitionId, RingSize};
 
-use super::{led_ranges, request, stream_of, uses_tasks};
+use super::{led_ranges, request, stream_as, stream_of, uses_tasks};
 use crate::Runtime;
 
 /// The bounds of [`validity_ms`]. The lower one exceeds the clock error that a node leaves
@@ -91,8 +91,10 @@ impl Senders {
                     let Some(Outboxes { queues, next }) = page else {
                         continue;
                     };
-                    let queues = queues.into_iter();
-                    streams.extend(queues.map(|queue| stream_of(runtime, service, queue)));
+                    for queue in queues {
+                        streams.insert(stream_of(runtime, service, queue));
+                        streams.insert(stream_as(runtime, (service, service.name()), queue));
+                    }
                     if next.is_none() {
                         break;
                     }

@@ -87,7 +87,7 @@ async fn call(
         };
     }
     let key = found.and_then(|(target, spec)| table.keys(target, spec, &plain).next());
-    let (ticket, cause) = taken.ticket(runtime, own);
+    let (ticket, cause) = taken.ticket(runtime, (own, receiver));
     let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
     let words = Trigger::Step(ticket, cause)
         .words(args_of(&run))

@@ -201,7 +201,7 @@ fn limit(given: Option<usize>) -> Result<usize, Problem> {
             StatusCode::BAD_REQUEST,
             format!("the limit must be from 1 to {LIMIT_MAX}"),
         )
-        .hint("read more in further pages")
+        .hint("choose such a limit, and follow the cursor for more")
     })
 }
 
@@ -233,7 +233,8 @@ impl From<HistoryError> for Problem {
             HistoryError::Failed(failure) => return failed(failure),
             HistoryError::Off => (
                 StatusCode::CONFLICT,
-                "turn it on with `host service set NAME --history 24h`".into(),
+                "for a strong service, turn it on with `host service set SERVICE --history 24h`"
+                    .into(),
             ),
             HistoryError::Gone => (
                 StatusCode::GONE,

@@ -148,8 +148,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
             let shown = entity.read(&client, 0)?;
             let text = format!(
                 "{}\nnothing was changed; add --yes to delete these rows, timers, dead letters and \
-                 workflows, and the entity's history\npending messages and HTTP requests are still \
-                 sent, and backups keep their copies\n",
+                 workflows, and the entity's history\nbackups keep their copies\n",
                 entity_text(&shown)
             );
             print(session, &shown, &text, Exit::Refused)
@@ -216,6 +215,7 @@ fn entity_text(entity: &Entity) -> String {
     }
     match (parts.len(), &entity.next) {
         (_, Some(_)) => parts.push("there are more rows; raise --limit to list them\n".into()),
+        _ if entity.limited => parts.push("only rows with your key prefixes are shown\n".into()),
         (1, None) => parts.push("it stores nothing\n".into()),
         _ => {}
     }
@@ -263,7 +263,7 @@ fn records_text(rows: &[&EntityRow]) -> String {
 fn restore_text(done: &EntityRestored) -> String {
     let EntityRestored { to, .. } = done;
     if done.changes == 0 {
-        return format!("the entity has not changed since {to}\n");
+        return format!("the entity's rows and timers are as they were at {to}\n");
     }
     let (changes, rows) = (count(done.changes, "change"), text::rows(&done.rows));
     let effects = effects_text(&done.effects, done.effect_count);

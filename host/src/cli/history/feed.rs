@@ -37,7 +37,8 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyho
     loop {
         let page = remote.retrying(|client| client.view::<Feed>(&client.get_with(&path, &query)?));
         let page = page.inspect_err(|_| {
-            if let Some(cursor) = query.cursor.as_ref().filter(|_| !session.wants_json()) {
+            let has_moved = query.cursor != options.cursor && !session.wants_json();
+            if let Some(cursor) = query.cursor.as_ref().filter(|_| has_moved) {
                 warn(&format!("the feed was read up to --cursor {cursor}"));
             }
         })?;

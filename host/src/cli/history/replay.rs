@@ -259,7 +259,7 @@ impl Report {
                 let what = if *what == Side::Reply {
                     "reply"
                 } else {
-                    "effects"
+                    "writes or effects"
                 };
                 examples.push_str(&format!(
                     "\n{command} {key} at {time} (id {id}) differs in its {what}\n  recorded  \
@@ -269,7 +269,10 @@ impl Report {
         }
         let total = |of: fn(&Tally) -> usize| commands.values().map(of).sum::<usize>();
         let different = total(|tally| tally.different);
-        let compared = count(different + total(|tally| tally.same), "command");
+        let compared = count(
+            different + total(|tally| tally.same + tally.random),
+            "command",
+        );
         format!(
             "{table}{examples}\nversion {version} differs in {different} of {compared} since {since}\n"
         )

@@ -60,6 +60,10 @@ struct Plan {
     /// Some of the effects of those changes that went outside the service, and their number.
     effects: Vec<SentEffect>,
     effect_count: usize,
+    /// The erasures since then. Their entities, and the messages that they had sent, are missing.
+    erasures: usize,
+    /// The timers and messages of sensitive commands, which become dead letters.
+    withheld: usize,
 }
 
 pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyhow::Result<Exit> {
@@ -67,7 +71,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyho
     let past = Past::of(&remote, &options.name)?;
     let to_ms = time::parse_past(&options.to, past.outline.now_ms).map_err(Failure::usage)?;
     check_reach(past.outline.since_ms, to_ms)?;
-    let (origin, request) = request(&remote, options)?;
+    let (origin, request) = request(&remote, options, past.outline.now_ms)?;
     let copy = Copy {
         remote: &remote,
         past: &past,
@@ -98,6 +102,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyho
 fn request(
     remote: &Remote,
     options: &Restore,
+    now_ms: u64,
 ) -> anyhow::Result<(ServiceDefinition, RestoreRequest)> {
     let catalog = remote.fetch_catalog()?;
     let find = |name: &str| {
@@ -107,7 +112,7 @@ fn request(
     if find(&options.copy).is_some() {
         let failure = Failure::refused(format!("there already is a service {}", options.copy));
         return Err(failure
-            .next("nothing was changed; give --as an unused name")
+            .next("nothing was changed; give --as an unused name, or purge that service")
             .into());
     }
     let origin = find(&options.name);
@@ -126,7 +131,7 @@ fn request(
         is_removed: false,
         ..origin.definition.clone()
     };
-    copy.settings.set_origin(&origin.definition.name);
+    copy.settings.set_origin(&origin.definition.name, now_ms);
     let request = RestoreRequest {
         id: 0,
         hash: catalog.hash,
@@ -151,9 +156,16 @@ impl Copy<'_> {
         mut take: impl FnMut(Record) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let all = (BucketSpan::ALL, self.to_ms);
-        let since_ms = self
-            .past
-            .records(all, |_, record| take(record).map(|()| true))?;
+        // The records before an erasure are still there while it runs, or if it has failed.
+        let mut erased = BTreeSet::new();
+        let since_ms = self.past.records(all, |_, record| {
+            if erased.contains(&record.hash) {
+                return Ok(true);
+            } else if record.call.source == Source::Erase {
+                erased.insert(record.hash);
+            }
+            take(record).map(|()| true)
+        })?;
         Ok(check_reach(since_ms, self.to_ms)?)
     }
 
@@ -171,12 +183,21 @@ impl Copy<'_> {
             to: time::format(self.to_ms),
             ..Plan::default()
         };
-        let mut entities = BTreeSet::new();
+        let (mut entities, mut withheld) = (BTreeSet::new(), BTreeSet::new());
         self.later_records(|record| {
             check_schemas(&record, &self.origin.release)?;
             if record.call.source != Source::Host {
                 plan.changes += 1;
                 entities.insert(record.hash);
+            }
+            plan.erasures += usize::from(record.call.source == Source::Erase);
+            for (row, change) in record.changes() {
+                let task = |object: &Option<Vec<u8>>| task_in(row, object.as_ref()?);
+                match (task(&change.before), task(&change.after)) {
+                    (Some((id, task)), _) if task.is_withheld() => withheld.insert(id),
+                    (Some((id, _)), _) | (None, Some((id, _))) => withheld.remove(&id),
+                    (None, None) => false,
+                };
             }
             let has_left = |effect: &&Deferred| match effect {
                 Deferred::Add(_, action @ Action::Message { .. }) => self.leaves(action),
@@ -197,7 +218,7 @@ impl Copy<'_> {
             }
             Ok(())
         })?;
-        plan.entities = entities.len();
+        (plan.entities, plan.withheld) = (entities.len(), withheld.len());
         plan.effects.sort_by(|a, b| b.time.cmp(&a.time));
         Ok(plan)
     }
@@ -313,13 +334,25 @@ fn plan_text(plan: &Plan) -> String {
     let Plan {
         service, copy, to, ..
     } = plan;
+    let warning = |number: usize, what: &str| match number {
+        0 => String::new(),
+        _ => format!("{what}: {number}\n"),
+    };
     format!(
-        "{copy} gets the state of {service} at {to}, without its {} of {} since then\n{}",
+        "{copy} gets the state of {service} at {to}, without its {} of {} since then\n{}{}{}",
         count(plan.changes, "change"),
         match plan.entities {
             1 => "1 entity".into(),
             entities => format!("{entities} entities"),
         },
-        effects_text(&plan.effects, plan.effect_count)
+        effects_text(&plan.effects, plan.effect_count),
+        warning(
+            plan.erasures,
+            "erased entities, which stay erased with what they had in flight"
+        ),
+        warning(
+            plan.withheld,
+            "sensitive timers and messages, which become dead letters"
+        ),
     )
 }

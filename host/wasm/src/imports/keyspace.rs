@@ -33,7 +33,7 @@ impl Host for VnodeState {
     }
 
     fn stored_bytes(&mut self) -> wasmtime::Result<u64> {
-        Ok(self.replica().store().stats().bytes)
+        Ok(VnodeState::stored_bytes(self))
     }
 
     fn clear(&mut self, cursor: Option<Vec<u8>>, every_database: bool) -> Answer<Option<Vec<u8>>> {

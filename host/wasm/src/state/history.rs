@@ -21,7 +21,7 @@ impl VnodeState {
             .iter()
             .flat_map(|one| one.command.split(' ').next());
         if names.any(|name| guest.manifest().policy(name).is_sensitive) {
-            call = call.outline();
+            call = call.redacted();
         }
         self.replica.note_call(call, self.writes.since_savepoint());
     }

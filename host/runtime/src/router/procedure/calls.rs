@@ -182,6 +182,9 @@ impl<'a> Calls<'a> {
 
     /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
     fn other_service(&self, name: &str) -> Result<&'a Service, Failure> {
+        if crate::tasks::is_own_name(self.service, name) {
+            return Ok(self.service);
+        }
         let service = self.runtime.registry.service(name);
         let service =
             service.ok_or_else(|| Failure::Usage(format!("there is no service {name:.80?}")))?;

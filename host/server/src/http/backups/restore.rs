@@ -18,10 +18,11 @@ use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::leases::Switch;
 use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
-use vnode_ring::{ObjectRef, View, is_private};
+use vnode_ring::{HashId, ObjectRef, View, database_order_row, is_database_order, is_private};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
-use vnode_store::Change;
+use vnode_runtime::history::past;
+use vnode_store::{Change, Changes};
 
 use super::super::access::Identity;
 use super::super::body::JsonBody;
@@ -84,7 +85,8 @@ pub(in crate::http) async fn begin_restore(
     Query(query): Query<RestoreQuery>,
     JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
-    if query.pause_effects && !node.rollouts().has_leases() {
+    let has_copy = (request.services.iter()).any(|one| one.settings.origin().is_some());
+    if (query.pause_effects || has_copy) && !node.rollouts().has_leases() {
         return Err(refused(DeployError::OldMembers));
     }
     node.rollouts()
@@ -270,11 +272,33 @@ pub(in crate::http) async fn import_rows(
                 .hint("correct or remove the row's line in the import file")
         })?;
     }
-    if !query.dry_run {
+    if query.dry_run {
+        check_not_swapped(&node, &service).await?;
+    } else {
         let imported = backup::import(node.runtime(), &service, &rows);
         imported.await.map_err(not_stored)?;
     }
     Ok(DONE)
+}
+
+/// Imported rows would land in other databases than the ones that they name. Only the dry run
+/// checks this, because the rows of an export may bring an order of their own.
+async fn check_not_swapped(node: &Shared, service: &Service) -> Result<(), Problem> {
+    if service.placement.hash != HashId::Single {
+        return Ok(());
+    }
+    let hash = service.placement.hash_of(b"");
+    let from = vnode_replica::cursor::encode(hash, &database_order_row(hash));
+    let page = past::rows(node.runtime(), service, (from, hash)).await;
+    let page = page.map_err(unavailable)?;
+    match Changes::new(&page.rows).any(|change| is_database_order(change.row.key)) {
+        false => Ok(()),
+        true => Err(Problem::new(
+            StatusCode::CONFLICT,
+            "the service's databases have been swapped",
+        )
+        .hint("swap them back with SWAPDB, or import into a new service")),
+    }
 }
 
 fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> {

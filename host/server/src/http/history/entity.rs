@@ -16,10 +16,11 @@ use vnode_api::entity::{
 use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
 use vnode_replica::history::{Call, RowChange, Source};
-use vnode_replica::tasks::{Task, task_in};
+use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
 use vnode_ring::strong::{decode, encode};
-use vnode_ring::{Life, ObjectRef};
+use vnode_ring::{HashId, Life, ObjectRef};
+use vnode_rollout::deploy::DeployError;
 use vnode_runtime::history::{History, entity, past};
 use vnode_runtime::replication::replicas::preflist;
 use vnode_store::{Change, Changes, RowKey};
@@ -30,10 +31,14 @@ use super::{cursor, failed, limit, parameters, rows};
 use crate::http::Node;
 use crate::http::access::Identity;
 use crate::http::body::JsonBody;
+use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
 use crate::http::workflows::report;
 use crate::shared::Shared;
+
+/// A page of an entity ends after this many rows.
+const ROWS_MAX: usize = 1000;
 
 /// Show the rows, timers, messages and workflows of an entity
 #[utoipa::path(
@@ -54,36 +59,68 @@ pub(in crate::http) async fn show_entity(
     query: Result<Query<EntityQuery>, QueryRejection>,
 ) -> Result<Json<Entity>, Problem> {
     let query = parameters(query, "tag and cursor")?;
+    require_upgraded(&node)?;
     let service = find(&node, &name)?;
     let viewer = authorized(&node, &service, &identity, &query.tag)?;
     let (placement, key) = (&service.placement, query.tag.as_bytes());
     let hash = placement.hash.hash(placement.service.as_bytes(), key);
     let from = query.cursor.map(|text| cursor(&text, Some)).transpose()?;
-    let from = vnode_replica::cursor::encode(hash.prefix(), &from.unwrap_or_default());
-    let page = past::rows(node.runtime(), &service, (from, hash.prefix()));
-    let (page, view) = (page.await.map_err(failed)?, node.runtime().view());
-    let nodes = preflist(&view, &service, &hash, service.n()).into_iter();
-    let next = page.next.as_deref().map(vnode_replica::cursor::row);
+    let mut next = Some(vnode_replica::cursor::encode(
+        hash.prefix(),
+        &from.unwrap_or_default(),
+    ));
+    let view = node.runtime().view();
+    let replicas = preflist(&view, &service, &hash, service.n()).into_iter();
     let mut entity = Entity {
         tag: rows::json(placement.hash.tag(key)),
         partition: view.ring().size().first_replica(&hash).number(),
-        nodes: nodes.map(|replica| replica.node.into()).collect(),
-        // A cursor is a key, which a user who is limited to prefixes may not be allowed to see.
-        next: next
-            .filter(|row| viewer.sees_row(row.key))
-            .map(|row| URL_SAFE_NO_PAD.encode(row.key)),
+        nodes: replicas.map(|replica| replica.node.into()).collect(),
+        limited: !viewer.sees_all,
         ..Entity::default()
     };
-    let now_ms = node.runtime().clock.now_ms();
-    for Change { row, object, .. } in Changes::new(&page.rows) {
-        add(
-            &mut entity,
-            &viewer,
-            (row, object.unwrap_or_default()),
-            now_ms,
-        );
+    entity.nodes.dedup();
+    while let Some(from) = next.filter(|_| entity.next.is_none()) {
+        let page = past::rows(node.runtime(), &service, (from, hash.prefix())).await;
+        let (page, now_ms) = (page.map_err(failed)?, node.runtime().clock.now_ms());
+        for Change { row, object, .. } in Changes::new(&page.rows) {
+            // A cursor is a key, so a page cannot end before a row that the user may not see.
+            if entity.rows.len() >= ROWS_MAX && viewer.sees_row(row.key) {
+                entity.next = Some(URL_SAFE_NO_PAD.encode(row.key));
+                break;
+            }
+            add(
+                &mut entity,
+                &viewer,
+                (row, object.unwrap_or_default()),
+                now_ms,
+            );
+        }
+        next = page.next;
+        let visible = next.as_deref().map(|at| vnode_replica::cursor::row(at).key);
+        let visible = visible.filter(|key| viewer.sees_row(key));
+        entity.next = (entity.next).or(visible.map(|key| URL_SAFE_NO_PAD.encode(key)));
     }
     Ok(Json(entity))
+}
+
+/// Older nodes do not know the requests that read and erase an entity.
+fn require_upgraded(node: &Shared) -> Result<(), Problem> {
+    let is_upgraded = node.rollouts().has_leases().then_some(());
+    is_upgraded.ok_or_else(|| refused(DeployError::OldMembers))
+}
+
+/// Refuses to change one tag of a data server whose values move between tags, as in `RENAME`. The
+/// rows of one tag are then not all of a value.
+fn require_closed_tags(service: &Service) -> Result<(), Problem> {
+    let is_server = service.base_version().guest.server().is_some();
+    match is_server && service.placement.hash == HashId::Single {
+        false => Ok(()),
+        true => Err(Problem::new(
+            StatusCode::CONFLICT,
+            "a key of this service can own rows of other tags",
+        )
+        .hint("nothing was changed; use `host service restore`, and copy the key from there")),
+    }
 }
 
 /// Refuses a user who is limited to keys that are not the entity's.
@@ -208,6 +245,7 @@ pub(in crate::http) async fn restore_entity(
     let service = find(&node, &name)?;
     let viewer = Viewer::new(node.runtime(), &service, &identity)?;
     let history = History::of(node.runtime(), &service)?;
+    require_closed_tags(&service)?;
     let to_ms = time::parse_past(&request.to, node.runtime().clock.now_ms());
     let to_ms = to_ms.map_err(|why| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
@@ -222,7 +260,8 @@ pub(in crate::http) async fn restore_entity(
         .iter()
         .map(|change| restored_row(&viewer, hash, change));
     let rows = Vec::from_iter(rows.filter(|row| row.before != row.after || row.expires.is_some()));
-    if !request.dry_run && plan.commands > 0 {
+    let changes = if rows.is_empty() { 0 } else { plan.commands };
+    if !request.dry_run && changes > 0 {
         let call = action(
             &node,
             (&service, &identity),
@@ -238,7 +277,7 @@ pub(in crate::http) async fn restore_entity(
     Ok(Json(EntityRestored {
         to,
         restored: !request.dry_run,
-        changes: plan.commands,
+        changes,
         rows,
         effects: effects.collect(),
         effect_count: plan.effect_count,
@@ -302,7 +341,7 @@ fn action(
     responses(
         (status = 200, description = "The entity and its history are deleted", body = Erasure),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service is not strong, or a workflow of the entity is running"),
+        (status = 409, description = "The service is not strong, or the entity has unfinished work"),
         (status = 503, description = "The entity's range is unavailable; repeat the request"),
     ),
 )]
@@ -319,28 +358,33 @@ pub(in crate::http) async fn erase_entity(
         return conflict("only an entity of a strong service can be erased", hint);
     }
     let hash = service.placement.hash_of(request.tag.as_bytes());
-    if has_running_workflow(&node, &service, hash).await? {
-        let hint = "nothing was changed; end it first with `host workflow cancel`";
-        return conflict("a workflow of the entity has not finished", hint);
+    require_upgraded(&node)?;
+    require_closed_tags(&service)?;
+    if is_busy(&node, &service, hash).await? {
+        let why = "the entity has a running workflow, or a message or request to deliver";
+        return conflict(
+            why,
+            "nothing was changed; `host entity show` lists what to wait for",
+        );
     }
     let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
     let erased = entity::erase(node.runtime(), &service, (hash, call)).await;
     erased.map(|()| Json(request)).map_err(failed)
 }
 
-async fn has_running_workflow(
-    node: &Shared,
-    service: &Service,
-    hash: u64,
-) -> Result<bool, Problem> {
+async fn is_busy(node: &Shared, service: &Service, hash: u64) -> Result<bool, Problem> {
     let mut next = Some(vnode_replica::cursor::encode(hash, b""));
     while let Some(from) = next {
         let page = past::rows(node.runtime(), service, (from, hash))
             .await
             .map_err(failed)?;
-        let mut heads =
-            Changes::new(&page.rows).filter_map(|one| workflow_in(one.row, one.object?));
-        if heads.any(|head| !matches!(head.state, WorkflowState::Finished { .. })) {
+        let is_unfinished = |Change { row, object, .. }| {
+            let object = object.unwrap_or_default();
+            let (head, task) = (workflow_in(row, object), task_in(row, object));
+            head.is_some_and(|head| !matches!(head.state, WorkflowState::Finished { .. }))
+                || task.is_some_and(|(id, task)| id.kind != Kind::Timer && task.due_ms.is_some())
+        };
+        if Changes::new(&page.rows).any(is_unfinished) {
             return Ok(true);
         }
         next = page.next;

@@ -1,7 +1,7 @@
 //! What one user sees of a service's rows and records.
 //!
-//! A user who is limited to key prefixes sees the rows of those keys. Such a user also sees all of
-//! a change whose command they could have sent themselves.
+//! A user who is limited to key prefixes sees the rows of those keys. Such a user also sees the
+//! arguments and the reply of a command that they could have sent themselves.
 
 use std::sync::Arc;
 
@@ -90,6 +90,7 @@ impl<'a> Viewer<'a> {
                 && keys().any(|key| self.service.placement.hash_of(key) == *hash)
     }
 
+    /// The keys of a command; none if it can access others than those among its arguments.
     fn keys<'b>(&self, Invocation { command, args }: &'b Invocation) -> Vec<&'b [u8]> {
         let number = self.service.command_number(command).unwrap_or(u16::MAX);
         let declared = self
@@ -97,6 +98,8 @@ impl<'a> Viewer<'a> {
             .command(number)
             .zip(self.version.syntax(number));
         let word = |position: usize| args.get(position.checked_sub(1)?).map(Vec::as_slice);
+        let all = || args.iter().map(Vec::as_slice);
+        let declared = declared.filter(|(_, syntax)| !syntax.has_unlisted_keys(all()));
         let keys = declared.map(|(spec, syntax)| syntax.keys(spec, args.len() + 1, word));
         keys.into_iter().flatten().collect()
     }
@@ -107,7 +110,7 @@ impl<'a> Viewer<'a> {
         let rows = record.rows.iter().filter(|change| {
             let object = change.after.as_ref().or(change.before.as_ref());
             !object.is_some_and(|object| is_internal(&change.key, object))
-                && (is_whole || self.sees_row(&change.key))
+                && self.sees_row(&change.key)
         });
         let rows = Vec::from_iter(rows.map(changed_row));
         let is_erasure = call.source == Source::Erase && self.sees_erasure(call);
@@ -116,6 +119,7 @@ impl<'a> Viewer<'a> {
         }
         let outline = (!is_whole).then(|| call.outline());
         let shown = outline.as_ref().unwrap_or(call);
+        let effects = shown.effects.iter().filter(|_| self.sees_all);
         Some(EntityChange {
             id: id.to_string(),
             tag: self.tag(record).map_or(Json::Null, |tag| json(&tag)),
@@ -128,7 +132,7 @@ impl<'a> Viewer<'a> {
             withheld: shown.is_partial,
             caller: call.caller.as_deref().and_then(user),
             version: call.source.is_guest().then(|| call.version.clone()),
-            effects: shown.effects.iter().map(|one| self.effect(one)).collect(),
+            effects: effects.map(|one| self.effect(one)).collect(),
             rows,
         })
     }
@@ -164,6 +168,13 @@ impl<'a> Viewer<'a> {
     pub(super) fn effect(&self, effect: &Deferred) -> String {
         match effect {
             Deferred::Add(_, action) => self.action(action),
+            Deferred::Publish(one)
+                if !self
+                    .identity
+                    .may(Role::Read, Resource::Channel(&one.channel)) =>
+            {
+                "a publication".into()
+            }
             _ => effect.to_string().chars().take(ACTION_CHARS_MAX).collect(),
         }
     }
