@@ -21,7 +21,7 @@ impl Vnode for Totals {
         let total = store::get_int(key)? + command.int(2)?;
         store::put_for(key, total.to_string(), Lifetime::Unchanged)?;
         store::delete("{a b}:old")?;
-        let caller = guest_sdk::caller::name()?.unwrap_or_default();
+        let caller = caller::name()?.unwrap_or_default();
         store::put("{a b}:by", format!("{caller}@{}", command.context().now_ms))?;
         Ok(Reply::int(total))
     }

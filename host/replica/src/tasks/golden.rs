@@ -1,4 +1,4 @@
-//! Golden tests for the rows of tasks, and for the identities behind idempotency keys.
+//! Golden tests for the rows of tasks, their identities, and the records that contain tasks.
 
 #[path = "../../../../tests/golden/vectors.rs"]
 mod vectors;
@@ -7,9 +7,10 @@ use vnode_ring::strong::{decode, encode};
 
 use self::vectors::Vectors;
 use super::{
-    Action, Cause, CleanupStep, Descendants, HttpRequest, Invocation, Kind, Outboxes, Record,
-    Records, Row, Task, TaskId,
+    Action, Cause, CleanupStep, Deferred, Descendants, HttpRequest, Invocation, Kind, Outboxes,
+    Record, Records, Row, Task, TaskId,
 };
+use crate::history::{self, RowChange, Source};
 
 fn assert_bytes(kind: &str, bytes: &[u8]) {
     Vectors::load("tasks.txt").assert_bytes(kind, bytes);
@@ -117,4 +118,30 @@ fn cleanup_steps_and_their_answers_match_golden_bytes() {
         next: Some(b"n".into()),
     };
     assert_bytes("cleanup-find-answer", &encode(&found));
+}
+
+#[test]
+fn a_record_of_the_history_matches_golden_bytes() {
+    let [timer, ..] = actions();
+    let call = history::Call {
+        caller: Some("u".into()),
+        version: "v".into(),
+        reply: b"r".into(),
+        effects: vec![Deferred::Add(0, timer)],
+        ..history::Call::of_host(Source::Erase, vec![b"a".into()], 6)
+    };
+    let row = RowChange {
+        key: b"k".into(),
+        before: None,
+        after: Some(b"o".into()),
+    };
+    let record = history::Record {
+        time_ms: 1,
+        hash: 2,
+        offset: 3,
+        part: (4, 5),
+        call,
+        rows: vec![row],
+    };
+    assert_bytes("history-record", &encode(&record));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::LastWrite;
 use vnode_ring::Object;
-use vnode_ring::strong::{Installed, Page, Position};
+use vnode_ring::strong::{Installed, Page, Position, Rows};
 use vnode_store::Batch;
 
 use super::strong::primary;

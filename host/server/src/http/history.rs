@@ -45,7 +45,7 @@ const WAIT_MAX_MS: u64 = 60_000;
     tag = "history",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "The limits and the size of the history", body = HistoryStatus),
+        (status = 200, description = "Its limits and its size", body = HistoryStatus),
         (status = 404, description = "The service does not exist"),
         (status = 503, description = "A range is unavailable"),
     ),
@@ -65,7 +65,7 @@ pub(super) async fn show_history(
     params(("service" = String, Path, description = "Name of the service")),
     request_body = HistoryChange,
     responses(
-        (status = 200, description = "The new limits; every range records from now on", body = HistoryStatus),
+        (status = 200, description = "The new limits, now in force", body = HistoryStatus),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "At least one member has not been upgraded"),
         (status = 422, description = "The service is not strong, or a limit is out of range"),

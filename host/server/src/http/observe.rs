@@ -82,7 +82,7 @@ pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>)
     path = "/v1/slowlog",
     tag = "monitoring",
     params(LimitQuery),
-    responses((status = 200, description = "The entries of `SLOWLOG GET`, with their stages", body = ExplainedLog)),
+    responses((status = 200, description = "The slow commands", body = ExplainedLog)),
 )]
 pub(super) async fn slow_log(
     State(node): Node,

@@ -40,7 +40,7 @@ pub(in crate::cli) enum Command {
         #[arg(long, default_value_t = 50)]
         limit: usize,
     },
-    /// Put an entity's rows and timers back as they were; without --yes, only show what would change
+    /// Put an entity's rows and timers back as they were; without --yes, only show the change
     Restore {
         #[command(flatten)]
         entity: Named,

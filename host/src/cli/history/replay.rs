@@ -182,7 +182,7 @@ impl Walk<'_> {
         )?;
         let text = text.ok_or_else(|| {
             Failure::new(format!("the history has no command with the id {wanted}"))
-                .next("`host entity history SERVICE TAG` lists the ids; only a guest's commands have cases")
+                .next("`host entity history SERVICE TAG` lists the ids of commands")
         })?;
         session.print(&text).map(|()| Exit::Ok)
     }
@@ -274,7 +274,8 @@ impl Report {
             "command",
         );
         format!(
-            "{table}{examples}\nversion {version} differs in {different} of {compared} since {since}\n"
+            "{table}{examples}\nversion {version} differs in {different} of {compared} since \
+             {since}\n"
         )
     }
 }

@@ -341,7 +341,7 @@ fn action(
     responses(
         (status = 200, description = "The entity and its history are deleted", body = Erasure),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service is not strong, or the entity has unfinished work"),
+        (status = 409, description = "The service does not allow it, or the entity is busy"),
         (status = 503, description = "The entity's range is unavailable; repeat the request"),
     ),
 )]
