@@ -112,6 +112,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
         ("hash", _) => ["etf-sha1", "v1", "etf-sha1"],
         ("log_format", _) => ["json", "text", "auto"],
         ("log", _) => ["debug", "warn", "error"],
+        ("otlp_endpoint", _) => ["http://a:1", "https://b", "http://c/d"],
         ("name", _) => ["a", "node1@127.0.0.1", "node@[::1]:7381"],
         ("advertise", _) => ["a.example:1", "[::1]:2", "10.0.0.1:3"],
         ("limits.key_bytes_max", _) => ["1B", "1KiB", "5KiB"],

@@ -166,6 +166,12 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     }
 }
 
+/// Whether a service's guest means that service by `name`. A copy that was restored from a history
+/// still has the name of its origin in its rows.
+pub(crate) fn is_own_name(service: &Service, name: &str) -> bool {
+    name.eq_ignore_ascii_case(&service.placement.service)
+}
+
 /// Makes a service record its history if the map says so. The era differs whenever the records
 /// before it could have a gap, or belong to other rows.
 pub(crate) fn follow_history(service: &Service, map: &ClusterMap) {

@@ -49,6 +49,7 @@ use vnode_ring::{MapEvent, PartitionId, View};
 use self::attempt::Taken;
 use self::slots::Slots;
 use crate::Runtime;
+use crate::registry::is_own_name;
 use crate::router::submit::{Submission, submit_at};
 
 /// The delay before a range that did not answer is polled for due tasks again.
@@ -299,12 +300,6 @@ fn stream_as(
         storage_name(name, generation).as_bytes(),
         queue.as_flattened(),
     )
-}
-
-/// Whether a service's guest means that service by `name`. A copy that was restored from a history
-/// still has the name of its origin in its rows.
-pub(crate) fn is_own_name(service: &Service, name: &str) -> bool {
-    name.eq_ignore_ascii_case(&service.placement.service)
 }
 
 /// Whether a task of `own` would run a sensitive command. `service` is a message's receiver.

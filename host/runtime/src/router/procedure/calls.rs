@@ -182,7 +182,7 @@ impl<'a> Calls<'a> {
 
     /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
     fn other_service(&self, name: &str) -> Result<&'a Service, Failure> {
-        if crate::tasks::is_own_name(self.service, name) {
+        if crate::registry::is_own_name(self.service, name) {
             return Ok(self.service);
         }
         let service = self.runtime.registry.service(name);
