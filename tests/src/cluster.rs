@@ -312,9 +312,11 @@ impl Cluster {
     /// finish. Returns the printed plan.
     pub fn commit_on(&self, number: usize) -> String {
         let plan = self.node(number).must(&["cluster", "plan"]);
+        // The CLI must give up before the harness does, so that it says what is still moving.
+        let within = format!("{}s", crate::PATIENCE.as_secs() - 10);
         let committed = self
             .node(number)
-            .cli(&["cluster", "commit", "--wait", "50s"]);
+            .cli(&["cluster", "commit", "--wait", &within]);
         if !committed.status.success() {
             let shown = |node: &Node| text(&node.cli(&["transfers"]));
             let transfers: String = self.alive().map(shown).collect();
