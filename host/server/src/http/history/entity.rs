@@ -255,11 +255,9 @@ pub(in crate::http) async fn restore_entity(
         service.placement.hash_of(request.tag.as_bytes()),
     );
     let plan = history.plan(hash, to_ms).await?;
-    let rows = plan
-        .rows
-        .iter()
-        .map(|change| restored_row(&viewer, hash, change));
-    let rows = Vec::from_iter(rows.filter(|row| row.before != row.after || row.expires.is_some()));
+    let state = |object: &Option<Vec<u8>>| rows::value(object.as_deref());
+    let rows = (plan.rows.iter()).filter(|change| state(&change.before) != state(&change.after));
+    let rows = Vec::from_iter(rows.map(|change| restored_row(&viewer, hash, change)));
     let changes = if rows.is_empty() { 0 } else { plan.commands };
     if !request.dry_run && changes > 0 {
         let call = action(
