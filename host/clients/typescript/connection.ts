@@ -54,8 +54,15 @@ export interface Query<T> extends AsyncIterable<T> {
   readonly connection: Connection;
   /** Equal queries of a connection have the same key. */
   readonly key: string;
-  /** Values may follow an error, such as when access is granted. Returns a function to stop. */
-  subscribe(onValue: (value: T) => void, onError?: (error: CallError) => void): () => void;
+  /**
+   * Values may follow an error, such as when access is granted. `onUserChange` means that the last
+   * value was for another user, and should no longer be shown. Returns a function to stop.
+   */
+  subscribe(
+    onValue: (value: T) => void,
+    onError?: (error: CallError) => void,
+    onUserChange?: () => void,
+  ): () => void;
 }
 
 /** The errors after which a call has not been applied, and may succeed later. */
@@ -97,6 +104,7 @@ interface Call {
 interface Subscriber {
   onValue(value: unknown): void;
   onError(error: CallError): void;
+  onUserChange(): void;
 }
 
 /** One watch serves all subscribers of equal queries. */
@@ -157,6 +165,7 @@ export class Connection {
    */
   setToken(token: string | null): void {
     if (token === this.token) return;
+    const previous = this.user;
     this.token = token;
     this.user = userOf(token);
     for (const call of this.calls.values()) {
@@ -170,6 +179,8 @@ export class Connection {
     for (const watch of watches) this.unregister(watch);
     this.link.send({ auth: token });
     for (const watch of watches) this.register(watch);
+    if (this.user === previous) return;
+    for (const { subscribers } of watches) notify(subscribers, (each) => each.onUserChange());
   }
 
   call<T>(name: string, args: readonly string[], resend: Resend): Promise<T> {
@@ -203,8 +214,8 @@ export class Connection {
     const query: Query<T> = {
       connection: this,
       key,
-      subscribe: (onValue, onError = () => {}) =>
-        this.subscribe(key, message, { onValue, onError }),
+      subscribe: (onValue, onError = () => {}, onUserChange = () => {}) =>
+        this.subscribe(key, message, { onValue, onError, onUserChange }),
       [Symbol.asyncIterator]: () => newestValues(query),
     };
     return query;
@@ -533,11 +544,12 @@ async function* newestValues<T>(query: Query<T>): AsyncGenerator<T> {
   const stop = query.subscribe(
     (value) => offer({ value }),
     (error) => error.isTransient || offer(error),
+    () => (pending = undefined),
   );
   try {
     for (;;) {
-      if (!pending) await new Promise<void>((resolve) => (wake = resolve));
-      const latest = pending!;
+      while (!pending) await new Promise<void>((resolve) => (wake = resolve));
+      const latest: { value: T } | CallError = pending;
       pending = undefined;
       if (!(latest instanceof CallError)) yield latest.value;
       else if (latest.code === 'CLOSED') return;

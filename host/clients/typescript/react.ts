@@ -5,7 +5,7 @@ import { useMemo, useSyncExternalStore } from 'react';
 import type { CallError, Connection, Query, Status } from './connection.js';
 
 export interface QueryState<T> {
-  /** The latest value. It stays during a transient error, and any other error removes it. */
+  /** The latest value. It stays during a transient error. Others remove it, as a new user does. */
   value: T | undefined;
   /** The latest error, until a value follows it. */
   error: CallError | undefined;
@@ -15,16 +15,19 @@ export interface QueryState<T> {
 
 /** The state of one query, in the form that `useSyncExternalStore` needs. */
 function storeOf<T>(query: Query<T> | null | undefined) {
-  let state: QueryState<T> = { value: undefined, error: undefined, isLoading: Boolean(query) };
+  const empty: QueryState<T> = { value: undefined, error: undefined, isLoading: Boolean(query) };
+  let state = empty;
   return {
     snapshot: () => state,
     subscribe: (onChange: () => void) => {
-      const change = (value: T | undefined, error?: CallError) => {
-        state = { value, error, isLoading: false };
+      const set = (next: QueryState<T>) => {
+        state = next;
         onChange();
       };
+      const change = (value: T | undefined, error?: CallError) =>
+        set({ value, error, isLoading: false });
       const fail = (error: CallError) => change(error.isTransient ? state.value : undefined, error);
-      return query?.subscribe(change, fail) ?? (() => {});
+      return query?.subscribe(change, fail, () => set(empty)) ?? (() => {});
     },
   };
 }

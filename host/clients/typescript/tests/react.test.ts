@@ -49,6 +49,12 @@ test('useQuery follows its query, and stops when it unmounts', { timeout: 60_000
   assert.deepEqual(await peer.next(), { id: first.id, cancel: true });
   const second = await peer.next();
   assert.deepEqual(second.args, ['b']);
+  peer.answer(second, 3);
+  await shows('open,3,,false');
+
+  connection.setToken('of another user');
+  await shows('open,,,true');
+  const [, , third] = [await peer.next(), await peer.next(), await peer.next()];
   root.unmount();
-  assert.deepEqual(await peer.next(), { id: second.id, cancel: true });
+  assert.deepEqual(await peer.next(), { id: third.id, cancel: true });
 });
