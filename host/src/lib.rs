@@ -2,6 +2,8 @@
 //!
 //! The node itself is implemented in `vnode-server` and its dependencies; see ARCHITECTURE.md.
 
+#[doc(hidden)]
+pub mod allocator;
 pub mod cli;
 mod compat;
 pub mod conformance;

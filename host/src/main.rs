@@ -8,15 +8,14 @@ use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, reload};
 use vnode_config::{Config, LogFormat, expand_log_targets};
+use vnode_host::allocator::Allocator;
 use vnode_host::cli::{self, Exit, Invocation, JsonError};
 use vnode_host::text;
 use vnode_host::text::log::{JsonLog, TextFields};
 use vnode_server::node::LogLevel;
 
-/// Use mimalloc, because buffers are often allocated on one thread and freed on another, which is
-/// slow with the system allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 pub(crate) fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();

@@ -32,9 +32,11 @@ mod tax;
 
 use std::time::Duration;
 
+use vnode_host::allocator::Allocator;
+
 /// Uses the same allocator as the `host` binary, because the measurements include allocation.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// Default time limit for each measurement; `--max-time SECONDS` overrides it.
 const TIME_MAX: Duration = Duration::from_millis(500);

@@ -295,7 +295,13 @@ impl CommandSpec {
                 (keys.first as usize, last)
             }
         };
-        (first..=last).step_by(self.step())
+        // `step_by` would divide, and is not inlined well.
+        let (mut next, step) = (first, self.step());
+        std::iter::from_fn(move || {
+            let position = (next <= last).then_some(next)?;
+            next = position.saturating_add(step);
+            Some(position)
+        })
     }
 
     /// Whether a call with `words` arguments has several keys and runs once for each.

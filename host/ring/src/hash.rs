@@ -102,6 +102,19 @@ impl HashId {
         }
     }
 
+    /// The [prefix](KeyHash::prefix) of a key's hash, given that of any other key of the bucket.
+    /// That spares [`Single`](Self::Single) hashing the bucket again.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn prefix_beside(self, bucket: &[u8], key: &[u8], other: u64) -> u64 {
+        const OF_KEY: u64 = u64::MAX >> 12;
+        match self {
+            HashId::Single => other & !OF_KEY | HashId::V1.hash(bucket, key).prefix() & OF_KEY,
+            _ => self.hash(bucket, key).prefix(),
+        }
+    }
+
     /// The part of `key` that its hash depends on: keys with equal tags have equal hashes.
     #[doc(hidden)]
     #[inline]

@@ -14,9 +14,7 @@ use vnode_protocol::trace_context::TraceContext;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
-    /// Stores up to four argument ranges inline, which covers most commands. Do not reduce this to
-    /// three: a request would then exactly fill a block of its size class, and mimalloc 3 always
-    /// allocates such sizes on its slow path.
+    /// Stores up to four argument ranges inline, which covers most commands.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
     trace: Option<Box<TraceContext>>,
@@ -127,8 +125,12 @@ impl CommandArgs {
     #[must_use]
     #[inline]
     pub fn in_database(mut self, database: u8) -> CommandArgs {
+        #[cold]
+        fn with_database(caller: Option<&str>, database: u8) -> Arc<str> {
+            in_database(caller, database).into()
+        }
         if database != 0 {
-            self.caller = Some(in_database(self.caller.as_deref(), database).into());
+            self.caller = Some(with_database(self.caller.as_deref(), database));
         }
         self
     }

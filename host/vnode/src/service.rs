@@ -78,6 +78,7 @@ pub struct Service {
     tracer: OnceLock<Arc<Tracer>>,
     quota: QuotaMeter,
     name: Arc<str>,
+    empty_key_hash: u64,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
@@ -191,6 +192,7 @@ impl Service {
             tracer: OnceLock::new(),
             quota: QuotaMeter::new(spec.executors),
             name: name.into(),
+            empty_key_hash: placement.hash_of(b""),
             generation: spec.generation,
             storage_name: storage_name(&known.name, spec.generation),
             flags: spec.flags,
@@ -203,6 +205,13 @@ impl Service {
             known: RwLock::new(known),
             guard: Mutex::default(),
         }
+    }
+
+    /// [`Placement::hash_of`], which this is quicker than for single placement.
+    #[doc(hidden)]
+    #[inline]
+    pub fn hash_of(&self, key: &[u8]) -> u64 {
+        self.placement.hash_beside(key, self.empty_key_hash)
     }
 
     /// The service's name, or its [storage name](Self::storage_name) while a restore loads it.

@@ -72,6 +72,15 @@ impl Placement {
         private_hash(key).unwrap_or_else(|| self.hash.hash(self.service.as_bytes(), key).prefix())
     }
 
+    /// [`hash_of`](Self::hash_of), given its result for any other key that is not private. It is
+    /// quicker with single placement.
+    #[doc(hidden)]
+    #[inline]
+    pub fn hash_beside(&self, key: &[u8], other: u64) -> u64 {
+        let bucket = self.service.as_bytes();
+        private_hash(key).unwrap_or_else(|| self.hash.prefix_beside(bucket, key, other))
+    }
+
     /// The id of the group of rows that can be changed in one atomic commit. Rows in one group stay
     /// together for every ring size.
     #[inline]

@@ -120,10 +120,10 @@ impl Syntax {
         words: usize,
         word: W,
     ) -> impl Iterator<Item = &'a [u8]> + use<'a, W> {
-        let mut keys = self.key_positions(spec, words, word).filter_map(word);
+        let mut positions = self.key_positions(spec, words, word);
         let has_default = self.traits.is_some() && spec.kind != super::CommandKind::Any;
-        let first = keys.next().or(has_default.then_some(&[]));
-        first.into_iter().chain(keys)
+        let mut default = has_default.then_some(&[][..]);
+        std::iter::from_fn(move || positions.next().and_then(word).or(default.take()))
     }
 
     /// Whether the positions of the command's keys depend on its arguments.
@@ -174,13 +174,21 @@ impl MoreKeys {
         match self {
             MoreKeys::None => 0..0,
             MoreKeys::Optional(at) => *at..words.min(at + 1),
-            MoreKeys::HalfAfter(keyword, from) => {
-                let is_keyword = |word: &[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
-                let found = (*from..words).find(|at| word(*at).is_some_and(is_keyword));
-                found.map_or(0..0, |at| at + 1..at + 1 + (words - at - 1) / 2)
-            }
+            MoreKeys::HalfAfter(keyword, from) => half_after(keyword, *from..words, word),
         }
     }
+}
+
+/// The first half of the `positions` that follow `keyword`.
+#[cold]
+fn half_after<'a>(
+    keyword: &str,
+    mut positions: Range<usize>,
+    word: impl Fn(usize) -> Option<&'a [u8]>,
+) -> Range<usize> {
+    let is_keyword = |word: &[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
+    let found = positions.find(|at| word(*at).is_some_and(is_keyword));
+    found.map_or(0..0, |at| at + 1..at + 1 + positions.len() / 2)
 }
 
 /// The special RESP2 encodings of a reply.

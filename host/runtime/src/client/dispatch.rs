@@ -467,14 +467,15 @@ impl Task {
         };
         let (range, consistency) = (place.partition, &place.consistency);
         let is_moving = executor.routes().is_moving(range, consistency.n.into());
-        let mut other_keys = command_table.keys(target, spec, words).skip(1).peekable();
+        let mut keys = command_table.keys(target, spec, words);
+        let second = keys.next().and_then(|_| keys.next());
         let key_use = KeyUse {
             is_exclusive: spec.writes() || is_moving,
             read_quorum: consistency.read_quorum(),
-            several: other_keys.peek().is_some(),
+            several: second.is_some(),
         };
-        let spans_tags = other_keys
-            .any(|key| !service.keeps_together(place.hash, service.placement.hash_of(key)));
+        let is_apart = |key| !service.keeps_together(place.hash, service.hash_of(key));
+        let spans_tags = second.is_some_and(|second| is_apart(second) || keys.any(is_apart));
         if state.key_order.blocks(place.hash, key_use) || spans_tags && !state.slots.is_empty() {
             return true;
         }

@@ -146,21 +146,25 @@ fn route_any(
     ) {
         return Ok(Route::Coverage);
     }
-    let keys = || command_table.keys(target, spec, words);
-    let mut others = keys();
-    let Some(first) = others.next() else {
+    let mut keys = command_table.keys(target, spec, words);
+    let Some(first) = keys.next() else {
         return match spec.kind {
             CommandKind::Any => Ok(anywhere(runtime, command_table.ring_size())),
             _ => Err(Failure::Usage("the command needs a key".into())),
         };
     };
-    keys().try_for_each(|key| check_key(guest_version, key))?;
+    check_key(guest_version, first)?;
     let size = command_table.ring_size();
     let (partition, hash) = locate_key(service, spec, size, first);
+    if keys.next().is_none() {
+        return Ok(Route::One { partition, hash });
+    }
+    let others = || command_table.keys(target, spec, words).skip(1);
+    others().try_for_each(|key| check_key(guest_version, key))?;
     if spec.runs_per_key(words.len()) {
         return Ok(Route::EachKey);
     }
-    for key in others {
+    for key in others() {
         let (other_partition, other_hash) = locate_key(service, spec, size, key);
         let name = || spec.name.to_ascii_lowercase();
         if service.mode() != Mode::Causal && !service.keeps_together(hash, other_hash) {
@@ -221,12 +225,12 @@ fn locate_key(
     key: &[u8],
 ) -> (PartitionId, u64) {
     let prefix = spec.keys.as_ref().map_or("", |keys| keys.prefix.as_str());
-    let hash = service.placement.hash_of(key);
+    let hash = service.hash_of(key);
     let place = if prefix.is_empty() {
         hash
     } else {
         let prefixed = [prefix.as_bytes(), key].concat();
-        service.placement.hash_of(&prefixed)
+        service.hash_of(&prefixed)
     };
     (size.range_of(place), hash)
 }

@@ -21,7 +21,10 @@ impl TagHash {
         let tag = placement.hash.tag(key);
         let known = private_hash(key).or_else(|| self.hash.filter(|_| self.tag == tag));
         known.unwrap_or_else(|| {
-            let hash = placement.hash_of(key);
+            let hash = match self.hash {
+                Some(last) => placement.hash_beside(key, last),
+                None => placement.hash_of(key),
+            };
             self.remember(tag, hash);
             hash
         })

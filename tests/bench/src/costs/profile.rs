@@ -10,7 +10,8 @@ const WORK: [&str; 3] = [
 ];
 /// The name of a function that only executor threads call.
 const PASS: &str = "vnode_runtime::executor::Executor::pass";
-const ALLOCATORS: [&str; 3] = [
+const ALLOCATORS: [&str; 4] = [
+    "mi_malloc",
     "mi_malloc_aligned",
     "mi_zalloc_aligned",
     "mi_realloc_aligned",
