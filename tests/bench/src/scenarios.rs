@@ -62,6 +62,8 @@ pub(crate) enum Scenario {
     Rollouts,
     /// How much access control and a running backup slow clients down
     Production,
+    /// How much recording a history slows writes down
+    History,
     /// Goodput and latency at up to ten times the load that a node can take
     Overload,
     /// Instructions, allocations, system calls and peer messages per command
@@ -88,6 +90,7 @@ impl Scenario {
             Scenario::Failover => failures::failover(bench),
             Scenario::Rollouts => operations::rollouts(bench),
             Scenario::Production => operations::production(bench),
+            Scenario::History => operations::history(bench),
             Scenario::Overload => overload::run(bench),
             Scenario::Costs => costs::run(bench),
         }

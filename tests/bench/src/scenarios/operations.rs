@@ -1,11 +1,11 @@
-//! Benchmarks the cost of operator actions: deploys, rollouts, access control and backups.
+//! Benchmarks the cost of operator actions: deploys, rollouts, access control, backups and history.
 
 use std::cell::Cell;
 use std::thread::sleep;
 
 use tests::{arg, eventually};
 
-use super::{GET, SET};
+use super::{DEPOSIT, GET, SET, SIZES};
 use crate::Bench;
 use crate::nodes::{Build, Hosts, Nodes};
 use crate::probe::{Probe, Seen};
@@ -201,4 +201,22 @@ pub(super) fn production(bench: &Bench) {
         ]
     };
     bench.row("backup", backup).run_cold();
+}
+
+pub(super) fn history(bench: &Bench) {
+    for (size, count) in SIZES {
+        let start = |build: Build<'_>, retention| {
+            let nodes = build.start(count, &["wallet"], "");
+            nodes.cli(&["service", "set", "wallet", "--history", retention]);
+            nodes
+        };
+        let [on, off] = ["1h", "off"].map(|kept| Hosts::new(move |build| start(build, kept)));
+        for load in [1, 16].map(|pipeline| bench.load(pipeline, bench.size(10_000, 100))) {
+            let name = format!("{size}, DEPOSIT, P{}", load.pipeline);
+            bench
+                .row(&name, |build| load.measure(on.of(build).resp(DEPOSIT)))
+                .beside("off", || load.measure(off.of(bench.build()).resp(DEPOSIT)))
+                .run();
+        }
+    }
 }
