@@ -202,6 +202,66 @@ fn a_restore_brings_back_timers_and_a_transaction_is_one_change() {
 }
 
 #[test]
+fn a_restore_keeps_a_sensitive_timer_that_it_could_only_bring_back_as_a_dead_letter() {
+    let cluster = recording("desk");
+    let node = cluster.node(1);
+    retry(node, "UNLOCK a first");
+    let before = moment(node, "desk a");
+    retry(node, "UNLOCK a second");
+    retry(node, "ADD a 5");
+    host(node, &format!("entity restore desk a --to {before} --yes"));
+    assert_eq!(retry(node, "COUNT a").int(), 0);
+    assert_has(&host(node, "entity show desk a"), "UNLOCK a");
+    assert_has(&host(node, "service dead-letters desk"), "no dead letters");
+}
+
+#[test]
+fn a_restore_removes_a_deadline_that_was_the_only_change() {
+    let cluster = crate::redis::sharded(1);
+    let node = cluster.node(1);
+    host(node, "service set redis --history 1h");
+    retry(node, "SET k v");
+    let before = moment(node, "redis k");
+    retry(node, "EXPIRE k 3600");
+    host(node, &format!("entity restore redis k --to {before} --yes"));
+    assert_eq!(retry(node, "TTL k").int(), -1);
+}
+
+#[test]
+fn a_service_that_takes_a_purged_name_does_not_inherit_its_history() {
+    let cluster = recording("courier");
+    let node = cluster.node(1);
+    retry(node, "NOTE k a");
+    host(node, "service remove courier --purge --yes");
+    eventually("the purge to end", || {
+        let deployed = node.cli(&["service", "deploy", arg(&guest("courier"))]);
+        deployed.status.success().then_some(())
+    });
+    node.refuses(&["changes", "courier"], &["--history"]);
+}
+
+#[test]
+fn a_backup_with_a_copy_has_a_version_that_older_hosts_refuse_and_restores_its_keys() {
+    let cluster = Cluster::of(1, &in_memory());
+    let (node, folder) = (cluster.node(1), cluster.folder().join("backups"));
+    deploy(node, "clerk", &["--consistency", "strong"]);
+    host(node, "service set clerk --history 1h");
+    retry(node, "ADD k 1");
+    let version = || {
+        let backup = json_of(node, &format!("backup create {}", arg(&folder)));
+        let file = format!("backups/{}.manifest", backup["id"].as_str().unwrap());
+        let manifest = std::fs::read_to_string(folder.join(file)).unwrap();
+        manifest.split(' ').nth(1).unwrap().to_owned()
+    };
+    assert_eq!(version(), "1");
+    host(node, "service restore clerk --to 0s --as copy");
+    assert_eq!(version(), "2");
+    retry(node, "copy.ADD k 10");
+    host(node, &format!("backup restore {} --yes", arg(&folder)));
+    assert_eq!(retry(node, "copy.ADD k 2").int(), 3);
+}
+
+#[test]
 fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
     let cluster = cluster_of(1, "parity-rust", &in_memory());
     let node = cluster.node(1);
@@ -233,6 +293,9 @@ fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
     assert_eq!(call(), 404);
     host(node, "service set old --mount /old");
     assert_eq!(call(), 200);
+    retry(node, "old.ADJUST item:tea 2");
+    let stock = |service| retry(node, &format!("{service}.STOCKS [\"tea\"]")).text();
+    assert_eq!(["parity", "old"].map(stock), ["[0]", "[2]"]);
 }
 
 #[test]

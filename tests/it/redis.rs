@@ -20,7 +20,7 @@ pub(crate) fn single(nodes: usize) -> Cluster {
 }
 
 /// Starts an in-memory cluster whose `redis` service has sharded placement.
-fn sharded(nodes: usize) -> Cluster {
+pub(crate) fn sharded(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "sharded", &in_memory()))
 }
 

@@ -302,7 +302,8 @@ fn stream_as(
     )
 }
 
-/// Whether a task of `own` would run a sensitive command. `service` is a message's receiver.
+/// Whether a task of `own` may run a sensitive command. `service` is a message's receiver. A
+/// command of another service that is not deployed counts, since it may be by the time it runs.
 #[doc(hidden)]
 pub fn is_sensitive(
     runtime: &Runtime,
@@ -310,13 +311,14 @@ pub fn is_sensitive(
     service: Option<&str>,
     command: &str,
 ) -> bool {
-    let index = match service.filter(|name| !is_own_name(own, name)) {
+    let other = service.filter(|name| !is_own_name(own, name));
+    let index = match other {
         Some(name) => runtime.registry.service(name).map(|other| other.index),
         None => Some(own.index),
     };
     let table = runtime.registry.command_table();
     let target = index.and_then(|index| table.find(index.into(), command));
-    target.is_some_and(|target| table.policy(target).is_sensitive)
+    target.map_or(other.is_some(), |target| table.policy(target).is_sensitive)
 }
 
 /// The time for a request about a service's tasks. It is no earlier than any record that the

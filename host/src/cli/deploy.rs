@@ -79,7 +79,8 @@ fn deploy(
         services::settings_text(&service),
         web::text_of(&client, name)
     );
-    print(session, &body, &text)
+    session.print_either(&body, &text)?;
+    Ok(Exit::Ok)
 }
 
 fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
@@ -114,18 +115,17 @@ fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
             ]);
         }
     }
-    print(session, &body, &table.to_string())
+    session.print_either(&body, &table.to_string())?;
+    Ok(Exit::Ok)
 }
 
 fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get(&format!("/v1/services/{name}"))?;
     let text = services::full_text(session, &client, &client.view(&body)?)?;
-    print(
-        session,
-        &body,
-        &(text + &history::text_of(&client, name) + &web::text_of(&client, name)),
-    )
+    let text = text + &history::text_of(&client, name) + &web::text_of(&client, name);
+    session.print_either(&body, &text)?;
+    Ok(Exit::Ok)
 }
 
 fn set(
@@ -159,7 +159,8 @@ fn set(
             body = status;
         }
     }
-    print(session, &body, &text)
+    session.print_either(&body, &text)?;
+    Ok(Exit::Ok)
 }
 
 fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
@@ -184,13 +185,6 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
              unqualified command names of the removed service\n"
         ),
     };
-    print(session, &body, &text)
-}
-
-fn print(session: &mut Session<'_>, body: &Value, text: &str) -> anyhow::Result<Exit> {
-    match session.wants_json() {
-        true => session.print_json(body)?,
-        false => session.print(text)?,
-    }
+    session.print_either(&body, &text)?;
     Ok(Exit::Ok)
 }

@@ -45,10 +45,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
     let body = client.post(&path, &json!({}))?;
     let effects: Effects = client.view(&body)?;
     warn_of_stranded(&effects);
-    match session.wants_json() {
-        true => session.print_json(&body)?,
-        false => session.print(&format!("{}\n", summary(&effects)))?,
-    }
+    session.print_either(&body, &format!("{}\n", summary(&effects)))?;
     Ok(Exit::Ok)
 }
 

@@ -104,6 +104,18 @@ impl<'a> Session<'a> {
         self.print(&format!("{text}\n"))
     }
 
+    /// Prints a result in the selected format: `value` as JSON, or else `text`.
+    pub(super) fn print_either(
+        &mut self,
+        value: &impl Serialize,
+        text: &str,
+    ) -> anyhow::Result<()> {
+        match self.wants_json() {
+            true => self.print_json(value),
+            false => self.print(text),
+        }
+    }
+
     /// Styles text as a success (green).
     pub(super) fn good(&self, text: &str) -> String {
         self.painted(GREEN, text)

@@ -56,10 +56,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             (body, vec![quota])
         }
     };
-    match session.wants_json() {
-        true => session.print_json(&body)?,
-        false => session.print(&table(&services).to_string())?,
-    }
+    session.print_either(&body, &table(&services).to_string())?;
     Ok(Exit::Ok)
 }
 

@@ -62,10 +62,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             (body, names.into_iter().map(|name| name + "\n").collect())
         }
     };
-    match session.wants_json() {
-        true => session.print_json(&body)?,
-        false => session.print(&text)?,
-    }
+    session.print_either(&body, &text)?;
     Ok(Exit::Ok)
 }
 

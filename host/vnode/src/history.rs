@@ -194,8 +194,10 @@ fn catch_up(replica: &mut Replica, rewind: &mut Rewind, at: (u64, u64)) -> Resul
                 return Ok(false);
             }
             for (row, change) in record.changes() {
-                let object = change.after.as_ref().or(change.before.as_ref());
-                if object.is_some_and(|object| is_restored(row, object)) {
+                if change
+                    .object()
+                    .is_some_and(|object| is_restored(row, object))
+                {
                     let earlier = rewind.rows.entry(change.key.clone());
                     earlier.or_insert_with(|| change.before.clone());
                 }

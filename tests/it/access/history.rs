@@ -4,7 +4,7 @@ use tests::resp::Reply;
 use tests::text;
 
 use super::User;
-use crate::strong::{deploy, in_memory};
+use crate::strong::{deploy, in_memory, retry};
 use crate::web::{assert_has, cluster_of, host};
 
 #[test]
@@ -75,4 +75,46 @@ fn sensitive_arguments_never_reach_the_history() {
             "{shown}"
         );
     }
+}
+
+#[test]
+fn a_message_is_recorded_without_arguments_unless_its_command_is_known_not_to_be_sensitive() {
+    let cluster = cluster_of(1, "courier", &in_memory());
+    let node = cluster.node(1);
+    host(node, "service set courier --history 1h");
+    host(node, "effects pause courier");
+    retry(node, "TELL a desk UNLOCK a hunter2");
+    deploy(node, "desk", &[]);
+    retry(node, "TELL b desk UNLOCK b hunter2");
+    retry(node, "TELL c desk ADD c 4711");
+    // TELL's own arguments are not sensitive, so only its effects are checked.
+    let feed = node.json("/v1/services/courier/changes");
+    let changes = feed["changes"].as_array().unwrap();
+    let effects = String::from_iter(changes.iter().map(|one| one["effects"].to_string()));
+    assert!(
+        effects.contains("4711") && !effects.contains("hunter2"),
+        "{effects}"
+    );
+    let withheld = |tag| {
+        changes
+            .iter()
+            .any(|one| one["tag"] == tag && one["withheld"] == true)
+    };
+    assert_eq!(["a", "b", "c"].map(withheld), [true, true, false]);
+}
+
+#[test]
+fn a_user_with_key_prefixes_does_not_see_the_text_of_a_script() {
+    let cluster = crate::redis::single(1);
+    let node = cluster.node(1);
+    host(node, "service set redis --history 1h");
+    let root = User::first(node);
+    let ann = root.add(node, "ann", "--role read --prefix ann");
+    let script = "redis.call('SET', KEYS[1], 'own'); return redis.call('SET', 'bob', 'of-bob')";
+    assert_eq!(
+        root.resp(node).call(&["EVAL", script, "1", "ann"]),
+        Reply::ok()
+    );
+    let seen = ann.must(node, "--format json changes redis");
+    assert!(seen.contains("EVAL") && !seen.contains("of-bob"), "{seen}");
 }

@@ -65,6 +65,18 @@ pub struct RowChange {
     pub after: Option<Vec<u8>>,
 }
 
+impl RowChange {
+    /// The row's object after the change, or else before it. Either tells the kind of the row.
+    pub fn object(&self) -> Option<&[u8]> {
+        self.after.as_deref().or(self.before.as_deref())
+    }
+
+    /// Whether the row is the host's own, such as a timer.
+    pub fn is_internal(&self) -> bool {
+        (self.object()).is_some_and(|object| crate::is_internal(&self.key, object))
+    }
+}
+
 /// What caused a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Call {

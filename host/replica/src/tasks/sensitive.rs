@@ -19,6 +19,16 @@ impl Task {
     }
 }
 
+impl Action {
+    /// Removes all arguments but the key, if the action runs a sensitive command. Returns whether
+    /// it does. `is_sensitive` gets the receiver of a message, and the command.
+    #[doc(hidden)]
+    pub fn withhold(&mut self, is_sensitive: impl FnOnce(Option<&str>, &str) -> bool) -> bool {
+        let found = command_of(self).filter(|(service, run)| is_sensitive(*service, &run.command));
+        found.map(|(_, run)| run.args.truncate(1)).is_some()
+    }
+}
+
 /// The command that an action runs, and its service if it is a message.
 fn command_of(action: &mut Action) -> Option<(Option<&str>, &mut Invocation)> {
     match action {
@@ -28,17 +38,9 @@ fn command_of(action: &mut Action) -> Option<(Option<&str>, &mut Invocation)> {
     }
 }
 
-/// Removes all arguments but the key, if the action runs a sensitive command. Returns whether it
-/// does. Without a node to ask, every command counts as sensitive.
+/// Without a node to ask, every command counts as sensitive.
 fn withhold(node: Option<&dyn NodeState>, action: &mut Action) -> bool {
-    let Some((service, run)) = command_of(action) else {
-        return false;
-    };
-    let is_sensitive = node.is_none_or(|node| node.is_sensitive(service, &run.command));
-    if is_sensitive {
-        run.args.truncate(1);
-    }
-    is_sensitive
+    action.withhold(|service, command| node.is_none_or(|node| node.is_sensitive(service, command)))
 }
 
 /// Returns whether arguments were removed.

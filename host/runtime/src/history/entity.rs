@@ -161,8 +161,10 @@ fn undo(rows: &mut BTreeMap<Vec<u8>, RowChange>, bytes: &mut usize, record: &Rec
         one.key.len() + objects.map(Vec::len).sum::<usize>()
     };
     for (row, change) in record.changes() {
-        let object = change.after.as_ref().or(change.before.as_ref());
-        if !object.is_some_and(|object| is_restored(row, object)) {
+        if !change
+            .object()
+            .is_some_and(|object| is_restored(row, object))
+        {
             continue;
         }
         let later = rows.remove(row.key).inspect(|later| *bytes -= size(later));

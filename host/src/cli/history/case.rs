@@ -7,7 +7,6 @@ use vnode_api::time;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::descriptor::server::split_database;
 use vnode_replica::history::{ChangeId, Record, Source};
-use vnode_replica::is_internal;
 use vnode_ring::{is_private, private_prefix};
 
 use crate::cli::report::Failure;
@@ -74,8 +73,7 @@ pub(super) fn write(
         row(replay, "before", change.row.key, change.object)?;
     }
     for change in &record.rows {
-        let object = change.after.as_ref().or(change.before.as_ref());
-        if !object.is_some_and(|object| is_internal(&change.key, object)) {
+        if !change.is_internal() {
             row(replay, "after", &change.key, change.after.as_deref())?;
         }
     }

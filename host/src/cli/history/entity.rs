@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
 use vnode_api::entity::{
     Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, Erasure,
     SentEffect,
@@ -115,7 +114,8 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
     match command {
         Command::Show { entity, limit } => {
             let shown = entity.read(&client, *limit)?;
-            print(session, &shown, &entity_text(&shown), Exit::Ok)
+            session.print_either(&shown, &entity_text(&shown))?;
+            Ok(Exit::Ok)
         }
         Command::History { entity, limit } => {
             let history = entity.history(&client, *limit)?;
@@ -127,7 +127,8 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
                     history.since
                 ),
             };
-            print(session, &history, &format!("{changes}{end}\n"), Exit::Ok)
+            session.print_either(&history, &format!("{changes}{end}\n"))?;
+            Ok(Exit::Ok)
         }
         Command::Restore { entity, to, yes } => {
             let request = EntityRestore {
@@ -137,12 +138,9 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
             };
             let done: EntityRestored =
                 client.view(&client.post(&entity.path("/restore"), &request)?)?;
-            let exit = if *yes || done.changes == 0 {
-                Exit::Ok
-            } else {
-                Exit::Refused
-            };
-            print(session, &done, &restore_text(&done), exit)
+            session.print_either(&done, &restore_text(&done))?;
+            let is_done = *yes || done.changes == 0;
+            Ok(if is_done { Exit::Ok } else { Exit::Refused })
         }
         Command::Erase { entity, yes: false } => {
             let shown = entity.read(&client, 0)?;
@@ -151,28 +149,17 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
                  workflows, and the entity's history\nbackups keep their copies\n",
                 entity_text(&shown)
             );
-            print(session, &shown, &text, Exit::Refused)
+            session.print_either(&shown, &text)?;
+            Ok(Exit::Refused)
         }
         Command::Erase { entity, yes: true } => {
             let tag = entity.tag.clone();
             let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
             let text = format!("{} is erased, with its history\n", cell(&entity.tag));
-            print(session, &body, &text, Exit::Ok)
+            session.print_either(&body, &text)?;
+            Ok(Exit::Ok)
         }
     }
-}
-
-fn print(
-    session: &mut Session<'_>,
-    body: &impl Serialize,
-    text: &str,
-    exit: Exit,
-) -> anyhow::Result<Exit> {
-    match session.wants_json() {
-        true => session.print_json(body)?,
-        false => session.print(text)?,
-    }
-    Ok(exit)
 }
 
 fn entity_text(entity: &Entity) -> String {

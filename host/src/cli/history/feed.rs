@@ -58,9 +58,6 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyho
             break;
         }
     }
-    match session.wants_json() {
-        true => session.print_json(&all)?,
-        false => session.print(&format!("to continue: --cursor {}\n", all.cursor))?,
-    }
+    session.print_either(&all, &format!("to continue: --cursor {}\n", all.cursor))?;
     Ok(Exit::Ok)
 }

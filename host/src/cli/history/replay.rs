@@ -107,10 +107,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Options) -> anyho
         })?;
     }
     drop(bar);
-    match session.wants_json() {
-        true => session.print_json(&report)?,
-        false => session.print(&report.text())?,
-    }
+    session.print_either(&report, &report.text())?;
     let differs = report.commands.values().any(|tally| tally.different > 0);
     Ok(if differs { Exit::Failed } else { Exit::Ok })
 }

@@ -18,7 +18,6 @@ use vnode_protocol::descriptor::server::split_database;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::history::{Call, ChangeId, Record, RowChange, Source};
-use vnode_replica::is_internal;
 use vnode_replica::tasks::{Action, Deferred, Invocation};
 use vnode_runtime::{Runtime, tasks};
 
@@ -107,11 +106,8 @@ impl<'a> Viewer<'a> {
     /// Describes a record, unless it has nothing for this user.
     pub(super) fn change(&self, id: ChangeId, record: &Record) -> Option<EntityChange> {
         let (call, is_whole) = (&record.call, self.sees_call(record));
-        let rows = record.rows.iter().filter(|change| {
-            let object = change.after.as_ref().or(change.before.as_ref());
-            !object.is_some_and(|object| is_internal(&change.key, object))
-                && self.sees_row(&change.key)
-        });
+        let rows = record.rows.iter();
+        let rows = rows.filter(|change| !change.is_internal() && self.sees_row(&change.key));
         let rows = Vec::from_iter(rows.map(changed_row));
         let is_erasure = call.source == Source::Erase && self.sees_erasure(call);
         if rows.is_empty() && !is_erasure && (!is_whole || call.source == Source::Host) {
@@ -183,16 +179,13 @@ impl<'a> Viewer<'a> {
     /// configuration, so it needs the role that may read that.
     pub(super) fn action(&self, action: &Action) -> String {
         let mut action = action.clone();
-        let is_sensitive = |service, run: &Invocation| {
-            tasks::is_sensitive(self.runtime, self.service, service, &run.command)
-        };
-        match &mut action {
-            Action::Timer { run, .. } if is_sensitive(None, run) => run.args.truncate(1),
-            Action::Message { service, run } if is_sensitive(Some(service), run) => {
-                run.args.truncate(1)
-            }
-            Action::Http { request, .. } if !self.may_deploy() => request.url = "request".into(),
-            _ => {}
+        action.withhold(|service, command| {
+            tasks::is_sensitive(self.runtime, self.service, service, command)
+        });
+        if let Action::Http { request, .. } = &mut action
+            && !self.may_deploy()
+        {
+            request.url = "request".into();
         }
         action.to_string().chars().take(ACTION_CHARS_MAX).collect()
     }
