@@ -294,8 +294,8 @@ fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
     host(node, "service set old --mount /old");
     assert_eq!(call(), 200);
     retry(node, "old.ADJUST item:tea 2");
-    let stock = |service| retry(node, &format!("{service}.STOCKS [\"tea\"]")).text();
-    assert_eq!(["parity", "old"].map(stock), ["[0]", "[2]"]);
+    let stock = |service| retry(node, &format!("{service}.STOCKS [\"tea\"]")).items()[0].int();
+    assert_eq!(["parity", "old"].map(stock), [0, 2]);
 }
 
 #[test]
