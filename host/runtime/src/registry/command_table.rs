@@ -172,8 +172,8 @@ impl CommandTable {
 
     /// The specification of a command.
     pub fn spec(&self, target: GuestCommand) -> Option<&CommandSpec> {
-        let guest_version = self.offers.get(target.service)?.of(number(target))?;
-        guest_version.command(number(target))
+        let offer = self.offers.get(target.service)?;
+        offer.find(|version| version.command(number(target)))
     }
 
     /// A command's extra details: where its keys are if an argument gives the key count, and how
@@ -384,14 +384,18 @@ impl Offer {
 
     /// The guest version that defines a command.
     fn of(&self, command: u16) -> Option<&Arc<GuestVersion>> {
-        self.versions()
-            .find(|guest_version| guest_version.position(command).is_some())
+        self.find(|version| version.position(command).map(|_| version))
+    }
+
+    /// `find_map` over [`versions`](Self::versions), in fewer instructions.
+    #[inline]
+    fn find<'a, T>(&'a self, get: impl Fn(&'a Arc<GuestVersion>) -> Option<T>) -> Option<T> {
+        get(&self.guest_version).or_else(|| get(&self.next.as_ref()?.guest_version))
     }
 
     #[inline]
     fn syntax(offer: Option<&Offer>, target: GuestCommand) -> &Syntax {
-        let mut versions = offer.into_iter().flat_map(Offer::versions);
-        let syntax = versions.find_map(|version| version.syntax(number(target)));
+        let syntax = offer.and_then(|offer| offer.find(|version| version.syntax(number(target))));
         syntax.unwrap_or(Syntax::PLAIN)
     }
 
