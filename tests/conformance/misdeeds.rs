@@ -9,9 +9,10 @@ fn node() -> Node {
     beside_kv(&rust("hostile"), &[])
 }
 
-/// A node with short time limits, for commands that must time out.
+/// A node with short time limits, for commands that must time out. Requests may still take long,
+/// because a busy machine stretches the CPU time that a looping guest uses up before them.
 fn impatient_node() -> Node {
-    hostile(&["--coverage-timeout", "3s"])
+    hostile(&["--coverage-timeout", "3s", "--request-timeout", "60s"])
 }
 
 /// Asserts that both guests still serve and have kept their data.

@@ -293,7 +293,7 @@ fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
     assert_eq!(call(), 404);
     host(node, "service set old --mount /old");
     assert_eq!(call(), 200);
-    retry(node, "old.ADJUST item:tea 2");
+    assert_eq!(retry(node, "old.ADJUST stock:tea 2").int(), 2);
     let stock = |service| retry(node, &format!("{service}.STOCKS [\"tea\"]")).items()[0].int();
     assert_eq!(["parity", "old"].map(stock), [0, 2]);
 }

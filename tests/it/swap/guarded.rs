@@ -78,7 +78,7 @@ fn a_rollout_that_compares_versions_rolls_back_if_the_new_version_traps() {
 #[test]
 fn rollout_that_compares_versions_rolls_back_a_version_with_an_infinite_loop() {
     assert_contains(
-        &rollback_reason("clerk-loop", &["--command-budget", "1s"]),
+        &rollback_reason("clerk-loop", &["--command-budget", "200ms"]),
         "ran out of time",
     );
 }
