@@ -57,6 +57,9 @@ pub(crate) enum Decision {
     Wait(Until),
     /// The request was sent to the wrong node, so its sender must route it again.
     Stale,
+    /// Like `Stale`, but the request came over a link of the executor with this index, which must
+    /// return it.
+    StaleElsewhere(u16),
     Refuse(Refusal),
 }
 
@@ -163,9 +166,14 @@ fn to_primary(
     let is_here = range.primary.is_some() && range.primary == situation.view.my_position();
     match range.primary {
         _ if request.work == Work::Each => Decision::Refuse(Refusal::BecameStrong),
-        // Send a peer's command back for rerouting instead of forwarding it, because this node may
-        // be about to stop.
-        _ if !is_here && link_of(request, situation.executor).is_some() => Decision::Stale,
+        // A peer's command is returned, never forwarded. The peer may be the new primary, which
+        // holds the range's commands back until this one is answered.
+        _ if !is_here && let ReplyTo::Peer { executor, .. } = *request.reply_to.sender() => {
+            match usize::from(executor) == situation.executor {
+                true => Decision::Stale,
+                false => Decision::StaleElsewhere(executor),
+            }
+        }
         _ if range.has_waiting => Decision::Wait(Until::Primary),
         _ if is_here => Decision::Local(Local::Primary),
         Some(node) if !(situation.is_link_broken)(node) => Decision::Peer(Peer::Primary(node)),

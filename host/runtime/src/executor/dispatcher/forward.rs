@@ -17,6 +17,7 @@ use crate::peer::outbound::{Happened, Outbound, Resumed, SendOptions};
 use crate::replication::quorum::{Replicator, wait_for_parts};
 use crate::router::decision::{self, Decision, Local, Peer, Recovery, Source, TRIES_MAX, Until};
 use crate::router::renumber::{self, Renumbered};
+use crate::scheduler::inbox::Message;
 
 impl Dispatcher {
     /// Routes a request from a local client, or from this node itself, to its vnode.
@@ -96,6 +97,7 @@ impl Dispatcher {
             Decision::Wait(Until::Primary) => self.await_primary(addressed_to_primary(request)),
             Decision::Wait(Until::Epoch(epoch)) => self.defer(request, epoch),
             Decision::Stale => self.reject(request),
+            Decision::StaleElsewhere(executor) => self.pass_to(executor, request),
             Decision::Refuse(refusal) => {
                 let failure = refusal.failure(&request);
                 self.fail(request.reply_to, &failure);
@@ -213,6 +215,14 @@ impl Dispatcher {
                 .inbound
                 .deliver_stale(link, id, self.routes.epoch()),
             None => self.submit(request),
+        }
+    }
+
+    /// Makes another executor route a command.
+    #[cold]
+    fn pass_to(&self, executor: u16, request: Box<Request>) {
+        if let Some(inbox) = self.runtime.scheduler.inboxes().get(usize::from(executor)) {
+            inbox.send(Message::Request(request));
         }
     }
 
