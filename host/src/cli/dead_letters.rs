@@ -38,14 +38,10 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
         settled.with_context(|| format!("stopped after {done} of {total} dead letters"))?;
         done += 1;
     }
-    match session.wants_json() {
-        true => session.print_json(&json!({ "retried": retry, "deleted": delete })),
-        false => session.print(&format!(
-            "{} retried, {} deleted\n",
-            retry.len(),
-            delete.len()
-        )),
-    }?;
+    session.print_either(
+        &json!({ "retried": retry, "deleted": delete }),
+        &format!("{} retried, {} deleted\n", retry.len(), delete.len()),
+    )?;
     Ok(Exit::Ok)
 }
 

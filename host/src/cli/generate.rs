@@ -72,14 +72,9 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
         written.with_context(|| format!("cannot write {}", path.display()))?;
     }
     let paths = Vec::from_iter(files.iter().map(|(path, _)| path));
-    match session.wants_json() {
-        true => session.print_json(&json!({"service": api.service, "files": paths}))?,
-        false => session.print(&String::from_iter(
-            paths
-                .iter()
-                .map(|path| format!("wrote {}\n", path.display())),
-        ))?,
-    }
+    let wrote = |path: &&PathBuf| format!("wrote {}\n", path.display());
+    let text: String = paths.iter().map(wrote).collect();
+    session.print_either(&json!({"service": api.service, "files": paths}), &text)?;
     Ok(Exit::Ok)
 }
 

@@ -119,10 +119,7 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
     });
     drop(bar);
 
-    match session.wants_json() {
-        true => session.print_json(&summary),
-        false => session.print(&summary.to_string()),
-    }?;
+    session.print_either(&summary, &summary.to_string())?;
     result?;
     Ok(match summary.has_failures() {
         true => Exit::Failed,

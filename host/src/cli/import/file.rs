@@ -67,10 +67,10 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
         }
         write(session, (&remote, name, lease), path, &counts)
     })?;
-    match session.wants_json() {
-        true => session.print_json(&serde_json::json!({ "service": name, "rows": done })),
-        false => session.print(&format!("imported {} into {name}\n", count(done, "row"))),
-    }?;
+    session.print_either(
+        &serde_json::json!({ "service": name, "rows": done }),
+        &format!("imported {} into {name}\n", count(done, "row")),
+    )?;
     Ok(Exit::Ok)
 }
 

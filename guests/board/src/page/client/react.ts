@@ -7,7 +7,7 @@ import { useMemo, useSyncExternalStore } from 'react';
 import type { CallError, Connection, Query, Status } from './connection.js';
 
 export interface QueryState<T> {
-  /** The latest value. It stays during a transient error. Others remove it, as a new user does. */
+  /** The latest value. A permanent error or a change of user clears it. */
   value: T | undefined;
   /** The latest error, until a value follows it. */
   error: CallError | undefined;
