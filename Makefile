@@ -22,7 +22,8 @@ PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --test it 
 SIMULATIONS := $(CARGO) test $(TESTED) --test sim
 # The benchmark runner; see host/benches/README.md.
 RUNNER := $(CARGO) build $(TESTED) --bin benchmarks && target/debug/benchmarks
-# `make test` leaves the tests in tests/slow.txt to `make test-all`.
+# `make test` leaves these tests to `make test-all`.
+SLOW := $(shell sed 's/\#.*//' tests/slow.txt)
 SKIP :=
 STEP := $(MAKE) --no-print-directory
 RUN    ?= --vnode kv --vnode ping --vnode counter
@@ -31,7 +32,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
   -not -path 'host/docs/*' -not -path 'host/benches/*' -not -path 'host/dist/*' -not -name '*.md' \
   -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
-.PHONY: run build guests host faults test test-all compile lint check-pure unit simulate conformance-guests
+.PHONY: run build guests host faults test test-all slow compile lint check-pure unit simulate conformance-guests
 .PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
 .PHONY: scale bench measure costs costs-baseline pgo dist dist-check install-check clean
 
@@ -60,14 +61,22 @@ host: guests
 	@$(CARGO) build --locked --release
 
 # Everything that must pass before a change lands. Process tests get the machine to themselves.
-test: SKIP = $(addprefix --skip ,$(shell sed 's/\#.*//' tests/slow.txt))
-test test-all:
+test: SKIP = $(addprefix --skip ,$(SLOW))
+test:
 	@mkdir -p target && rm -f target/times.txt
 	@$(STEP) timed-guests
 	@$(STEP) -j2 timed-compile timed-tools timed-conformance-guests timed-sdks
 	@$(STEP) -j2 timed-lint timed-unit timed-simulate timed-check-pure timed-docs SKIP='$(SKIP)'
 	@$(STEP) timed-integration SKIP='$(SKIP)'
 	@echo "== all good" && cat target/times.txt
+
+test-all: test
+	@$(STEP) timed-slow
+
+slow: nodes conformance-guests tools
+	@echo "== the tests in tests/slow.txt"
+	@$(CARGO) test $(TESTED) --tests --test sim -- $(SLOW)
+	@$(PROCESS_TESTS) -- $(SLOW)
 
 # Runs a target and reports how long it took.
 timed-%:
