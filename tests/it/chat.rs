@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tests::resp::{Reply, line};
-use tests::{Cluster, Node, arg, bring_guest, guest};
+use tests::{Cluster, Node, arg, guest};
 
 use crate::strong::{await_in_sync, retry};
 
@@ -15,9 +15,6 @@ fn chat_cluster() -> Cluster {
     let cluster = Cluster::of(3, &["--ring-size", "16"]);
     cluster.seated();
     let chat = guest("chat");
-    for node in cluster.nodes() {
-        bring_guest(&node.data, &chat);
-    }
     let history = format!("history={HISTORY}");
     let deploy = ["service", "deploy", arg(&chat), "--set", &history];
     cluster.node(1).must(&deploy);

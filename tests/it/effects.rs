@@ -22,10 +22,6 @@ const MODES: [&str; 2] = ["strong", "causal"];
 pub(crate) fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, &in_memory());
     cluster.seated();
-    let guest = tests::guest("courier");
-    cluster
-        .nodes()
-        .for_each(|node| tests::bring_guest(&node.data, &guest));
     deploy(cluster.node(1), "courier", settings);
     await_in_sync(&cluster);
     cluster

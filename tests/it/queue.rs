@@ -65,9 +65,6 @@ fn the_python_queue_delays_and_retries_jobs_across_a_node_kill() {
     }
     let mut cluster = Cluster::of(3, &["--ring-size", "8"]);
     cluster.seated();
-    for node in cluster.nodes() {
-        tests::bring_guest(&node.data, &file);
-    }
     let deploy = ["service", "deploy", arg(&file), "--set", "attempts=2"];
     cluster.node(1).must(&deploy);
     await_in_sync(&cluster);

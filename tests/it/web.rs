@@ -34,9 +34,6 @@ fn desk(flags: &[&str]) -> (Node, Site) {
 pub(crate) fn cluster_of(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, flags);
     cluster.seated();
-    for node in cluster.nodes() {
-        tests::bring_guest(&node.data, &guest(name));
-    }
     deploy(cluster.node(1), name, &[]);
     await_in_sync(&cluster);
     cluster

@@ -189,9 +189,6 @@ fn a_workflow_waits_while_its_service_is_at_its_storage_quota() {
 fn a_rollout_is_refused_while_the_new_version_cannot_continue_a_workflow() {
     let cluster = cluster_of(2, "parity-old", &in_memory());
     let (node, new) = (cluster.node(1), guest("parity-rust"));
-    cluster
-        .nodes()
-        .for_each(|node| tests::bring_guest(&node.data, &new));
     retry(node, "DRIFT d");
     let upgrade = [
         "guest",

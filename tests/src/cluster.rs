@@ -196,6 +196,7 @@ impl Cluster {
         let args: Vec<&str> = guests.chain(self.args.iter().map(String::as_str)).collect();
         let starter = Starter::new(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
+        let starter = starter.among(self.folder.path());
         let set = |starter: Starter, (name, value): &(&str, &str)| starter.env(name, value);
         let starter = self.env.iter().fold(starter, set);
         let starter = match self.faulty {

@@ -1,8 +1,9 @@
 //! A cache of compiled guests that test nodes share. Compiling takes one second of CPU time for the
 //! repository's guests, and fifteen seconds for a guest that embeds an interpreter.
 //!
-//! The cache is kept beside the test binary until a guest, wasmtime or its settings change. Use
-//! `Starter::fresh` to test a node's very first start.
+//! A node is given the compiled code of each guest in `target/guests` that its flags or a CLI
+//! command name. The cache is kept beside the test binary until a guest, wasmtime or its settings
+//! change. Use `Starter::fresh` to test a node's very first start.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
@@ -18,8 +19,25 @@ pub fn bring(data: &Path) {
         return;
     }
     fs::create_dir_all(data.join("cache")).expect("a folder");
-    let once = |data: &Path| Starter::three(&[]).fresh().data(data).once();
-    copy(&compiled("three", once), data);
+    copy(&built_in(), data);
+}
+
+fn built_in() -> PathBuf {
+    compiled("three", |data| {
+        Starter::three(&[]).fresh().data(data).once()
+    })
+}
+
+/// Adds the guests that `args` name to the cache of `data`, if [`bring`] has created that cache.
+pub(crate) fn bring_named(data: &Path, args: &[impl AsRef<Path>]) {
+    let folder = crate::root().join("target/guests");
+    let key = |cache: PathBuf| fs::read(cache.join("key")).ok();
+    for path in args.iter().map(AsRef::as_ref) {
+        if path.starts_with(&folder) && path.is_file() && key(data.join("cache")) == key(built_in())
+        {
+            bring_guest(data, path);
+        }
+    }
 }
 
 /// Adds a compiled guest to the cache of a new or running node's data directory.
@@ -27,11 +45,13 @@ pub fn bring_guest(data: &Path, guest: &Path) {
     bring(data);
     let name = fingerprint([guest.to_owned()]);
     let once = |data: &Path| {
+        bring(data);
         // All Python guests share their interpreter, which takes most of the time.
         if is_python(guest) && !guest.ends_with("queue.wasm") {
             bring_guest(data, &crate::guest("queue"));
         }
-        Starter::new(&["--vnode", arg(&guest)]).data(data).once();
+        let starter = Starter::new(&["--vnode", arg(&guest)]);
+        starter.fresh().data(data).attempt();
     };
     copy(&compiled(&name, once), data);
 }

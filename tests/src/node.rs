@@ -37,12 +37,16 @@ const PATIENT: [(&str, &str); 2] = [
     ("VNODE_COMMAND_BUDGET", "10s"),
 ];
 
+/// How much of a running node's log a failing test prints.
+const LOG_LINES_SHOWN: usize = 30;
+
 /// A builder that starts a node.
 pub struct Starter {
     name: String,
     args: Vec<String>,
     env: BTreeMap<String, String>,
     data: Option<PathBuf>,
+    cluster_folder: Option<PathBuf>,
     wrapper: Vec<String>,
     fresh: bool,
     ports: bool,
@@ -61,6 +65,7 @@ impl Starter {
                 .chain([("VNODE_FOUNDING_DELAY".into(), "0".into())])
                 .collect(),
             data: None,
+            cluster_folder: None,
             wrapper: Vec::new(),
             fresh: false,
             ports: true,
@@ -84,6 +89,12 @@ impl Starter {
     /// Uses this data directory instead of a temporary one.
     pub fn data(mut self, path: &Path) -> Starter {
         self.data = Some(path.to_owned());
+        self
+    }
+
+    /// Names the directory that holds the data directories of the node's cluster.
+    pub(crate) fn among(mut self, folder: &Path) -> Starter {
+        self.cluster_folder = Some(folder.to_owned());
         self
     }
 
@@ -144,6 +155,13 @@ impl Starter {
         assert!(self.start().terminate().status.success());
     }
 
+    /// Runs the node until it is ready or has refused to start.
+    pub(crate) fn attempt(self) {
+        let mut node = self.launch();
+        let lines = node.banner_lines.get_mut().expect("no panic");
+        while lines.recv_timeout(PATIENCE).is_ok() {}
+    }
+
     /// Starts the node and waits until it is ready.
     pub fn start(self) -> Node {
         let mut node = self.launch();
@@ -166,6 +184,7 @@ impl Starter {
         let data = self.data.unwrap_or_else(|| folder.path().join("data"));
         if !self.fresh {
             compiled::bring(&data);
+            compiled::bring_named(&data, &self.args);
         }
         let mut command = match self.wrapper.split_first() {
             None => clean(Command::new(&self.program)),
@@ -204,6 +223,7 @@ impl Starter {
             http,
             peer,
             data,
+            cluster_folder: self.cluster_folder,
             killed: false,
             child,
             banner: String::new(),
@@ -291,6 +311,7 @@ pub struct Node {
     /// The node's output up to its `ready` line.
     pub banner: String,
     banner_lines: Mutex<Receiver<String>>,
+    cluster_folder: Option<PathBuf>,
     killed: bool,
     child: Process,
     log: Arc<Mutex<String>>,
@@ -299,14 +320,19 @@ pub struct Node {
 }
 
 impl Drop for Node {
-    /// If the test is failing and the node has exited, prints the node's exit status and log.
+    /// If the test is failing, prints the node's log, and its exit status if it has exited.
     fn drop(&mut self) {
-        if std::thread::panicking()
-            && !self.killed
-            && let Ok(Some(status)) = self.child.0.try_wait()
+        if !std::thread::panicking() || self.killed {
+            return;
+        }
+        if let Ok(Some(status)) = self.child.0.try_wait()
             && let Some(Ok(printed)) = self.rest.take().map(JoinHandle::join)
         {
             eprintln!("{} had exited with {status}:\n{printed}", self.name);
+        } else if let Ok(log) = self.log.lock() {
+            let lines: Vec<&str> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
+            eprintln!("the log of {} ends with:\n{last}", self.name);
         }
     }
 }
@@ -467,6 +493,11 @@ impl Node {
 
     /// Runs a CLI command against this node.
     pub fn cli(&self, args: &[&str]) -> Output {
+        match &self.cluster_folder {
+            None => compiled::bring_named(&self.data, args),
+            Some(folder) => (std::fs::read_dir(folder).expect("a folder"))
+                .for_each(|entry| compiled::bring_named(&entry.expect("an entry").path(), args)),
+        }
         let endpoint = format!("http://{}", self.http);
         let mut all = vec!["--endpoint", &endpoint];
         all.extend_from_slice(args);

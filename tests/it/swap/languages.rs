@@ -231,10 +231,6 @@ fn replace_each_other(nodes: usize) {
     let mut expected = Expected::new();
     for (nth, (variant, version)) in (1..).zip(versions) {
         if nth > 1 {
-            let guest = tests::guest(variant);
-            cluster
-                .nodes()
-                .for_each(|node| tests::bring_guest(&node.data, &guest));
             upgrade(cluster.node(1), variant, &writers);
         }
         await_service_version(cluster.nodes(), "polyglot", version);
