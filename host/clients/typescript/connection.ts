@@ -174,7 +174,10 @@ export class Connection {
     }
     // With new ids, the watches ignore answers for the previous token that are still on their way.
     const watches = [...this.watches.values()].filter(
-      ({ endedBy }) => endedBy === undefined || endedBy === 'UNAUTHORIZED',
+      ({ endedBy, latest }) =>
+        endedBy === undefined ||
+        endedBy === 'UNAUTHORIZED' ||
+        (latest instanceof CallError && latest.isTransient),
     );
     for (const watch of watches) this.unregister(watch);
     this.link.send({ auth: token });

@@ -26,10 +26,12 @@ test('equal queries share one watch, which outlives errors and its socket', asyn
 });
 
 test("a new token restarts watches, and drops the previous user's values", async (t) => {
-  const { connection, accept } = await setUp(t);
-  const queries = ['open', 'expired', 'unknown'].map((name) => watch(connection, name));
+  const backoff = { firstMs: 600_000, maxMs: 600_000 };
+  const { connection, accept } = await setUp(t, { backoff });
+  const queries = ['open', 'expired', 'unknown', 'busy'].map((name) => watch(connection, name));
   const peer = await accept();
   const [open, expired, unknown] = [await peer.next(), await peer.next(), await peer.next()];
+  peer.refuse(await peer.next(), 'BUSY', true);
   peer.refuse(expired, 'UNAUTHORIZED', true);
   peer.refuse(unknown, 'NOTFOUND', true);
   assert.equal(await queries[2]!.next(), 'NOTFOUND');
@@ -38,8 +40,8 @@ test("a new token restarts watches, and drops the previous user's values", async
   peer.answer(open, 'of the previous user');
   assert.deepEqual(await peer.next(), { id: open.id, cancel: true });
   assert.deepEqual(await peer.next(), { auth: 'T' });
-  const again = [await peer.next(), await peer.next()];
-  assert.deepEqual(again.map(({ args }) => args), [['open'], ['expired']]);
+  const again = [await peer.next(), await peer.next(), await peer.next()];
+  assert.deepEqual(again.map(({ args }) => args), [['open'], ['expired'], ['busy']]);
   peer.answer(again[0]!, 'new');
   assert.equal(await queries[0]!.next(), 'new');
 });
