@@ -248,7 +248,7 @@ impl Dispatcher {
             followers.confirm(network, exchange, &request);
         }
         for request in replies.redirected.drain(..) {
-            self.redirect(request);
+            self.return_to_origin(request);
         }
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             Replicator::on_store_refused(self, request, &encode(&failure));

@@ -265,9 +265,6 @@ fn run(loan: PoolJob) {
     // Put the vnode back only after its replies are sent, so that later replies cannot overtake
     // them.
     let give_back = move |lender: &mut Executor| {
-        if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {
-            cell.redirect_rest(&vnode, &mut replies);
-        }
         lender.dispatcher.settle(&mut replies);
         if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {
             cell.requeue(&mut rest);

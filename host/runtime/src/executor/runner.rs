@@ -298,11 +298,14 @@ impl Runner {
         if let Some(timer) = self.timer.take() {
             vnode.charge(timer);
         }
+        if !dispatcher.replies.redirected.is_empty() {
+            // Once the vnode is back, another executor could redirect later commands first.
+            dispatcher.settle_own();
+        }
         let Some(mut cell) = self.runtime.scheduler.cells().lock(number) else {
             return;
         };
         cell.requeue_checked(&mut commands);
-        cell.redirect_rest(&vnode, &mut dispatcher.replies);
         dispatcher
             .queue
             .recycle((self.runtime.scheduler.cells(), number), commands);

@@ -57,9 +57,8 @@ pub(crate) enum Decision {
     Wait(Until),
     /// The request was sent to the wrong node, so its sender must route it again.
     Stale,
-    /// Like `Stale`, but the request came over a link of the executor with this index, which must
-    /// return it.
-    StaleElsewhere(u16),
+    /// Like `Stale`, but the request came over a link of another executor, which must return it.
+    StaleElsewhere,
     Refuse(Refusal),
 }
 
@@ -171,7 +170,7 @@ fn to_primary(
         _ if !is_here && let ReplyTo::Peer { executor, .. } = *request.reply_to.sender() => {
             match usize::from(executor) == situation.executor {
                 true => Decision::Stale,
-                false => Decision::StaleElsewhere(executor),
+                false => Decision::StaleElsewhere,
             }
         }
         _ if range.has_waiting => Decision::Wait(Until::Primary),

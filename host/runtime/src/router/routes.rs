@@ -107,8 +107,8 @@ impl Routes {
         previous != self.service_names
     }
 
-    /// Records an event that may change which node a key's commands are routed to: a new view, or a
-    /// link that has reconnected.
+    /// Records an event that may change which node a key's commands are routed to: a new view, a
+    /// link that has reconnected, or a vnode that has stopped being a primary.
     pub(crate) fn note_change(&mut self) {
         self.version += 1;
         self.changed_at = Instant::now();

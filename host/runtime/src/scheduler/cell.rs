@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::guard::Assignment;
-use vnode::request::{Replies, Request, Work as RequestWork};
+use vnode::request::{Request, Work as RequestWork};
 use vnode::strong::Status;
 use vnode::{Figures, Vnode};
 use vnode_ring::{NodeName, Role};
@@ -405,19 +405,6 @@ impl VnodeCell {
     /// Requeues commands that were not run, ahead of newer ones. Leaves `commands` empty.
     pub(crate) fn requeue(&mut self, commands: &mut Requests) {
         self.mailbox.requeue(commands);
-    }
-
-    /// If `vnode` has just redirected commands to another primary, adds its queued commands to
-    /// them. They must leave through the same executor, or they could overtake the earlier ones.
-    #[inline]
-    pub(crate) fn redirect_rest(&mut self, vnode: &Vnode, replies: &mut Replies) {
-        let is_own = |last: &Request| {
-            (last.service, last.partition) == (vnode.service().index, vnode.partition())
-        };
-        if replies.redirected.last().is_some_and(|last| is_own(last)) {
-            let rest = self.mailbox.take_out_of_turn(|one| one.work.runs());
-            replies.redirected.extend(rest);
-        }
     }
 
     /// Records that the vnode is going to the blocking pool.

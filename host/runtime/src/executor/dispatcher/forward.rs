@@ -11,6 +11,7 @@ use vnode_cluster::stream::PeerStream;
 use vnode_ring::{Holder, NodeName, Role};
 
 use super::Dispatcher;
+use crate::executor::Executor;
 use crate::observe::overloads::Cause;
 use crate::peer::net::OwnedWriteHalf;
 use crate::peer::outbound::{Happened, Outbound, Resumed, SendOptions};
@@ -97,7 +98,7 @@ impl Dispatcher {
             Decision::Wait(Until::Primary) => self.await_primary(addressed_to_primary(request)),
             Decision::Wait(Until::Epoch(epoch)) => self.defer(request, epoch),
             Decision::Stale => self.reject(request),
-            Decision::StaleElsewhere(executor) => self.pass_to(executor, request),
+            Decision::StaleElsewhere => self.return_to_origin(request),
             Decision::Refuse(refusal) => {
                 let failure = refusal.failure(&request);
                 self.fail(request.reply_to, &failure);
@@ -218,14 +219,6 @@ impl Dispatcher {
         }
     }
 
-    /// Makes another executor route a command.
-    #[cold]
-    fn pass_to(&self, executor: u16, request: Box<Request>) {
-        if let Some(inbox) = self.runtime.scheduler.inboxes().get(usize::from(executor)) {
-            inbox.send(Message::Request(request));
-        }
-    }
-
     /// Reroutes a command that its local vnode did not accept.
     pub(crate) fn reroute(&mut self, request: Box<Request>) {
         self.adopt_newest();
@@ -234,10 +227,29 @@ impl Dispatcher {
         }
     }
 
+    /// Has a strong command [redirected](Self::redirect) by the executor that received it. The
+    /// command goes through the inbox even if that is this executor, so that the commands of a
+    /// connection keep their order, whichever executors have run their vnode.
+    #[cold]
+    pub(super) fn return_to_origin(&self, request: Box<Request>) {
+        let origin = match *request.reply_to.sender() {
+            ReplyTo::Connection { executor, .. }
+            | ReplyTo::Peer { executor, .. }
+            | ReplyTo::Flight { executor, .. } => executor.into(),
+            _ => self.routes.executor(),
+        };
+        if let Some(inbox) = self.runtime.scheduler.inboxes().get(origin) {
+            let redirect = |executor: &mut Executor| executor.dispatcher.redirect(request);
+            inbox.send(Message::Inspect(Box::new(redirect)));
+        }
+    }
+
     /// Reroutes a strong command that its local vnode has rejected. The vnode may have acted on a
     /// cluster map that is not published yet.
-    pub(super) fn redirect(&mut self, request: Box<Request>) {
+    fn redirect(&mut self, request: Box<Request>) {
         self.adopt_newest();
+        // A connection's new commands must not overtake those that the vnode has yet to reject.
+        self.routes.note_change();
         let primary = self.routes.primary_of(&request);
         match primary.is_some() && primary == self.routes.view().my_position() {
             true => self.await_primary(request),
@@ -368,7 +380,7 @@ impl Dispatcher {
 
     /// Retries routing for the commands that are waiting for a primary. A range's commands keep
     /// waiting while earlier commands are pending at its former primary, because that node may send
-    /// the earlier commands back.
+    /// the earlier commands back. A peer's commands have no order relative to those.
     pub(super) fn retry_primaries(&mut self) {
         let waiting = self.leaderless.take_all();
         if waiting.is_empty() {
@@ -384,7 +396,8 @@ impl Dispatcher {
         let now = Instant::now();
         for (range, commands) in waiting {
             for request in commands {
-                match unsettled.contains(&range) && !request.is_late(now) {
+                let is_own = !matches!(request.reply_to.sender(), ReplyTo::Peer { .. });
+                match is_own && unsettled.contains(&range) && !request.is_late(now) {
                     true => self.await_primary(request),
                     false => self.resubmit(request),
                 }
