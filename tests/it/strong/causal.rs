@@ -80,8 +80,13 @@ fn a_stale_coordinator_reads_from_a_quorum_even_rows_that_the_command_does_not_d
         (misses(2) && misses(3)).then_some(())
     });
     for (writes, name) in &vaults {
+        // The status can show a node as down before commands are routed around it. A write that
+        // still went there would fail, whereas the host repeats this read on another replica.
+        client.run(&format!("PEEK {name}"));
         let stores = (1..=*writes).map(|id| line(&format!("STORE {name} {id}")));
-        client.pipeline(&stores.collect::<Vec<_>>());
+        for (id, state) in (1..).zip(client.pipeline(&stores.collect::<Vec<_>>())) {
+            assert_eq!(state.items()[..2], [id, id].map(Reply::Int), "{name}");
+        }
     }
     signal("CONT", &cluster.node(1).pid().to_string());
     cluster.agree();
