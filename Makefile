@@ -75,7 +75,8 @@ test-all: test
 
 slow: nodes conformance-guests tools
 	@echo "== the tests in tests/slow.txt"
-	@$(CARGO) test $(TESTED) --tests --test sim -- $(SLOW)
+	@$(CARGO) test $(TESTED) -- $(SLOW)
+	@$(SIMULATIONS) -- $(SLOW)
 	@$(PROCESS_TESTS) -- $(SLOW)
 
 # Runs a target and reports how long it took.

@@ -3,7 +3,7 @@
 //!
 //! Under any fault, no acknowledged write may be lost, no command may run twice, and replicas must
 //! converge. Each run is a function of its seed: `SIM_SEEDS` sets the number of seeds and
-//! `SIM_FROM` the first. Unless `SIM_FROM` is set, the regression seeds in `seeds.txt` run first.
+//! `SIM_FROM` the first. A separate test runs the regression seeds in `seeds.txt`.
 //! `SIM_LOG=vnode_runtime=debug` shows the nodes' logs.
 #![allow(
     clippy::unwrap_used,

@@ -95,28 +95,23 @@ pub(crate) fn run_faults(
     (world, schedule.faults() as u64)
 }
 
-/// Returns the regression seeds from `seeds.txt`, or no seeds if `SIM_FROM` is set.
-fn known() -> Vec<u64> {
-    if std::env::var("SIM_FROM").is_ok() {
-        return Vec::new();
-    }
-    let first = |line: &str| line.split_whitespace().next()?.parse().ok();
-    include_str!("seeds.txt")
-        .lines()
-        .filter_map(first)
-        .collect()
-}
-
 #[test]
 fn random_faults_lose_no_acknowledged_write_and_replicas_converge() {
     let first = number("SIM_FROM", 1);
-    let mut seeds = known();
-    let fresh = first..first + number("SIM_SEEDS", SEEDS);
-    seeds.retain(|seed| !fresh.contains(seed));
-    seeds.extend(fresh);
+    run_seeds(&Vec::from_iter(first..first + number("SIM_SEEDS", SEEDS)));
+}
+
+#[test]
+fn seeds_that_once_failed_lose_no_acknowledged_write_and_replicas_converge() {
+    let seed = |line: &str| line.split_whitespace().next()?.parse().ok();
+    let seeds = include_str!("seeds.txt").lines().filter_map(seed);
+    run_seeds(&Vec::from_iter(seeds));
+}
+
+fn run_seeds(seeds: &[u64]) {
     let served = Served::default();
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-    for seed in &seeds {
+    for seed in seeds {
         let begun = std::time::Instant::now();
         let report = run(*seed, &served);
         println!("seed {seed}: {:.1} s", begun.elapsed().as_secs_f64());
