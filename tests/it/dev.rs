@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tests::resp::{Client, Reply};
@@ -129,6 +129,13 @@ fn target() -> PathBuf {
     root().join("target/test-guests")
 }
 
+/// Makes the tests that build in [`target`] take turns. Otherwise one test's first build would hold
+/// Cargo's lock for minutes, while the other waits for a quick rebuild.
+fn exclusive_builds() -> MutexGuard<'static, ()> {
+    static BUILDS: Mutex<()> = Mutex::new(());
+    BUILDS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Creates a counter guest project.
 fn project(folder: &Path, name: &str) -> PathBuf {
     project_from("counter", folder, name)
@@ -176,6 +183,7 @@ fn await_count(client: &mut Client, key: &str, wanted: i64) {
 
 #[test]
 fn host_dev_rebuilds_a_changed_guest_and_swaps_it_in_on_every_node() {
+    let _builds = exclusive_builds();
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let project = project(folder.path(), "watched");
     let source = project.join("src/lib.rs");

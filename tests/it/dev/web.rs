@@ -5,11 +5,12 @@ use std::fs;
 use tests::site::Site;
 use tests::{arg, eventually};
 
-use super::{Dev, project_from};
+use super::{Dev, exclusive_builds, project_from};
 use crate::dashboard::{scenario_at, succeeds};
 
 #[test]
 fn the_web_template_has_a_page_with_sign_in_that_reloads_when_it_is_saved() {
+    let _builds = exclusive_builds();
     let folder = tempfile::tempdir().unwrap();
     let project = project_from("web", folder.path(), "notes");
     let dev = Dev::start(&[arg(&project), "--port", "0"]);
