@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 use tests::resp::Reply;
 use tests::{Answer, Node};
 
+use crate::strong::deploy;
+
 fn post(node: &Node, target: &str, body: &str) -> Answer {
     let (service, command) = target.split_once('.').unwrap();
     let path = format!("/v1/services/{service}/commands/{command}");
@@ -146,6 +148,19 @@ fn every_refused_http_command_returns_a_hint() {
         let problem = problem(&node, target, body);
         assert!(problem["hint"].is_string(), "{target} {body}: {problem}");
     }
+}
+
+#[test]
+fn an_error_code_of_the_guest_is_not_blamed_on_the_arguments() {
+    let node = Node::in_memory();
+    deploy(&node, "wallet", &[]);
+    let refused = problem(&node, "wallet.withdraw", r#"{"args": ["ann", 5]}"#);
+    assert_eq!(refused["code"], "INSUFFICIENT", "{refused}");
+    let hint = refused["hint"].as_str().unwrap();
+    assert!(hint.starts_with("the service refused"), "{refused}");
+    let malformed = problem(&node, "wallet.withdraw", r#"{"args": []}"#);
+    let hint = malformed["hint"].as_str().unwrap();
+    assert!(hint.contains("arguments"), "{malformed}");
 }
 
 #[test]

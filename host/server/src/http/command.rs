@@ -381,9 +381,13 @@ fn refused(code: String, message: String) -> Problem {
             StatusCode::INTERNAL_SERVER_ERROR,
             "the guest failed; its panic is in the node's log",
         ),
-        _ => (
+        "ERR" => (
             StatusCode::BAD_REQUEST,
             "GET /v1/services lists the arguments of each command",
+        ),
+        _ => (
+            StatusCode::BAD_REQUEST,
+            "the service refused the command; \"code\" and \"detail\" say why",
         ),
     };
     Problem::new(status, message).code(code).hint(hint)
