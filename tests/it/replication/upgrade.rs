@@ -12,7 +12,7 @@ use super::healing::check_history;
 use super::sessions::{Run, lossless_workloads};
 
 /// The feature level of the current build.
-const LATEST: u64 = 3;
+const LATEST: u64 = 4;
 const FLAGS: &[&str] = &["--ring-size", "16"];
 /// The number of operations that must be acknowledged at each stage of an upgrade.
 const OPERATIONS: usize = 300;

@@ -22,8 +22,10 @@ impl FeatureLevel {
     pub const V2: FeatureLevel = FeatureLevel(2);
     /// The formats of host 0.1.2.
     pub const V3: FeatureLevel = FeatureLevel(3);
+    /// The formats of host 0.1.3.
+    pub const V4: FeatureLevel = FeatureLevel(4);
     /// The highest feature level that this host supports.
-    pub const LATEST: FeatureLevel = FeatureLevel::V3;
+    pub const LATEST: FeatureLevel = FeatureLevel::V4;
 
     /// The level's number, as operators see it.
     #[must_use]
