@@ -1,8 +1,8 @@
 //! Durable workflows: functions that survive restarts, and may run for months. Needs the feature
 //! `app`.
 //!
-//! The host stores the result of each [`Step`], and replays the function from its start whenever
-//! another arrives. Everything that has an effect or can vary must therefore be a step.
+//! The host stores the result of each [`Step`], and may replay the function from its start at any
+//! time. Everything that has an effect or can vary must therefore be a step.
 //!
 //! ```
 //! use std::time::Duration;
@@ -54,6 +54,9 @@ use crate::effects::{Call, Http, milliseconds};
 use crate::procedure::Pending;
 use crate::web::Response;
 use crate::{Reply, Result, resp};
+
+/// The command of the step with which a workflow continues as new.
+pub(crate) const CONTINUE: &str = "WORKFLOW.CONTINUE";
 
 /// Runs a command, or starts another workflow. In a strong service it applies exactly once, and a
 /// step that fails has not been applied.
@@ -107,6 +110,23 @@ pub fn event<T: DeserializeOwned>(name: &str) -> Step<T> {
 /// had already passed this place, and true for all others.
 pub fn patched(name: &str) -> Step<bool> {
     Step::new(name, Ok(wit::Action::Patch), decode_reply)
+}
+
+/// Starts the workflow again with other arguments and no steps, in one commit. It keeps its id and
+/// its unread events, so a loop can run for ever. `next` is the call that starts this workflow,
+/// with the same id.
+///
+/// The step ends only if it fails, as it does with `CANCELLED` once the workflow is cancelled.
+pub fn continue_as_new<T>(next: Pending<bool>) -> Step<T> {
+    let invocation = |(service, Call { command, args })| wit::Invocation {
+        service,
+        command: CONTINUE.into(),
+        args: std::iter::once(command.into_bytes()).chain(args).collect(),
+    };
+    let action = next.into_parts().map(invocation).map(wit::Action::Call);
+    Step::new("continue", action, |_| {
+        Err("the host has not continued the workflow".into())
+    })
 }
 
 /// The winner of a [`race`].

@@ -81,6 +81,17 @@ workflows! {
         }
         paid
     }
+
+    /// Add up votes, one in each run, until one is 0
+    #[workflow]
+    async fn tally(id: String, sum: i64) -> Result<i64> {
+        let vote = event::<i64>("vote").timeout(HOUR).await.unwrap_or(100);
+        sleep("pause", MINUTE).await?;
+        match vote {
+            0 => Ok(sum),
+            _ => workflow::continue_as_new(tally(id, sum + vote)).await,
+        }
+    }
 }
 
 /// Starts an order, and answers the attempts of its charge.
@@ -135,6 +146,25 @@ fn a_final_failure_a_lost_race_and_a_cancellation_all_compensate() {
         outcome(&mut shop),
         (State::Cancelled, "CANCELLED".into(), 0)
     );
+}
+
+#[test]
+fn a_workflow_continues_as_new_with_its_unread_events_unless_it_is_cancelled() {
+    let mut shop = TestVnode::<Shop>::new();
+    for id in ["a", "b"] {
+        shop.run(tally(id, 0)).unwrap();
+    }
+    shop.run(workflow::cancel("b")).unwrap();
+    for vote in [1, 2, 3] {
+        shop.run(workflow::signal("a", "vote", &vote)).unwrap();
+    }
+    // The deadline of the first run passes, and must not reach the fourth.
+    shop.advance(HOUR);
+    shop.run(workflow::signal("a", "vote", &0)).unwrap();
+    shop.advance(MINUTE);
+    let [a, b] = ["a", "b"].map(|id| shop.run(workflow::status::<i64>(id)).unwrap());
+    assert_eq!((a.result, b.state), (Some(6), State::Cancelled));
+    assert_eq!(shop.steps("a"), ["vote", "pause"]);
 }
 
 #[test]

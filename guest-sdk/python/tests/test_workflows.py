@@ -139,6 +139,27 @@ def test_cancellation_fails_the_awaited_steps_once_and_spares_shielded_ones() ->
     assert (outcome(node)[0], node.steps("w")) == ("cancelled", ["go", "safe", "late"])
 
 
+def test_a_workflow_continues_as_new_with_its_unread_events_unless_it_is_cancelled() -> None:
+    drawn = set()
+
+    async def body() -> None:
+        drawn.add(random.random())
+        with suppress(workflow.Cancelled):
+            await workflow.sleep("nap", SECOND)
+            await workflow.step("add", Counter("a").add(await workflow.event("vote", int)))
+        await workflow.continue_as_new(call("FLOW", "w"))
+
+    node = started(body)
+    for vote in (1, 2, 3):
+        node.run(workflow.signal("w", "vote", vote))
+    node.advance(9000)
+    assert (node.run(Counter("a").add(0)), node.steps("w"), len(drawn)) == (6, ["nap", "vote"], 4)
+    node.run(workflow.cancel("w"))
+    assert outcome(node)[0] == "cancelled"
+    with pytest.raises(Diverged, match="with the same id"):
+        started(lambda: workflow.continue_as_new(call("FLOW", "other")))
+
+
 def test_time_randomness_and_user_are_the_same_in_each_replay() -> None:
     seen = set()
 

@@ -12,6 +12,8 @@ from ._tasks import Scope, Signal, Slot, Task, current
 from ._values import Reply, milliseconds
 
 _NAME_BYTES_MAX = 128
+CONTINUE = "WORKFLOW.CONTINUE"
+"""The command of the step with which a workflow continues as new."""
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,8 @@
             return "nobody answered"
         return f"{name} has approved {id}"
 
-The host stores the result of each step, and replays the function from its start whenever another
-arrives. Everything that has an effect or can vary must therefore be a step; `random`, `time.time`
+The host stores the result of each step, and may replay the function from its start at any
+time. Everything that has an effect or can vary must therefore be a step; `random`, `time.time`
 and `now_ms` are the same in each replay. A step's name matches it with the log, so keep the name
 while such workflows are running. A loop may use a name again.
 
@@ -20,14 +20,14 @@ stuck until a fixed version runs it. So compensate in `except Error`, and not in
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Generic, Literal, NoReturn, TypedDict, TypeVar, Unpack, overload
 
 from . import _json
 from ._calls import CommandCall, Invocation, typed
 from ._hints import codec_of
 from ._runtime import Headers, http_request
 from ._signature import decode_argument, encode_argument
-from ._steps import Event, Patch, Retry, Sleep, Step
+from ._steps import CONTINUE, Event, Patch, Retry, Sleep, Step
 from ._values import Data, FixedError, encode, milliseconds
 from .web import Response
 
@@ -39,6 +39,7 @@ __all__ = [
     "Step",
     "WorkflowStatus",
     "cancel",
+    "continue_as_new",
     "event",
     "http",
     "patched",
@@ -133,6 +134,19 @@ def patched(name: str) -> Step[bool]:
     It is false for the workflows that had already passed this place, and true for all others.
     """
     return Step(name, Patch(), bool)
+
+
+async def continue_as_new(call: Invocation[bool]) -> NoReturn:
+    """Starts the workflow again with other arguments and no steps, in one commit.
+
+    It keeps its id and its unread events, so a loop can run for ever. `call` is the call that
+    starts this workflow, with the same id. Raises `Cancelled` once the workflow is cancelled.
+    """
+    if not isinstance(call, Invocation):
+        raise TypeError(f"expected the call that starts the workflow, not {type(call).__name__}")
+    action = CommandCall(call.service, CONTINUE, [encode(call.name), *call.args])
+    await Step("continue", action, bool)
+    raise RuntimeError("the host has not continued the workflow")
 
 
 def signal(id: str, event: str, payload: object = None) -> Invocation[bool]:

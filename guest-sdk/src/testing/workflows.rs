@@ -1,5 +1,5 @@
-//! Runs the workflows of a [`TestVnode`]. As in a host, each result replays the workflow from its
-//! start. Attempts, sleeps and deadlines are timers, so they run in [`TestVnode::advance`].
+//! Runs the workflows of a [`TestVnode`]. Each result replays the workflow from its start, as a
+//! host may. Attempts, sleeps and deadlines are timers, so they run in [`TestVnode::advance`].
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use crate::bindings::vnode::host::request::User;
 use crate::effects::{Call, Effect, Http};
 use crate::memory::request::{DRAWN, as_user, signed_in_user};
 use crate::memory::{Access, hash, within};
+use crate::workflow::CONTINUE;
 use crate::workflow::run::Run;
 use crate::{Error, Reply, Result, Vnode, resp};
 
-const STEPS_MAX: usize = 1024;
+const STEPS_MAX: usize = 2000;
 const ATTEMPT: &str = "WORKFLOW.ATTEMPT";
 const EXPIRE: &str = "WORKFLOW.EXPIRE";
 const RESPOND: &str = "WORKFLOW.RESPOND";
@@ -28,6 +29,8 @@ pub(super) struct Workflow {
     args: Vec<Vec<u8>>,
     user: Option<User>,
     started_ms: u64,
+    /// The steps of earlier runs. Timers and requests count them, so none reaches a later run.
+    earlier_steps: u32,
     steps: Vec<Logged>,
     /// The number, result and time of each finished step, in the order in which they finished.
     results: Vec<(u32, Vec<u8>, u64)>,
@@ -46,7 +49,7 @@ struct Logged {
 }
 
 impl<T: Vnode> TestVnode<T> {
-    /// The names of the steps that a workflow has begun.
+    /// The names of the steps that a workflow has begun since it last continued as new.
     pub fn steps(&self, id: &str) -> Vec<&str> {
         let workflow = self.workflows.get(id.as_bytes());
         let steps = workflow.into_iter().flat_map(|one| &one.steps);
@@ -75,6 +78,7 @@ impl<T: Vnode> TestVnode<T> {
             args: words.iter().skip(1).cloned().collect(),
             user: signed_in_user(),
             started_ms: self.memory.now_ms,
+            earlier_steps: 0,
             steps: Vec::new(),
             results: Vec::new(),
             events: Vec::new(),
@@ -108,7 +112,10 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     fn continue_step(&mut self, workflow: &mut Workflow, of: (&str, u32), response: &[Vec<u8>]) {
-        let (name, number) = of;
+        let (name, serial) = of;
+        let Some(number) = serial.checked_sub(workflow.earlier_steps) else {
+            return;
+        };
         let id = workflow.id().to_vec();
         let logged = workflow.steps.get_mut(number as usize);
         let Some(logged) = logged.filter(|one| one.is_awaited && workflow.outcome.is_none()) else {
@@ -141,7 +148,7 @@ impl<T: Vnode> TestVnode<T> {
                     url: http.url,
                     headers: http.headers,
                     body: http.body,
-                    on_response: Some(Call::new(RESPOND).arg(id).arg(number.to_string())),
+                    on_response: Some(Call::new(RESPOND).arg(id).arg(serial.to_string())),
                 });
             }
             _ => (Ok(Reply::nil()), 0),
@@ -155,7 +162,7 @@ impl<T: Vnode> TestVnode<T> {
         if result.is_err() && name != EXPIRE && logged.attempts < retry.attempts {
             let delay_ms =
                 (retry.first_delay_ms).saturating_mul(1 << (logged.attempts - 1).min(32));
-            return self.schedule(ATTEMPT, (&id, number), delay_ms.min(retry.max_delay_ms));
+            return self.schedule(ATTEMPT, (&id, serial), delay_ms.min(retry.max_delay_ms));
         }
         workflow.finish(number, result, self.memory.now_ms);
     }
@@ -176,8 +183,11 @@ impl<T: Vnode> TestVnode<T> {
             DRAWN.set(drawn);
             self.memory.now_ms = now_ms;
             replayed?;
+            if workflow.continue_as_new(now_ms)? {
+                continue;
+            }
             for (number, Logged { step, .. }) in (0..).zip(&workflow.steps).skip(known) {
-                let of = (workflow.id(), number);
+                let of = (workflow.id(), workflow.earlier_steps + number);
                 match step.action {
                     Action::Call(_) | Action::Http(_) => self.schedule(ATTEMPT, of, 0),
                     Action::Sleep(ms) => self.schedule(ATTEMPT, of, ms),
@@ -197,7 +207,7 @@ impl<T: Vnode> TestVnode<T> {
 
     fn replay(&mut self, workflow: &mut Workflow) -> Result<()> {
         let stuck = |why: &str| Error::new("GUESTTRAP", format!("{} {why}", workflow.name));
-        DRAWN.set(hash(workflow.id()) >> 1);
+        DRAWN.set((hash(workflow.id()) ^ (u64::from(workflow.earlier_steps) << 32)) >> 1);
         let (mut run, first) = self.without_rows(workflow.started_ms, || {
             Run::start(&T::APP, workflow.name, workflow.args.clone())
         });
@@ -218,7 +228,9 @@ impl<T: Vnode> TestVnode<T> {
             ));
         }
         if begun.len() > STEPS_MAX {
-            return Err(stuck(&format!("has more than {STEPS_MAX} steps")));
+            return Err(stuck(&format!(
+                "has more than {STEPS_MAX} steps; let it continue as new"
+            )));
         }
         workflow
             .steps
@@ -251,6 +263,16 @@ impl<T: Vnode> TestVnode<T> {
     }
 }
 
+impl Logged {
+    /// The name and the arguments of the next run, if the step continues its workflow as new.
+    fn continuation(&self) -> Option<&[Vec<u8>]> {
+        match &self.step.action {
+            Action::Call(call) if call.command == CONTINUE => Some(&call.args),
+            _ => None,
+        }
+    }
+}
+
 impl Workflow {
     fn id(&self) -> &[u8] {
         self.args.first().map_or(&[], Vec::as_slice)
@@ -261,6 +283,25 @@ impl Workflow {
             logged.is_awaited = false;
         }
         self.results.push((number, resp::encode(result), now_ms));
+    }
+
+    /// Begins the next run, if the code waits for that. Returns whether it has.
+    fn continue_as_new(&mut self, now_ms: u64) -> Result<bool> {
+        let mut awaited = self.steps.iter().filter(|one| one.is_awaited);
+        let next = awaited.find_map(Logged::continuation);
+        let Some(next) = next.filter(|_| self.cancellation.is_none() && self.outcome.is_none())
+        else {
+            return Ok(false);
+        };
+        if !matches!(next, [name, id, ..] if name.eq_ignore_ascii_case(self.name.as_bytes()) && id == self.id())
+        {
+            let why = "can continue as new only as the same workflow, with the same id";
+            return Err(Error::new("GUESTTRAP", format!("{} {why}", self.name)));
+        }
+        self.args = next.iter().skip(1).cloned().collect();
+        self.earlier_steps += u32::try_from(self.steps.len()).map_err(|_| "too many steps")?;
+        (self.started_ms, self.steps, self.results) = (now_ms, Vec::new(), Vec::new());
+        Ok(true)
     }
 
     /// A step that can finish at once, and its result.
@@ -276,7 +317,8 @@ impl Workflow {
         let mut awaited = (0..).zip(&self.steps).filter(|(_, one)| one.is_awaited);
         awaited.find_map(|(number, logged)| {
             let result = match &logged.step.action {
-                _ if logged.is_cancelled => {
+                // Only a cancelled workflow still waits for its continuation here.
+                _ if logged.is_cancelled || logged.continuation().is_some() => {
                     Err(Error::new("CANCELLED", "the workflow was cancelled"))
                 }
                 Action::Patch => Ok(true.into()),

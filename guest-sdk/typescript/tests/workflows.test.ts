@@ -126,6 +126,23 @@ test('cancelling raises an error at the current step, so that compensation runs'
   assert.deepEqual([status().state, host.run(Stock.adjust({ by: 0 }))], ['cancelled', 0]);
 });
 
+test('a workflow continues as new with its unread events, unless it is cancelled', () => {
+  const drawn = new Set<number>();
+  const { host, flow, status, go } = start(async (): Promise<never> => {
+    drawn.add(Math.random());
+    const by = Number(await step.event(Go).catch(() => 0));
+    await step.call('add', Stock.adjust({ by }));
+    return step.continueAsNew(flow.start('w'));
+  });
+  ['1', '2', '3'].forEach(go);
+  host.advance();
+  assert.deepEqual([host.run(Stock.adjust({ by: 0 })), host.steps('w')], [6, ['go']]);
+  host.run(flow.cancel('w'));
+  host.advance();
+  assert.deepEqual([status().state, drawn.size], ['cancelled', 4]);
+  assert.throws(() => start(() => step.continueAsNew(flow.start('other'))), /the same id/);
+});
+
 test('a refused step or a deadline fails the workflow, which can be retried', () => {
   const { host, status } = start(async () => {
     await step.call('take', Stock.adjust({ by: -1 }));

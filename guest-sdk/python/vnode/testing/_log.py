@@ -3,12 +3,13 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from .._calls import CommandCall
 from .._procedure import Workflow
-from .._steps import Begun, Patch, Replay
+from .._steps import CONTINUE, Begun, Patch, Replay
 from .._values import Error
 from ._memory import MemoryContext, User
 
-STEPS_MAX = 1024
+STEPS_MAX = 2000
 
 
 class Diverged(AssertionError):
@@ -24,6 +25,12 @@ class Logged:
     is_awaited: bool = True
     is_cancelled: bool = False
 
+    @property
+    def continuation(self) -> list[bytes]:
+        """The name and the arguments of the next run, if the step continues its workflow as new."""
+        action = self.step.action
+        return action.args if isinstance(action, CommandCall) and action.command == CONTINUE else []
+
 
 class Result(NamedTuple):
     of: Logged
@@ -37,6 +44,7 @@ class Log:
     args: list[bytes]
     user: User | None
     started_ms: int
+    earlier_runs: int = 0
     steps: list[Logged] = field(default_factory=list)
     results: list[Result] = field(default_factory=list)
     """In the order in which they arrived."""
@@ -50,7 +58,8 @@ class Replayer:
     """Runs a workflow's code from its start, and matches its steps with the log by name."""
 
     def __init__(self, log: Log, code: Workflow[...]) -> None:
-        self.context = MemoryContext(log.user, log.started_ms, log.args[0].hex())
+        seed = log.args[0].hex() + (f" {log.earlier_runs}" if log.earlier_runs else "")
+        self.context = MemoryContext(log.user, log.started_ms, seed)
         self.replay = Replay(code.run(log.args))
         self.new: list[Logged] = []
         self.abandoned: list[Logged] = []
@@ -87,6 +96,9 @@ class Replayer:
             raise self._diverged(f"no longer begins the step {self._unmatched[0].step.name}")
         if len(self._begun) > STEPS_MAX:
             raise AssertionError(f"{self._log.name} has more than {STEPS_MAX} steps")
+        same = [self._log.name.encode(), self._log.args[0]]
+        if any(one.continuation[:2] not in ([], same) for one in self.new):
+            raise self._diverged("can continue as new only as the same workflow, with the same id")
 
     def _match(self, step: Begun) -> Logged | None:
         logged = next((one for one in self._unmatched if one.step.name == step.name), None)

@@ -1,4 +1,4 @@
-"""Runs workflows. As in a host, each result replays the workflow from its start."""
+"""Runs workflows. Each result replays the workflow from its start, as a host may."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -47,7 +47,7 @@ class WorkflowNode(CommandNode):
         self._runs: dict[tuple[str, bytes], _Run] = {}
 
     def steps(self, id: str, service: str | None = None) -> list[str]:
-        """The names of the steps that a workflow has begun."""
+        """The names of the steps that a workflow has begun since it last continued as new."""
         return [one.step.name for one in self._find(service or self._first, id.encode()).log.steps]
 
     def _declared(self, service: str) -> Mapping[str, Workflow[...]]:
@@ -128,10 +128,19 @@ class WorkflowNode(CommandNode):
         while run.state == "running":
             if run.replayed < len(run.log.results):
                 self._advance(run)
+            elif run.cancellation is None and (args := _next_args(run.log)):
+                self._continue_as_new(run, args)
             elif ready := _take_ready(run):
                 run.log.finish(*ready, self.now_ms)
             else:
                 return
+
+    def _continue_as_new(self, run: _Run, args: list[bytes]) -> None:
+        last = run.log
+        for logged in last.steps:
+            logged.is_awaited = False
+        run.log = Log(last.name, args, last.user, self.now_ms, last.earlier_runs + 1)
+        run.replayed = -1
 
     def _advance(self, run: _Run) -> None:
         code = self._declared(run.service)[run.log.name]
@@ -225,6 +234,12 @@ class WorkflowNode(CommandNode):
         self._after(min(first_ms << (logged.attempts - 1), max_ms), partial(self._try, run, logged))
 
 
+def _next_args(log: Log) -> list[bytes]:
+    """The arguments with which the code waits to continue as new, if it does."""
+    awaited = (one.continuation[1:] for one in log.steps if one.is_awaited)
+    return next(filter(None, awaited), [])
+
+
 def _take_ready(run: _Run) -> tuple[Logged, bytes] | None:
     """A step that can finish at once, and its result."""
     awaited = [one for one in run.log.steps if one.is_awaited]
@@ -233,7 +248,8 @@ def _take_ready(run: _Run) -> tuple[Logged, bytes] | None:
             logged.is_cancelled, run.cancellation = True, False
     for logged in awaited:
         action = logged.step.action
-        if logged.is_cancelled:
+        # Only a cancelled workflow still waits for its continuation here.
+        if logged.is_cancelled or logged.continuation:
             return logged, resp_error(Cancelled("the workflow was cancelled"))
         if isinstance(action, Patch):
             return logged, resp(True)

@@ -11,7 +11,7 @@ import { Response } from './response.ts';
 import { fromResp, type Decode } from './results.ts';
 import type { Output, Schema } from './schema.ts';
 import { decodeArgument } from './values.ts';
-import { WorkflowRun, type Action, type Retry } from './workflow-run.ts';
+import { CONTINUE, WorkflowRun, type Action, type Retry } from './workflow-run.ts';
 
 export interface Options {
   /** Fails the step with `DEADLINE` after this time. An attempt that has begun is awaited. */
@@ -83,6 +83,19 @@ export function event<S extends Schema>(
  */
 export function patched(name: string): Promise<boolean> {
   return begin(name, { tag: 'patch' }, {}, (result) => fromResp(result) === true);
+}
+
+/**
+ * Starts the workflow again with other arguments and no steps, in one commit. It keeps its id and
+ * its unread events, so a loop can run for ever. `next` is the call that starts this workflow, with
+ * the same id. Fails with `CANCELLED` once the workflow is cancelled.
+ */
+export function continueAsNew(next: PendingCall<boolean>): Promise<never> {
+  const { command, args } = next.invocation;
+  const val = { service: next.service, command: CONTINUE, args: [command, ...args] };
+  return begin('continue', { tag: 'call', val }, {}, () => {
+    throw new Error('the host has not continued the workflow');
+  });
 }
 
 /**

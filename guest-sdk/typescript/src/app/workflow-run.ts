@@ -8,6 +8,9 @@ import { onAbandon } from './promise.ts';
 import type { Decode } from './results.ts';
 import { activeTask, expectResult, Task, type Deliver, type Outcome } from './task.ts';
 
+/** The command of the step with which a workflow continues as new. */
+export const CONTINUE = 'WORKFLOW.CONTINUE';
+
 /** The variant `workflows.action`. */
 export type Action =
   | { tag: 'call'; val: Addressed }

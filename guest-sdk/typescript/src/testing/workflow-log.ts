@@ -26,6 +26,8 @@ export interface Log {
   args: Binary[];
   user: VerifiedUser | undefined;
   startedAt: number;
+  /** How often it has continued as new. */
+  earlierRuns: number;
   /** By their name and the number of earlier steps with that name. */
   steps: Map<string, Logged>;
   /** In the order in which they arrived. */
@@ -51,7 +53,7 @@ export function replay(
   surroundings: Pick<Surroundings, 'config' | 'log'>,
 ): Replayed {
   let now = log.startedAt;
-  const random = randomNumbers(`${log.args[0]} ${now}`);
+  const random = randomNumbers(`${log.args[0]} ${now + log.earlierRuns}`);
   const host = withoutRows({ ...surroundings, now: () => now, user: () => log.user, random });
   const run = new WorkflowRun(host, () => workflow.handle(log.args));
   const replayed: Replayed = { steps: new Map(), skipped: new Set(), outcome: undefined };

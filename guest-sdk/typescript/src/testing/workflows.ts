@@ -1,9 +1,9 @@
-// Runs the workflows of one service. As in a host, each result replays a workflow from its start.
+// Runs the workflows of one service. Each result replays a workflow from its start, as a host may.
 // Attempts, sleeps and deadlines happen in `TestHost.advance`.
 
 import type { Addressed } from '../app/procedure-run.ts';
 import type { Outcome, Surroundings } from '../app/task.ts';
-import type { Step } from '../app/workflow-run.ts';
+import { CONTINUE, type Step } from '../app/workflow-run.ts';
 import type { Workflow } from '../app/workflow.ts';
 import { fromText, toBytes, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
@@ -13,7 +13,7 @@ import { httpCall, isTransient, type HttpCall } from './http.ts';
 import { resultOf } from './procedures.ts';
 import { isCrash, replay, type Log, type Logged } from './workflow-log.ts';
 
-const STEPS_MAX = 1024;
+const STEPS_MAX = 2000;
 const HTTP_ATTEMPTS = 12;
 
 /** What workflows need from the test's host. */
@@ -35,6 +35,8 @@ const failure = (code: string, message: string) =>
   resultOf(() => {
     throw new CommandError(message, code);
   });
+
+const cancelled = () => failure('CANCELLED', 'the workflow was cancelled');
 
 const awaitedBy = ({ steps, outcome }: Instance) =>
   outcome ? [] : [...steps].filter(([, logged]) => logged.isAwaited);
@@ -72,7 +74,7 @@ export class Workflows {
     return isRunning;
   }
 
-  /** The names of the steps that a workflow has begun. */
+  /** The names of the steps that a workflow has begun since it last continued as new. */
   steps(id: string): string[] {
     return [...(this.find(fromText(id))?.steps.values() ?? [])].map(({ step }) => step.name);
   }
@@ -116,6 +118,7 @@ export class Workflows {
       args,
       user,
       startedAt: this.backend.now(),
+      earlierRuns: 0,
       steps: new Map(),
       results: [],
       events: [],
@@ -143,6 +146,7 @@ export class Workflows {
   private attempt(instance: Instance, key: string, logged: Logged): void {
     const { action, retry } = logged.step;
     const end = (result: Binary, attempts: number) => {
+      if (!logged.isAwaited) return;
       const { firstDelayMs = 100, maxDelayMs = 60_000 } = retry ?? {};
       if (!result.startsWith('-') || ++logged.attempts >= (retry?.attempts ?? attempts)) {
         return this.finish(instance, key, result);
@@ -181,7 +185,7 @@ export class Workflows {
     if (instance.outcome) return;
     try {
       do this.replay(instance);
-      while (this.finishReady(instance));
+      while (this.continueAsNew(instance) || this.finishReady(instance));
     } catch (thrown) {
       instance.outcome = { thrown };
       throw thrown;
@@ -206,6 +210,28 @@ export class Workflows {
     if (outcome) instance.expiresAt = backend.now() + workflow.retentionMs;
   }
 
+  /** Begins the next run, or refuses to after a cancellation. Returns whether it did either. */
+  private continueAsNew(instance: Instance): boolean {
+    if (instance.cancellation === 'requested') return false;
+    for (const [key, { step }] of awaitedBy(instance)) {
+      if (step.action.tag !== 'call' || step.action.val.command !== CONTINUE) continue;
+      const [name, ...args] = step.action.val.args;
+      if (name !== instance.name || args[0] !== instance.args[0]) {
+        throw new Error('a workflow can continue as new only as itself, with the same id');
+      }
+      if (instance.cancellation === 'raised') {
+        this.record(instance, key, cancelled());
+        return true;
+      }
+      for (const logged of instance.steps.values()) logged.isAwaited = false;
+      const startedAt = this.backend.now();
+      Object.assign(instance, { args, startedAt, steps: new Map(), results: [] });
+      instance.earlierRuns++;
+      return true;
+    }
+    return false;
+  }
+
   /** Finishes the steps of a cancellation, a patch or an event. Returns whether there were any. */
   private finishReady(instance: Instance): boolean {
     const awaited = awaitedBy(instance);
@@ -214,8 +240,7 @@ export class Workflows {
     );
     if (instance.cancellation === 'requested' && cancellable.length > 0) {
       instance.cancellation = 'raised';
-      const cancelled = failure('CANCELLED', 'the workflow was cancelled');
-      for (const [key] of cancellable) this.record(instance, key, cancelled);
+      for (const [key] of cancellable) this.record(instance, key, cancelled());
       return true;
     }
     return awaited.some(([key, { step }]) => {
