@@ -64,6 +64,7 @@ fn conforms(file: &Path) {
     app.live_queries();
     app.orders();
     app.races();
+    app.loops();
     app.requests();
     app.signatures();
 }
@@ -313,6 +314,30 @@ impl App {
             .must(&["service", "set", "parity", "--set", "fixed=yes"]);
         self.run("WORKFLOW.RETRY bug");
         assert_eq!(self.ending("bug"), "completed crash: go");
+    }
+
+    fn loops(&self) {
+        self.run("TALLY votes 0");
+        for vote in (0..=20).rev() {
+            assert_eq!(
+                self.run(&format!("WORKFLOW.SIGNAL votes vote {vote}"))
+                    .int(),
+                1
+            );
+        }
+        assert_eq!(self.ending("votes"), "completed 210: vote");
+
+        self.run(&format!("JOT note:agent {}", "x".repeat(8000)));
+        self.run("AGENT agent 300");
+        self.run("WORKFLOW.SIGNAL agent go now");
+        let result = eventually("the agent", || {
+            let status = self.run("WORKFLOW.STATUS agent");
+            status
+                .at("result")
+                .filter(|one| **one != Reply::Nil)
+                .map(Reply::text)
+        });
+        assert_eq!(result, "2400000");
     }
 
     /// A named request reports its answer or its final failure, unless it is cancelled.

@@ -24,6 +24,64 @@ fn await_part(node: &Node, id: &str, pointer: &str, wanted: &str) -> Value {
     })
 }
 
+fn await_stuck_report(node: &Node) {
+    eventually("a health problem", || {
+        let problems = node.json("/v1/status")["problems"].to_string();
+        problems.contains("workflows_stuck").then_some(())
+    });
+}
+
+#[test]
+fn terminating_a_workflow_withdraws_its_attempts() {
+    let cluster = parity();
+    let node = cluster.node(1);
+    retry(node, "ADJUST stock:tea 5");
+    host(node, "effects pause parity");
+    for id in ["forced", "cancelled", "other"] {
+        retry(node, &format!("ORDER {{shop}}{id} tea http://localhost"));
+    }
+    host(node, "workflow cancel parity {shop}cancelled");
+    for words in ["{shop}cancelled", "{shop}forced --force"] {
+        let shown = host(node, &format!("workflow terminate parity {words}"));
+        assert_has(&shown, "was terminated");
+        assert_has(&shown, "abandoned");
+    }
+    host(node, "effects resume parity");
+    await_part(node, "%7Bshop%7Dother", "/steps/0/state", "completed");
+    assert_eq!(retry(node, "ADJUST stock:tea 0").int(), 4);
+}
+
+#[test]
+fn a_rollback_that_strands_a_workflow_needs_force_and_is_then_reported() {
+    let cluster = cluster_of(2, "parity-old", &in_memory());
+    let (node, new) = (cluster.node(1), guest("parity-rust"));
+    let upgrade = || {
+        let flags = "--service parity --all-at-once --soak 0s --wait --expect-divergence=EVOLVE";
+        host(node, &format!("guest upgrade {} {flags}", arg(&new)));
+    };
+    // This log is too large for a listing, and its code stays running between the steps.
+    node.client()
+        .call(&["JOT", "note:long", &"x".repeat(250_000)]);
+    retry(node, "AGENT long 20");
+    upgrade();
+    retry(node, "EVOLVE e");
+    await_part(node, "e", "/steps/2/name", "go");
+    await_part(node, "long", "/steps/20/name", "go");
+
+    node.refuses(&["guest", "rollback"], &["EVOLVE \"e\"", "--force"]);
+    host(node, "guest rollback --force");
+    await_stuck_report(node);
+    for id in ["e", "long"] {
+        assert_eq!(
+            retry(node, &format!("WORKFLOW.SIGNAL {id} go now")).int(),
+            1
+        );
+    }
+    await_part(node, "long", "/result", "5000000");
+    upgrade();
+    await_part(node, "e", "/result", "now true");
+}
+
 #[test]
 fn an_operator_sees_the_steps_and_signals_or_cancels() {
     let (cluster, provider) = (parity(), Endpoint::start(|_, _| 200));
@@ -72,12 +130,7 @@ fn a_bug_leaves_a_workflow_stuck_until_it_is_fixed() {
     retry(node, "FRAGILE f");
     assert_eq!(retry(node, "WORKFLOW.SIGNAL f go crash").int(), 1);
     await_part(node, "f", "/state", "stuck");
-    eventually("a health problem", || {
-        node.json("/v1/status")["problems"]
-            .to_string()
-            .contains("workflows_stuck")
-            .then_some(())
-    });
+    await_stuck_report(node);
     retry(node, "FRAGILE hopeless");
     node.refuses(
         &["workflow", "terminate", "parity", "hopeless"],

@@ -54,7 +54,7 @@ pub struct Workflow {
     pub name: String,
     /// `running`, `stuck`, `completed`, `failed` or `cancelled`.
     pub state: String,
-    /// When it was started.
+    /// When it was started, or last continued as new.
     pub started_at_ms: u64,
     /// When it finished; null if it has not.
     pub finished_at_ms: Option<u64>,
@@ -118,4 +118,14 @@ pub struct WorkflowEvent {
     /// Its payload: JSON as text, or the bare text of a string.
     #[serde(default)]
     pub payload: String,
+}
+
+/// The query of a request that is refused by default, because it leaves a workflow's work undone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ForceQuery {
+    /// Go ahead even if a running workflow can then neither continue nor compensate.
+    pub force: bool,
 }

@@ -2,6 +2,7 @@
 //! public enum would break the released API.
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
+use vnode_api::rollout::RolloutAction;
 
 use super::history::{entity, feed, replay, restore};
 use super::output::Session;
@@ -32,6 +33,31 @@ pub(super) enum AddedCommand {
     Changes(feed::Changes),
     #[command(skip)]
     Nested(Nested),
+    #[command(skip)]
+    ForcedRollback(ForcedRollback),
+}
+
+/// `host guest rollback --force`. The released variant of that command cannot gain a field.
+#[derive(Debug)]
+pub(super) struct ForcedRollback {
+    service: Option<String>,
+    restore: bool,
+}
+
+impl ForcedRollback {
+    pub(super) fn flag() -> clap::Arg {
+        clap::arg!(--force "Roll back even if the old version cannot continue running workflows")
+    }
+
+    fn of(matches: &ArgMatches) -> Option<ForcedRollback> {
+        let matches = matches
+            .subcommand_matches("guest")?
+            .subcommand_matches("rollback")?;
+        matches.get_flag("force").then(|| ForcedRollback {
+            service: matches.get_one("service").cloned(),
+            restore: matches.get_flag("restore"),
+        })
+    }
 }
 
 /// The subcommands that are added to `host service` and `host guest`.
@@ -67,6 +93,9 @@ impl AddedCommand {
         {
             return Nested::from_arg_matches(inner).map(|one| Some(AddedCommand::Nested(one)));
         }
+        if let Some(rollback) = ForcedRollback::of(matches) {
+            return Ok(Some(AddedCommand::ForcedRollback(rollback)));
+        }
         let is_added = (matches.subcommand_name()).is_some_and(AddedCommand::has_subcommand);
         let command = is_added.then(|| AddedCommand::from_arg_matches(matches));
         command.transpose()
@@ -81,6 +110,18 @@ impl AddedCommand {
             AddedCommand::Client(command) => generate::run(session, command),
             AddedCommand::Entity(command) => entity::run(session, command),
             AddedCommand::Changes(options) => feed::run(session, options),
+            AddedCommand::ForcedRollback(ForcedRollback { service, restore }) => {
+                let options = super::rollout::ActionOptions {
+                    restore: *restore,
+                    force: true,
+                };
+                super::rollout::act(
+                    session,
+                    RolloutAction::Rollback,
+                    service.as_deref(),
+                    options,
+                )
+            }
             AddedCommand::Nested(Nested::Restore(options)) => restore::run(session, options),
             AddedCommand::Nested(Nested::Replay(options)) => replay::run(session, options),
         }

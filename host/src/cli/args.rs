@@ -423,6 +423,7 @@ pub enum Guest {
     /// Discard the old version after a completed rollout; rollback is then impossible
     Finalize(OfService),
     /// Return all partitions to the old version, and list the keys that the new one wrote
+    #[command(arg = super::added::ForcedRollback::flag())]
     Rollback {
         /// Selects the service to roll back.
         #[command(flatten)]

@@ -256,7 +256,7 @@ fn guest_command(
     web: &web::WebOptions,
 ) -> anyhow::Result<Exit> {
     let act = |session: &mut Session<'_>, action, of: &args::OfService| {
-        rollout::act(session, action, of.service.as_deref(), false)
+        rollout::act(session, action, of.service.as_deref(), Default::default())
     };
     match command {
         args::Guest::Show => services::show(session),
@@ -270,7 +270,10 @@ fn guest_command(
             session,
             RolloutAction::Rollback,
             of.service.as_deref(),
-            *restore,
+            rollout::ActionOptions {
+                restore: *restore,
+                force: false,
+            },
         ),
     }
 }

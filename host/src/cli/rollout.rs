@@ -79,14 +79,21 @@ pub(super) fn upgrade(
     follow(session, &client, &rollout)
 }
 
+/// The switches of `host guest rollback`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ActionOptions {
+    pub(super) restore: bool,
+    pub(super) force: bool,
+}
+
 /// Runs `host guest pause`, `advance`, `finalize` or `rollback`.
 pub(super) fn act(
     session: &mut Session<'_>,
     action: RolloutAction,
     service: Option<&str>,
-    restore: bool,
+    ActionOptions { restore, force }: ActionOptions,
 ) -> anyhow::Result<Exit> {
-    let client = match restore {
+    let client = match action == RolloutAction::Rollback {
         true => long_timeout_client(session)?,
         false => session.client()?,
     };
@@ -94,7 +101,12 @@ pub(super) fn act(
         Some(service) => service.to_owned(),
         None => service_with_open_rollout(&client, restore)?,
     };
-    let query = if restore { "?restore=true" } else { "" };
+    let query = match (restore, force) {
+        (false, false) => "",
+        (true, false) => "?restore=true",
+        (false, true) => "?force=true",
+        (true, true) => "?restore=true&force=true",
+    };
     let path = format!("/v1/services/{service}/rollouts/current/{action}{query}");
     let body = client.post(&path, &json!({}))?;
     let rollout: Rollout = client.view(&body)?;

@@ -53,8 +53,14 @@ pub(super) enum Command {
     Cancel(Named),
     /// Continue a workflow that is stuck, backs off, or has failed with its last step
     Retry(Named),
-    /// End a stuck workflow without running its code, so that nothing is compensated
-    Terminate(Named),
+    /// End a workflow without running its code, so that nothing is compensated
+    Terminate {
+        #[command(flatten)]
+        workflow: Named,
+        /// End it even if it is neither stuck nor cancelled
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -101,7 +107,10 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             client.post(&workflow.path("/signal"), &WorkflowEvent { event, payload })?
         }
         Command::Cancel(workflow) => client.post(&workflow.path("/cancel"), &json!({}))?,
-        Command::Terminate(workflow) => client.post(&workflow.path("/terminate"), &json!({}))?,
+        Command::Terminate { workflow, force } => client.post(
+            &workflow.path(&format!("/terminate?force={force}")),
+            &json!({}),
+        )?,
         Command::Retry(workflow) => client.post(&workflow.path("/retry"), &json!({}))?,
     };
     match command {

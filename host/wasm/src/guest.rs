@@ -159,6 +159,8 @@ pub struct Guest {
     migration: Option<Migration>,
     declared: Declared,
     app: Arc<App>,
+    /// The long workflows whose code is still running in this version, with this configuration.
+    pub(crate) suspended: Arc<crate::workflow::Suspensions>,
     digest: String,
     bytes: usize,
     imports: Vec<String>,
@@ -229,6 +231,7 @@ impl Guest {
             origin: None,
             declared,
             app: Arc::new(app),
+            suspended: Arc::default(),
             limits: Arc::clone(if is_large {
                 engine.large_limits()
             } else {
@@ -269,6 +272,7 @@ impl Guest {
             limits: Arc::new(limits),
             config: Arc::new(settings.config.clone()),
             endpoints: Arc::new(settings.endpoints.clone()),
+            suspended: Arc::default(),
             ..Guest::clone(origin)
         };
         if guest.descriptor.name != name {

@@ -1,16 +1,19 @@
 //! Connects the workflow engine to a guest; see wit/workflows.wit.
 //!
 //! This file reads a guest's declarations, `code` runs its workflows in an instance of their own,
-//! and `commands` serves the commands that the host adds to it.
+//! `suspensions` keeps the instances of long ones, and `commands` serves the commands that the host
+//! adds to it.
 
 mod code;
 mod commands;
+mod suspensions;
 
 use vnode_protocol::app::{Manifest, Policy};
 use vnode_protocol::descriptor::{CommandKind, Descriptor};
 use vnode_workflow::commands::{Command, spec};
 
 pub use self::code::Workflows;
+pub(crate) use self::suspensions::Suspensions;
 use crate::optional_exports::workflow_types as wit;
 
 /// Adds a guest's workflows, and the commands that they share, to its descriptor and manifest.

@@ -3,10 +3,21 @@
 use bincode::{Decode, Encode};
 use vnode_replica::tasks::{HttpRequest, Invocation};
 
-use crate::Kind;
+use crate::{Head, Kind};
+
+/// The command of the call with which a workflow continues as new.
+const CONTINUE: &str = "WORKFLOW.CONTINUE";
 
 /// The code of one workflow, which is started again for each replay.
 pub trait Code {
+    /// Selects the run that the next [`start`](Self::start) begins.
+    fn prepare(&mut self, _head: &Head) {}
+
+    /// Whether the code has run for so long that a later command must go on with it.
+    fn is_out_of_time(&self) -> bool {
+        false
+    }
+
     /// Runs the code up to its first steps.
     fn start(&mut self, moment: Moment) -> Result<Progress, Fault>;
 
@@ -114,7 +125,37 @@ pub struct Retry {
     pub max_delay_ms: u64,
 }
 
+impl Call {
+    /// Whether it continues its workflow as new, instead of running a command.
+    pub fn is_continuation(&self) -> bool {
+        self.run.command == CONTINUE
+    }
+}
+
 impl Action {
+    /// The call, if it continues its workflow as new.
+    pub(crate) fn continuation(&self) -> Option<&Call> {
+        match self {
+            Action::Call(call) if call.is_continuation() => Some(call),
+            _ => None,
+        }
+    }
+
+    /// About how much the task of an attempt stores.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Action::Call(call) => call.run.args.iter().map(Vec::len).sum(),
+            Action::Http(request) => {
+                let headers = request
+                    .headers
+                    .iter()
+                    .map(|(name, value)| name.len() + value.len());
+                request.url.len() + headers.sum::<usize>() + request.body.len()
+            }
+            Action::Sleep(_) | Action::Event(_) | Action::Patch => 0,
+        }
+    }
+
     /// The parts of the action that must not change once it is logged. Its arguments and its URL
     /// may, so that new code can add a field, and an operator can move an endpoint.
     pub(crate) fn identity(&self) -> (Kind, String) {

@@ -13,7 +13,7 @@ pub enum Command {
     Cancel,
     /// See [`Log::retry`](crate::Log::retry).
     Retry,
-    /// Ends a stuck workflow.
+    /// Ends a workflow without running its code.
     Terminate,
     /// Replies with the state and the result.
     Status,
@@ -21,7 +21,8 @@ pub enum Command {
     Show,
     /// Replies with the encoded [`Head`](crate::Head) of each workflow.
     List,
-    /// Replies with the encoded log of each workflow that has not finished.
+    /// Replies with the encoded log of each workflow that has not finished. A large log comes
+    /// without its entries.
     Unfinished,
     /// Records the end of an attempt; see [`tasks`](crate::tasks).
     Step,
@@ -73,7 +74,7 @@ impl Command {
             Command::Signal => ("WORKFLOW.SIGNAL", Write, 4, "id event payload", "Send an event to a workflow"),
             Command::Cancel => ("WORKFLOW.CANCEL", Write, 2, "id", "Cancel a workflow"),
             Command::Retry => ("WORKFLOW.RETRY", Write, 2, "id", "Continue a stuck or failed workflow"),
-            Command::Terminate => ("WORKFLOW.TERMINATE", Write, 2, "id", "End a stuck workflow"),
+            Command::Terminate => ("WORKFLOW.TERMINATE", Write, -2, "id [force]", "End a workflow at once"),
             Command::Status => ("WORKFLOW.STATUS", Read, 2, "id", "The state and result of a workflow"),
             Command::Show => ("WORKFLOW.SHOW", Read, 2, "id", "The log of a workflow"),
             Command::List => ("WORKFLOW.LIST", Coverage, 1, "", "All workflows"),

@@ -3,31 +3,25 @@
 //! A workflow is a [`Log`] in the rows of its id's tag. Each of the [`commands`] changes the log,
 //! and then calls [`advance()`], which
 //!
-//! 1. replays the guest's [`Code`] against the log (`replay`),
-//! 2. hands it the results of the steps that can finish now, and
+//! 1. replays the guest's [`Code`] against the log, unless it is still running (`replay`),
+//! 2. hands it the results of the steps that can finish now (`turn`), and
 //! 3. returns the attempts to begin, which become [`tasks`] in the same commit.
 
-mod advance;
 mod code;
 pub mod commands;
+mod execution;
+mod limits;
 mod log;
 mod replay;
 pub mod tasks;
 #[cfg(test)]
 mod tests;
+mod turn;
 
-pub use self::advance::advance;
 pub use self::code::{Action, Call, Code, Fault, Moment, Progress, Retry, Step};
+pub use self::execution::{Attempts, Execution, Snapshot, advance};
 pub use self::log::{Entry, Event, Head, Kind, Log, Phase, Refusal, State};
 pub use self::replay::check;
-
-/// The limits of one workflow: its steps, its unread events, and the bytes of its arguments,
-/// results and events together.
-const STEPS_MAX: usize = 1000;
-const EVENTS_MAX: usize = 256;
-const LOG_BYTES_MAX: usize = 2 << 20;
-/// The limit on the name of a step or an event.
-const NAME_BYTES_MAX: usize = 128;
 
 /// Why a step may not call a sensitive command.
 pub const SENSITIVE: &str =

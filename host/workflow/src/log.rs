@@ -1,10 +1,26 @@
 //! What is stored of a workflow, and the changes that commands make to it before it advances. The
 //! order of fields and variants is part of the stored format.
 
+mod course;
+
 use bincode::{Decode, Encode};
 use vnode_replica::tasks::digest;
 
-use crate::{EVENTS_MAX, LOG_BYTES_MAX, NAME_BYTES_MAX, error, error_text};
+pub(crate) use self::course::Cancellation;
+use self::course::Course;
+use crate::limits::{
+    EVENT_BYTES_MAX, EVENTS_MAX, NAME_BYTES_MAX, STORED_BYTES_MAX, UNSTORED, Usage, admits_event,
+};
+use crate::{error, error_text};
+
+/// The bounds on the delay before a stuck workflow is tried again, which grows as it stays stuck.
+const STUCK_MIN_MS: u64 = 1_000;
+const STUCK_MAX_MS: u64 = 600_000;
+
+/// The result of a cancelled step.
+pub(crate) const CANCELLED: &[u8] = b"-CANCELLED the workflow was cancelled\r\n";
+/// The `last_error` of a request that a cancellation has waited for since the entry's `begun_ms`.
+const IN_GRACE: &str = "the cancellation waits for this request";
 
 /// One workflow. The head and each entry are a row, so that a step rewrites little.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -26,7 +42,7 @@ pub struct Head {
     pub caller: Option<String>,
     /// The secret seed of its random numbers.
     pub seed: [u8; 32],
-    /// When it was started.
+    /// When it was started, or last continued as new.
     pub started_ms: u64,
     /// How long it is kept once it has finished.
     pub retention_ms: u64,
@@ -40,7 +56,7 @@ pub struct Head {
     pub(crate) delivered: Vec<usize>,
     /// The events that it has not taken, oldest first.
     pub events: Vec<Event>,
-    pub(crate) cancellation: Cancellation,
+    pub(crate) course: Course,
 }
 
 /// Whether a workflow runs.
@@ -73,14 +89,6 @@ pub struct Event {
     pub name: String,
     /// Its payload.
     pub payload: Vec<u8>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum Cancellation {
-    None,
-    Requested,
-    /// The code has been told.
-    Raised,
 }
 
 /// One step.
@@ -151,15 +159,18 @@ pub enum Refusal {
     EventName,
     /// The workflow has no room for an event.
     #[error(
-        "the workflow already has {EVENTS_MAX} events that it has not taken, or a log of \
-         {LOG_BYTES_MAX} bytes"
+        "the workflow has no room for this event; it keeps at most {EVENTS_MAX} unread events, of \
+         {EVENT_BYTES_MAX} bytes in all"
     )]
     Full,
     /// Running a step again could repeat or contradict a later one.
     #[error("the workflow has finished, and not because its last step has failed")]
     Final,
     /// Its code can still compensate.
-    #[error("only a stuck workflow can be terminated; cancel it instead")]
+    #[error(
+        "only a stuck or cancelled workflow can be terminated without --force; cancel it first, so \
+         that it can compensate"
+    )]
     NotStuck,
 }
 
@@ -185,9 +196,14 @@ impl Head {
         matches!(self.state, State::Finished { .. })
     }
 
+    /// Whether its code cannot continue it.
+    pub fn is_stuck(&self) -> bool {
+        matches!(self.state, State::Stuck { .. })
+    }
+
     /// Whether it has been cancelled, whatever its code has made of that.
     pub fn is_cancelled(&self) -> bool {
-        self.cancellation != Cancellation::None
+        self.course.cancellation != Cancellation::None
     }
 
     /// The state as users see it.
@@ -236,9 +252,34 @@ impl Entry {
         }
     }
 
+    /// Notes when a cancellation began to wait for the attempt in flight.
+    pub(crate) fn begin_grace(&mut self, now_ms: u64) {
+        if !self.is_in_grace() {
+            (self.last_error, self.begun_ms) = (Some(IN_GRACE.into()), now_ms);
+        }
+    }
+
+    pub(crate) fn is_in_grace(&self) -> bool {
+        self.phase == Phase::InFlight && self.last_error.as_deref() == Some(IN_GRACE)
+    }
+
+    pub(crate) fn end_grace(&mut self) {
+        self.last_error.take_if(|error| error == IN_GRACE);
+    }
+
     /// Identifies the step within its workflow, whatever steps new code adds.
     pub(crate) fn digest(&self) -> u64 {
         digest(&self.occurrence.to_le_bytes(), self.name.as_bytes())
+    }
+}
+
+impl Phase {
+    /// The step fails with this error, whatever attempts it has left.
+    pub(crate) fn failed(error: Vec<u8>) -> Phase {
+        Phase::Attempted {
+            result: error,
+            retry_after_ms: None,
+        }
     }
 }
 
@@ -274,7 +315,7 @@ impl Log {
             steps: 0,
             delivered: Vec::new(),
             events: Vec::new(),
-            cancellation: Cancellation::None,
+            course: Course::default(),
         };
         let entries = Vec::new();
         Log { head, entries }
@@ -288,7 +329,7 @@ impl Log {
         if self.head.is_finished() {
             return Ok(false);
         }
-        if self.head.events.len() >= EVENTS_MAX || !self.has_room(payload) {
+        if !admits_event(self, &name, payload) {
             return Err(Refusal::Full);
         }
         let payload = payload.to_vec();
@@ -299,22 +340,68 @@ impl Log {
     /// Requests cancellation. Returns false if the workflow has finished.
     pub fn cancel(&mut self) -> bool {
         if !self.head.is_finished() && !self.head.is_cancelled() {
-            self.head.cancellation = Cancellation::Requested;
+            self.head.course.cancellation = Cancellation::Requested;
         }
         !self.head.is_finished()
     }
 
-    /// Ends a stuck workflow without running its code. Returns false if it has finished.
-    pub fn terminate(&mut self, now_ms: u64) -> Result<bool, Refusal> {
-        match self.head.state {
-            State::Stuck { .. } => {
-                let result = error("CANCELLED", "the workflow was terminated");
-                self.finish(result, now_ms);
-                Ok(true)
+    /// Fails the steps at these positions with `CANCELLED`.
+    pub(crate) fn raise_cancellation(&mut self, positions: impl IntoIterator<Item = usize>) {
+        self.head.course.cancellation = Cancellation::Raised;
+        for at in positions {
+            if let Some(entry) = self.entries.get_mut(at) {
+                entry.phase = Phase::failed(CANCELLED.into());
             }
-            State::Finished { .. } => Ok(false),
-            State::New | State::Running => Err(Refusal::NotStuck),
         }
+    }
+
+    /// Ends a stuck or cancelled workflow without running its code. Returns false if it has
+    /// finished.
+    pub fn terminate(&mut self, now_ms: u64) -> Result<bool, Refusal> {
+        if self.head.is_finished() {
+            return Ok(false);
+        }
+        if !self.head.is_stuck() && !self.head.is_cancelled() {
+            return Err(Refusal::NotStuck);
+        }
+        self.finish(error("CANCELLED", "the workflow was terminated"), now_ms);
+        Ok(true)
+    }
+
+    /// Abandons the steps of a terminated workflow. Returns the positions of those that have tasks.
+    #[doc(hidden)]
+    pub fn abandon_steps(&mut self) -> Vec<usize> {
+        let mut withdrawn = Vec::new();
+        for (at, entry) in self.entries.iter_mut().enumerate() {
+            withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
+            if entry.result().is_none() {
+                entry.end_grace();
+                entry.phase = Phase::Abandoned;
+            }
+        }
+        withdrawn
+    }
+
+    /// Begins the next run, which keeps the id, the caller and the unread events.
+    pub(crate) fn continue_as_new(&mut self, args: Vec<Vec<u8>>, now_ms: u64) {
+        let head = &mut self.head;
+        (head.args, head.started_ms, head.state) = (args, now_ms, State::New);
+        (self.entries, head.delivered, head.steps) = (Vec::new(), Vec::new(), 0);
+        head.course.run += 1;
+        // Each run draws other random numbers.
+        if let Some(counter) = head.seed.first_chunk_mut() {
+            *counter = u64::from_le_bytes(*counter).wrapping_add(1).to_le_bytes();
+        }
+    }
+
+    pub(crate) fn set_stuck(&mut self, why: &str, now_ms: u64) {
+        let since_ms = match self.head.state {
+            State::Stuck { since_ms, .. } => since_ms,
+            _ => now_ms,
+        };
+        let (why, delay_ms) = (format!("{why:.1024}"), now_ms.saturating_sub(since_ms));
+        self.head.state = State::Stuck { why, since_ms };
+        self.head.wake_ms = Some(now_ms + delay_ms.clamp(STUCK_MIN_MS, STUCK_MAX_MS));
     }
 
     pub(crate) fn finish(&mut self, result: Vec<u8>, at_ms: u64) {
@@ -361,33 +448,22 @@ impl Log {
 
     /// Records how an attempt has ended, unless it is not the one that the step waits for.
     pub fn end_attempt(&mut self, (at, attempt): (usize, u32), result: &[u8], retry_after_ms: u64) {
-        let phase = match self.has_room(result) || result.starts_with(b"-") {
+        let phase = match Usage::of(self).fits(result) || result.starts_with(b"-") {
             true => Phase::Attempted {
                 result: result.to_vec(),
                 retry_after_ms: Some(retry_after_ms),
             },
-            false => Phase::Attempted {
-                result: format!("{UNSTORED}, but the log is limited to {LOG_BYTES_MAX} bytes\r\n")
-                    .into_bytes(),
-                retry_after_ms: None,
-            },
+            false => Phase::failed(
+                format!("{UNSTORED}, but the log is limited to {STORED_BYTES_MAX} bytes\r\n")
+                    .into(),
+            ),
         };
         let entry = self.entries.get_mut(at);
         if let Some(entry) =
             entry.filter(|one| one.phase == Phase::InFlight && one.attempts == attempt)
         {
+            entry.end_grace();
             entry.phase = phase;
         }
     }
-
-    fn has_room(&self, more: &[u8]) -> bool {
-        let args = self.head.args.iter().map(Vec::as_slice);
-        let events = self.head.events.iter().map(|event| &*event.payload);
-        let results = self.entries.iter().filter_map(Entry::result);
-        let all = args.chain(events).chain(results).chain([more]);
-        all.map(<[u8]>::len).sum::<usize>() <= LOG_BYTES_MAX
-    }
 }
-
-/// The start of the error that replaces a result for which the log has no room.
-const UNSTORED: &str = "-TOOBIG the step has taken effect";

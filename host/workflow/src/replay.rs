@@ -1,21 +1,37 @@
 //! Runs a workflow's code up to the end of its log, and matches its steps with the entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::{
-    Action, Code, Entry, Fault, Kind, Log, Moment, NAME_BYTES_MAX, Phase, Progress, STEPS_MAX,
-    State, Step,
-};
+use crate::limits::{BEGUN_MAX, NAME_BYTES_MAX};
+use crate::{Action, Call, Code, Entry, Fault, Kind, Log, Moment, Phase, Progress, State, Step};
 
-/// Checks that `code` can continue a workflow.
+/// Checks that `code` can continue a workflow, however long its replay takes.
 pub fn check(mut log: Log, code: &mut impl Code) -> Result<(), Fault> {
-    Replay::of(&mut log, code).map(drop)
+    let (log, cursor) = (&mut log, &mut Cursor::default());
+    let mut replay = Replay { log, cursor, code };
+    while !replay.cursor.has_caught_up {
+        replay.catch_up()?;
+    }
+    Ok(())
 }
 
 /// A workflow whose code is running.
 pub(crate) struct Replay<'a, C> {
     pub(crate) log: &'a mut Log,
+    pub(crate) cursor: &'a mut Cursor,
     pub(crate) code: &'a mut C,
+}
+
+/// The place in the log that the code has reached.
+#[derive(Default)]
+pub(crate) struct Cursor {
+    pub(crate) is_started: bool,
+    /// Whether the code has had every result that it had before.
+    pub(crate) has_caught_up: bool,
+    /// Whether it has stopped for lack of time.
+    pub(crate) is_paused: bool,
+    /// How many of the head's `delivered` it has had.
+    delivered: usize,
     /// The steps that the code waits for, by number.
     pub(crate) awaited: BTreeMap<u32, Awaited>,
     /// What the code has returned.
@@ -38,43 +54,47 @@ pub(crate) struct Awaited {
 }
 
 impl<'a, C: Code> Replay<'a, C> {
-    /// Starts the code, and hands it each result that it has had before.
-    pub(crate) fn of(log: &'a mut Log, code: &'a mut C) -> Result<Self, Fault> {
-        let progress = code.start(Moment {
-            now_ms: log.head.started_ms,
+    /// Hands the code each result that it has had before, or as many as it has time for.
+    pub(crate) fn catch_up(&mut self) -> Result<(), Fault> {
+        if !self.cursor.is_started {
+            self.start()?;
+        }
+        while let Some(&at) = self.log.head.delivered.get(self.cursor.delivered) {
+            self.redeliver(at)?;
+            if self.code.is_out_of_time() {
+                return Ok(());
+            }
+        }
+        while let Some(at) = self.first_unreached() {
+            self.skip_patch(at)?;
+        }
+        self.cursor.has_caught_up = true;
+        Ok(())
+    }
+
+    fn start(&mut self) -> Result<(), Fault> {
+        let Log { head, entries } = &*self.log;
+        self.code.prepare(head);
+        let progress = self.code.start(Moment {
+            now_ms: head.started_ms,
             stream: 0,
-            is_replay: log.head.state != State::New,
+            is_replay: head.state != State::New,
         })?;
         let named = |(at, entry): (usize, &Entry)| ((entry.name.clone(), entry.occurrence), at);
-        let mut replay = Replay {
-            unreached: log.entries.iter().enumerate().map(named).collect(),
-            log,
-            code,
-            awaited: BTreeMap::new(),
-            result: None,
-            next: 0,
-            occurrences: BTreeMap::new(),
-            numbers: BTreeMap::new(),
-        };
-        replay.absorb(progress)?;
-        for at in std::mem::take(&mut replay.log.head.delivered) {
-            replay.redeliver(at)?;
-        }
-        while let Some(at) = replay.first_unreached() {
-            replay.skip_patch(at)?;
-        }
-        Ok(replay)
+        self.cursor.unreached = entries.iter().enumerate().map(named).collect();
+        self.cursor.is_started = true;
+        self.absorb(progress)
     }
 
     fn redeliver(&mut self, at: usize) -> Result<(), Fault> {
         loop {
-            match self.numbers.get(&at) {
-                Some(number) if self.awaited.contains_key(number) => {
+            match self.cursor.numbers.get(&at) {
+                Some(number) if self.cursor.awaited.contains_key(number) => {
                     return self.deliver(*number, true);
                 }
                 // New code may drop a patch once no running workflow predates it.
                 _ if self.is_patch(at) => {
-                    self.log.head.delivered.push(at);
+                    self.cursor.delivered += 1;
                     return Ok(());
                 }
                 _ => self.skip_patch(at)?,
@@ -87,19 +107,23 @@ impl<'a, C: Code> Replay<'a, C> {
     }
 
     fn first_unreached(&self) -> Option<usize> {
-        let positions = self.unreached.values().copied();
+        let positions = self.cursor.unreached.values().copied();
         positions.filter(|at| !self.is_patch(*at)).min()
     }
 
     /// The code does not wait for the entry `missed`. That is right only if it waits for a new
     /// patch, which this workflow then predates.
     fn skip_patch(&mut self, missed: usize) -> Result<(), Fault> {
-        let mut new = self.awaited.iter().filter(|(_, one)| one.at.is_none());
+        let mut new = self
+            .cursor
+            .awaited
+            .iter()
+            .filter(|(_, one)| one.at.is_none());
         let Some((&number, _)) = new
             .clone()
             .find(|(_, one)| one.step.action == Action::Patch)
         else {
-            let why = match (&self.result, new.next()) {
+            let why = match (&self.cursor.result, new.next()) {
                 (Some(_), _) => "the code finishes without it".into(),
                 (_, Some((_, one))) => format!("the code begins {:?} instead", one.step.name),
                 _ => "the code does not wait for it".into(),
@@ -120,7 +144,7 @@ impl<'a, C: Code> Replay<'a, C> {
     /// The entry of an awaited step, which is added to the log if it is new.
     pub(crate) fn entry(&mut self, number: u32, now_ms: u64) -> Result<&mut Entry, Fault> {
         let missing = || Fault::Crashed("its log is damaged".into());
-        let (awaited, entries) = (self.awaited.get_mut(&number), &mut self.log.entries);
+        let (awaited, entries) = (self.cursor.awaited.get_mut(&number), &mut self.log.entries);
         let awaited = awaited.ok_or_else(missing)?;
         if awaited.at.is_none() {
             let (kind, target) = awaited.step.action.identity();
@@ -151,7 +175,11 @@ impl<'a, C: Code> Replay<'a, C> {
 
     /// Hands the code the logged result of a step.
     pub(crate) fn deliver(&mut self, number: u32, is_replay: bool) -> Result<(), Fault> {
-        let at = self.awaited.remove(&number).and_then(|awaited| awaited.at);
+        let at = self
+            .cursor
+            .awaited
+            .remove(&number)
+            .and_then(|awaited| awaited.at);
         let entry = at.and_then(|at| self.log.entries.get(at));
         let Some((entry, Phase::Finished { result, at_ms })) = entry.map(|one| (one, &one.phase))
         else {
@@ -164,7 +192,11 @@ impl<'a, C: Code> Replay<'a, C> {
             is_replay,
         });
         let progress = self.code.resume(number, result, moment)?;
-        self.log.head.delivered.extend(at);
+        let (order, place) = (&mut self.log.head.delivered, self.cursor.delivered);
+        if let Some(at) = at.filter(|at| order.get(place) != Some(at)) {
+            order.insert(place, at);
+        }
+        self.cursor.delivered += 1;
         self.absorb(progress)
     }
 
@@ -172,15 +204,26 @@ impl<'a, C: Code> Replay<'a, C> {
         for step in progress.begun {
             self.begin(step)?;
         }
-        let abandoned = BTreeSet::from_iter(progress.abandoned);
-        self.result = progress.result;
-        (self.awaited).retain(|number, _| self.result.is_none() && !abandoned.contains(number));
-        match self.result.is_none() && self.awaited.is_empty() {
+        for number in progress.abandoned {
+            self.cursor.awaited.remove(&number);
+        }
+        self.cursor.result = progress.result;
+        if self.cursor.result.is_some() {
+            self.cursor.awaited.clear();
+        }
+        match self.cursor.result.is_none() && self.cursor.awaited.is_empty() {
             true => Err(Fault::Crashed(
                 "it awaits something that is not a step".into(),
             )),
             false => Ok(()),
         }
+    }
+
+    fn is_of_same_workflow(&self, continuation: &Call) -> bool {
+        let ([name, id, ..], None) = (&*continuation.run.args, &continuation.service) else {
+            return false;
+        };
+        name.eq_ignore_ascii_case(self.log.head.name.as_bytes()) && id == self.log.head.id()
     }
 
     fn begin(&mut self, step: Step) -> Result<(), Fault> {
@@ -190,14 +233,25 @@ impl<'a, C: Code> Replay<'a, C> {
                 format!("the names of steps and events must have 1 to {NAME_BYTES_MAX} bytes");
             return Err(Fault::Crashed(why));
         }
-        if self.next as usize >= STEPS_MAX {
+        if self.cursor.next >= BEGUN_MAX {
             return Err(Fault::Crashed(format!(
-                "it has more than {STEPS_MAX} steps; let a long loop start a new workflow instead"
+                "it begins more than {BEGUN_MAX} steps"
             )));
         }
-        let count = self.occurrences.entry(step.name.clone()).or_default();
+        if (step.action.continuation()).is_some_and(|call| !self.is_of_same_workflow(call)) {
+            let why = "it can continue as new only as the same workflow, with the same id";
+            return Err(Fault::Crashed(why.into()));
+        }
+        let count = self
+            .cursor
+            .occurrences
+            .entry(step.name.clone())
+            .or_default();
         let occurrence = std::mem::replace(count, *count + 1);
-        let at = self.unreached.remove(&(step.name.clone(), occurrence));
+        let at = self
+            .cursor
+            .unreached
+            .remove(&(step.name.clone(), occurrence));
         if let Some((at, entry)) = at.and_then(|at| Some((at, self.log.entries.get(at)?))) {
             if (entry.kind, &entry.target) != (kind, &target) {
                 let (was, is) = (entry.kind.name(), kind.name());
@@ -207,15 +261,15 @@ impl<'a, C: Code> Replay<'a, C> {
                 );
                 return Err(self.diverged(at, why));
             }
-            self.numbers.insert(at, self.next);
+            self.cursor.numbers.insert(at, self.cursor.next);
         }
         let awaited = Awaited {
             step,
             occurrence,
             at,
         };
-        self.awaited.insert(self.next, awaited);
-        self.next += 1;
+        self.cursor.awaited.insert(self.cursor.next, awaited);
+        self.cursor.next += 1;
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use vnode_replica::tasks::{self, Deferred, Invocation, digest};
 use vnode_ring::strong::{decode, encode};
 
 use crate::commands::Command;
-use crate::{Action, Call, Head, Log, State};
+use crate::{Action, Call, Head, Log};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
 
@@ -26,7 +26,10 @@ pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Op
         },
         Action::Http(request) => {
             // The key depends on nothing that differs when a restored cluster runs the step again.
-            let identity = encode(&(&head.name, &head.args, &entry.name, entry.occurrence));
+            let mut identity = encode(&(&head.name, &head.args, &entry.name, entry.occurrence));
+            if head.course.run > 0 {
+                identity.extend(encode(&head.course.run));
+            }
             let key = [b"one", b"two"].map(|half| format!("{:016x}", digest(half, &identity)));
             tasks::Action::Http {
                 request,
@@ -37,6 +40,11 @@ pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Op
     };
     // Each step has a queue of its own, so that joined steps run concurrently.
     Some(Deferred::Add(digest(head.id(), &text(at)), task))
+}
+
+/// Removes the task of the attempt at a position. If it is under way, its result is dropped.
+pub fn withdrawal(head: &Head, at: usize) -> Deferred {
+    tasks::named::cancellation_of_queue(digest(head.id(), &text(at)))
 }
 
 /// Whether a task belongs to a workflow. A guest without workflows may have commands with the same
@@ -55,7 +63,7 @@ pub fn timer(head: &Head) -> Deferred {
         return Deferred::Cancel(name);
     };
     let mut args = vec![head.id().to_vec()];
-    args.extend(matches!(head.state, State::Stuck { .. }).then(|| b"stuck".to_vec()));
+    args.extend(head.is_stuck().then(|| b"stuck".to_vec()));
     let command = Command::Wake.name().into();
     let timer = tasks::Action::Timer {
         name,

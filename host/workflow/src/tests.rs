@@ -1,18 +1,22 @@
 //! Runs scripted workflows. A script is a list of stages, each of which joins or races some steps.
 
+mod ways_out;
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use vnode_replica::tasks::{HttpRequest, Invocation};
 use vnode_ring::strong::encode;
 
+use crate::limits::*;
 use crate::*;
 
 const OK: &[u8] = b"+OK\r\n";
 const NO: &[u8] = b"-NO never\r\n";
 
 /// Each stage is `a&b` or `a|b`. A step is `KIND:name`, and may end with `!` for shielded, `*` for
-/// three attempts and `?` for a timeout of 50 ms. A step `p:name` guards the next stage.
+/// three attempts and `?` for a timeout of 50 ms. A step `p:name` guards the next stage, and `n:id`
+/// continues as new. The first error skips to the stages after `catch`, if there are any.
 #[derive(Default)]
 struct Script {
     stages: Vec<String>,
@@ -21,6 +25,9 @@ struct Script {
     awaited: BTreeSet<u32>,
     /// The results and moments so far.
     seen: Vec<(String, Option<(u64, u64)>)>,
+    /// The calls in this command, and how many use up its time.
+    calls: usize,
+    calls_max: Option<usize>,
 }
 
 fn script(text: &str) -> Script {
@@ -42,6 +49,13 @@ fn step(text: &str) -> Step {
             run: Invocation {
                 command: "DO".into(),
                 args: Vec::new(),
+            },
+        }),
+        "n" => Action::Call(Call {
+            service: None,
+            run: Invocation {
+                command: "WORKFLOW.CONTINUE".into(),
+                args: vec![b"W".into(), name.into()],
             },
         }),
         "h" => Action::Http(HttpRequest {
@@ -74,7 +88,7 @@ impl Script {
             ..Progress::default()
         };
         match self.stages.get(self.stage).map(String::as_str) {
-            None => {
+            None | Some("catch") => {
                 let last = self.seen.last().map_or("+", |(result, _)| result);
                 progress.result = Some(format!("{last}\r\n").into_bytes());
             }
@@ -90,17 +104,28 @@ impl Script {
 }
 
 impl Code for Script {
+    fn is_out_of_time(&self) -> bool {
+        self.calls_max.is_some_and(|most| self.calls >= most)
+    }
+
     fn start(&mut self, _: Moment) -> Result<Progress, Fault> {
-        *self = script(&self.stages.join(" "));
+        (self.stage, self.next, self.awaited, self.seen) = Default::default();
         self.begin_stage()
     }
 
     fn resume(&mut self, step: u32, result: &[u8], at: Option<Moment>) -> Result<Progress, Fault> {
         assert!(self.awaited.remove(&step));
-        let text = String::from_utf8_lossy(result).trim_end().to_owned();
+        self.calls += 1;
+        let text = String::from_utf8_lossy(&result[..result.len().min(200)])
+            .trim_end()
+            .to_owned();
         self.seen.push((text, at.map(|at| (at.now_ms, at.stream))));
         if !self.awaited.is_empty() && self.stages[self.stage].contains('&') {
             return Ok(Progress::default());
+        }
+        if result.starts_with(b"-") {
+            let mut later = self.stages[self.stage..].iter();
+            self.stage += later.position(|one| one == "catch").unwrap_or(0);
         }
         self.stage += if result == b"#f\r\n" { 2 } else { 1 };
         self.begin_stage()
@@ -345,7 +370,7 @@ fn only_a_last_step_that_failed_is_retried() {
     assert_eq!(run.log.retry(6), Err(Refusal::Final));
 
     let mut run = Run::start("c:a*");
-    run.end("a", &vec![b'+'; LOG_BYTES_MAX]);
+    run.end("a", &vec![b'+'; STORED_BYTES_MAX + 1]);
     assert_eq!((run.seen(), run.attempts.len()), (vec!["-TOOBIG"], 1));
     assert_eq!(run.log.retry(0), Err(Refusal::Final));
 }
@@ -360,34 +385,6 @@ fn a_finished_workflow_is_kept_until_its_last_attempt_has_ended() {
     run.end("slow", OK);
     let removal_ms = run.log.head.wake_ms.unwrap();
     assert!(removal_ms > retained_ms && run.log.is_expired(removal_ms));
-}
-
-#[test]
-fn only_a_stuck_workflow_can_be_terminated() {
-    let mut run = Run::start("s:5 trap");
-    assert_eq!(run.log.terminate(0), Err(Refusal::NotStuck));
-    run.at(5);
-    assert_eq!(
-        [run.log.terminate(6), run.log.terminate(7)],
-        [Ok(true), Ok(false)]
-    );
-    assert_eq!(run.log.head.state_name(), "cancelled");
-}
-
-#[test]
-fn steps_and_events_are_limited() {
-    let run = Run::start(&["s:0"; STEPS_MAX + 1].join(" "));
-    assert!(
-        run.log
-            .head
-            .error()
-            .unwrap()
-            .contains("more than 1000 steps")
-    );
-    let mut run = Run::start("s:9");
-    (0..EVENTS_MAX).for_each(|_| run.signal("a"));
-    assert_eq!(run.log.signal(b"a", b""), Err(Refusal::Full));
-    assert_eq!(run.log.signal(b"", b""), Err(Refusal::EventName));
 }
 
 #[test]

@@ -12,6 +12,8 @@ use crate::rows::RowStore;
 
 /// Marks the name in a [`Deferred::Cancel`] as that of a request.
 const MARKER: &[u8] = b"\xffrequest:";
+/// Marks the name in a [`Deferred::Cancel`] as the number of a queue.
+const QUEUE_MARKER: &[u8] = b"\xffqueue:";
 
 /// The queue of the requests to a URL that have no name.
 pub fn queue_of_url(url: &str) -> u64 {
@@ -28,18 +30,37 @@ pub fn cancellation(name: &[u8]) -> Deferred {
     Deferred::Cancel([MARKER, name].concat())
 }
 
-/// Adds the removal of the request to `changes`, if `name` is that of a [`cancellation`].
+/// Removes the messages and requests in one queue of the command's tag.
+#[doc(hidden)]
+pub fn cancellation_of_queue(queue: u64) -> Deferred {
+    Deferred::Cancel([QUEUE_MARKER, &queue.to_le_bytes()].concat())
+}
+
+/// Adds the removal of tasks to `changes`, if `name` is that of one of the cancellations above.
 pub(super) fn cancel(
     store: &mut RowStore,
     (hash, name): (u64, &[u8]),
     changes: &mut Changes,
 ) -> Result<(), ReplicaError> {
-    let Some(queue) = name.strip_prefix(MARKER).map(queue_of_name) else {
-        return Ok(());
-    };
+    if let Some(name) = name.strip_prefix(MARKER) {
+        empty_queue(store, (hash, Kind::Http, queue_of_name(name)), changes)?;
+    }
+    if let Some(Ok(number)) = name.strip_prefix(QUEUE_MARKER).map(<[u8; 8]>::try_from) {
+        for kind in [Kind::Message, Kind::Http] {
+            empty_queue(store, (hash, kind, u64::from_le_bytes(number)), changes)?;
+        }
+    }
+    Ok(())
+}
+
+fn empty_queue(
+    store: &mut RowStore,
+    (hash, kind, queue): (u64, Kind, u64),
+    changes: &mut Changes,
+) -> Result<(), ReplicaError> {
     let first = TaskId {
         hash,
-        kind: Kind::Http,
+        kind,
         queue,
         ..TaskId::LOWEST
     };

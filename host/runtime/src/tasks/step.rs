@@ -6,6 +6,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, result_of};
 use vnode::service::Service;
+use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::write;
 use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation};
@@ -57,6 +58,12 @@ async fn call(
     taken: &Taken,
     call: Option<(Call, Option<String>)>,
 ) -> Result<Vec<u8>, Failed> {
+    if call
+        .as_ref()
+        .is_some_and(|(call, _)| call.is_continuation())
+    {
+        return Ok(approve_continuation(runtime)?);
+    }
     let (Call { service, run }, caller) =
         call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
     let receiver = service.map_or(Ok(own), |name| receiver(runtime, own, &name))?;
@@ -97,6 +104,15 @@ async fn call(
     let sent_at = taken.sent_at(runtime, (own, receiver))?;
     let reply = invoke(runtime, (own, receiver, target), &run, to, sent_at).await?;
     Ok(result_of(&reply)?.to_vec())
+}
+
+/// Lets a workflow continue as new, once every member can read the head of a later run.
+fn approve_continuation(runtime: &Runtime) -> Result<Vec<u8>, Failure> {
+    let why = "a workflow can continue as new only from feature level 4 on";
+    match runtime.cluster.feature_level() >= FeatureLevel::V4 {
+        true => Ok(b"+OK\r\n".to_vec()),
+        false => Err(Failure::NotActive(why.into())),
+    }
 }
 
 /// Returns the result of a request, and the least delay before another attempt.

@@ -1,5 +1,7 @@
 //! Reads and controls a service's workflows for an operator. Any node can do so for all ranges.
 
+pub mod stranded;
+
 use std::sync::Arc;
 
 use bincode::Decode;
@@ -15,7 +17,7 @@ use vnode_ring::strong::decode;
 use vnode_wasm::Guest;
 use vnode_wasm::workflow::Workflows;
 use vnode_workflow::commands::Command;
-use vnode_workflow::{Fault, Head, Log, State};
+use vnode_workflow::{Fault, Head, Log};
 
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
@@ -80,7 +82,7 @@ pub async fn list(
 
 /// A workflow that a new version cannot continue.
 pub struct Divergence {
-    /// Its head.
+    /// Its head, without its events and the arguments after its id.
     pub head: Head,
     /// Why.
     pub fault: Fault,
@@ -94,29 +96,58 @@ pub async fn check(
     guest: Arc<Guest>,
     most: usize,
 ) -> Result<Vec<Divergence>, Failure> {
-    let stack_bytes = guest.limits().stack_bytes_max + HOST_STACK_BYTES;
-    let (mut workflows, mut found) = (Workflows::of(guest), Vec::new());
+    let mut checker = Checker {
+        stack_bytes: guest.limits().stack_bytes_max + HOST_STACK_BYTES,
+        workflows: Workflows::of(guest),
+        found: Vec::new(),
+        most,
+    };
     let mut pages = Pages::of(runtime, service, Command::Unfinished)?;
-    while found.len() < most
+    while checker.found.len() < most
         && let Some(mut page) = pages.next::<Log>().await?
     {
-        page.retain(|log| !matches!(log.head.state, State::Stuck { .. }));
-        if page.is_empty() {
-            continue;
+        page.retain(|log| !log.head.is_stuck());
+        let (whole, large): (Vec<_>, Vec<_>) = page
+            .into_iter()
+            .partition(|log| log.entries.len() == log.head.steps);
+        checker = checker.replay(whole).await?;
+        for listed in large {
+            let log = show(runtime, service, listed.head.id()).await?;
+            checker = checker.replay(vec![log]).await?;
         }
+    }
+    Ok(checker.found)
+}
+
+/// Collects the workflows that one version cannot continue.
+struct Checker {
+    workflows: Workflows,
+    stack_bytes: usize,
+    found: Vec<Divergence>,
+    most: usize,
+}
+
+impl Checker {
+    async fn replay(mut self, logs: Vec<Log>) -> Result<Checker, Failure> {
+        if logs.is_empty() {
+            return Ok(self);
+        }
+        let thread = ("workflow-check", Some(self.stack_bytes));
         let replay = move || {
-            let diverging = page.into_iter().filter_map(|log| {
-                let head = log.head.clone();
-                let fault = workflows.check(log).err()?;
+            let diverging = logs.into_iter().filter_map(|log| {
+                let mut head = log.head.clone();
+                let fault = self.workflows.check(log).err()?;
+                head.args.truncate(1);
+                head.events.clear();
                 Some(Divergence { head, fault })
             });
-            found.extend(diverging.take(most - found.len()));
-            (workflows, found)
+            self.found
+                .extend(diverging.take(self.most - self.found.len()));
+            self
         };
-        let replayed = run_on_own_thread(("workflow-check", Some(stack_bytes)), replay).await;
-        (workflows, found) = replayed.map_err(|error| Failure::Usage(error.to_string()))?;
+        let replayed = run_on_own_thread(thread, replay).await;
+        replayed.map_err(|error| Failure::Usage(error.to_string()))
     }
-    Ok(found)
 }
 
 /// The pages of a listing. Dropping it stops the listing.

@@ -35,6 +35,20 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
     }
 }
 
+/// Extractor that reads a body which a handler has no use for. Closing a connection with unread
+/// input resets it, which discards the rest of a long response.
+pub(super) struct IgnoredBody;
+
+impl<S: Send + Sync> FromRequest<S> for IgnoredBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        let (parts, body) = request.into_parts();
+        read(&parts.headers, body, ADMIN_BYTES_MAX).await?;
+        Ok(IgnoredBody)
+    }
+}
+
 /// Reads and parses a JSON body. An empty body is treated as `{}`.
 pub(super) async fn json<T: DeserializeOwned>(
     headers: &HeaderMap,

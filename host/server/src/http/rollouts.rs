@@ -16,6 +16,7 @@ use vnode::service::Service;
 use vnode_api::rollout::{
     self as api, ActionQuery, Component, RolloutAction, RolloutPlan, RolloutQuery,
 };
+use vnode_api::workflows::ForceQuery;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
@@ -30,6 +31,7 @@ use vnode_workflow::commands::Command;
 
 use super::access::Identity;
 use super::backups::leases::require_unleased;
+use super::body::IgnoredBody;
 use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::problem::Problem;
@@ -277,17 +279,20 @@ pub(super) async fn current_rollout(
         ("service" = String, Path, description = "The name of the service"),
         ("action" = inline(RolloutAction), Path, description = "What to do"),
         ActionQuery,
+        ForceQuery,
     ),
     responses(
         (status = 200, description = "The state of the rollout after the action was applied", body = api::Rollout),
         (status = 404, description = "There is no such service, rollout or action"),
-        (status = 409, description = "The state of the rollout does not allow the action"),
+        (status = 409, description = "The state of the rollout does not allow the action, or a rollback needs `force`"),
     ),
 )]
 pub(super) async fn control_rollout(
     State(node): Node,
     Path((service, action)): Path<(String, String)>,
     Query(ActionQuery { restore }): Query<ActionQuery>,
+    Query(ForceQuery { force, .. }): Query<ForceQuery>,
+    _: IgnoredBody,
 ) -> Result<Json<api::Rollout>, Problem> {
     let service = services::find(&node, &service)?;
     let view = node.runtime().view();
@@ -300,6 +305,9 @@ pub(super) async fn control_rollout(
         let detail = "only the rollback of a guarded rollout can restore keys; nothing was changed";
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("an unguarded rollout keeps no undo record; roll it back without --restore"));
+    }
+    if action == RolloutAction::Rollback && !force {
+        workflows::check_rollback(&node, &service, rollout).await?;
     }
     let event = match &action {
         RolloutAction::Pause => RolloutEvent::Paused {

@@ -13,14 +13,17 @@ use axum::http::StatusCode;
 use tokio::time::timeout;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_api::workflows::{STATES, WorkflowDetails, WorkflowEvent, Workflows, WorkflowsQuery};
+use vnode_api::workflows::{
+    ForceQuery, STATES, WorkflowDetails, WorkflowEvent, Workflows, WorkflowsQuery,
+};
 use vnode_protocol::resp::value::Value;
+use vnode_ring::Rollout;
 use vnode_runtime::tasks::workflows::{self, Divergence};
 use vnode_wasm::Guest;
 use vnode_workflow::commands::Command;
 
 use super::Node;
-use super::body::JsonBody;
+use super::body::{IgnoredBody, JsonBody};
 use super::problem::Problem;
 use super::services::find;
 use crate::shared::Shared;
@@ -29,6 +32,8 @@ const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 10_000;
 /// How many diverging workflows the refusal of a rollout names.
 const NAMED_MAX: usize = 5;
+/// How long the check may delay a rollback, which is often urgent.
+const ROLLBACK_CHECK_WITHIN: Duration = Duration::from_secs(10);
 const EVENT_BYTES_MAX: usize = 1 << 20;
 
 /// List the workflows of a service
@@ -164,6 +169,7 @@ pub(super) async fn signal_workflow(
 pub(super) async fn cancel_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
+    _: IgnoredBody,
 ) -> Result<Json<WorkflowDetails>, Problem> {
     control(&node, names, Command::Cancel, &[]).await
 }
@@ -190,33 +196,39 @@ pub(super) async fn cancel_workflow(
 pub(super) async fn retry_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
+    _: IgnoredBody,
 ) -> Result<Json<WorkflowDetails>, Problem> {
     control(&node, names, Command::Retry, &[]).await
 }
 
-/// Terminate a stuck workflow
+/// Terminate a workflow
 ///
-/// It ends as cancelled without running its code, so nothing is compensated.
+/// It ends as cancelled without running its code, so nothing is compensated. A workflow that is
+/// neither stuck nor cancelled needs `force`.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/workflows/{id}/terminate",
     tag = "workflows",
     params(
+        ForceQuery,
         ("service" = String, Path, description = "Name of the service"),
         ("id" = String, Path, description = "Id of the workflow"),
     ),
     responses(
         (status = 200, description = "The workflow", body = WorkflowDetails),
         (status = 404, description = "The service or the workflow does not exist"),
-        (status = 409, description = "The workflow is not stuck"),
+        (status = 409, description = "The workflow has finished, or needs `force`"),
         (status = 503, description = "The workflow's range is unavailable"),
     ),
 )]
 pub(super) async fn terminate_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
+    Query(ForceQuery { force, .. }): Query<ForceQuery>,
+    _: IgnoredBody,
 ) -> Result<Json<WorkflowDetails>, Problem> {
-    control(&node, names, Command::Terminate, &[]).await
+    let force = force.then_some("force");
+    control(&node, names, Command::Terminate, force.as_slice()).await
 }
 
 async fn control(
@@ -295,4 +307,31 @@ pub(super) async fn divergences(
             "the running workflows could not be checked: {failure}"
         )],
     }
+}
+
+/// Refuses a rollback after which running workflows could not continue. A check that fails or takes
+/// too long refuses nothing: the status reports such workflows after the rollback.
+pub(super) async fn check_rollback(
+    node: &Shared,
+    service: &Service,
+    rollout: &Rollout,
+) -> Result<(), Problem> {
+    let old = service.guest_version(&rollout.from.digest);
+    let Some(old) = old.filter(|_| rollout.has_begun() && !rollout.stage.is_over()) else {
+        return Ok(());
+    };
+    let checking = workflows::check(node.runtime(), service, Arc::clone(&old.guest), 1);
+    let checked = timeout(ROLLBACK_CHECK_WITHIN, checking).await;
+    let Some(Divergence { head, fault }) = checked.ok().and_then(|found| found.ok()?.pop()) else {
+        return Ok(());
+    };
+    let (name, id) = (&head.name, String::from_utf8_lossy(head.id()));
+    let detail = format!(
+        "the rollback was refused: the old version cannot continue running workflows such as \
+         {name} {id:.80?}, because {fault}"
+    );
+    Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+        "let them finish, cancel them, or roll out a fixed version; after `host guest rollback \
+         --force` they wait until a version with their steps is deployed",
+    ))
 }

@@ -96,6 +96,11 @@ pub(super) fn start_monitoring(node: &Arc<Shared>) {
         &node.coordinator,
         observe::count_ring_changes,
     );
+    supervisor.spawn(
+        "stranded workflows",
+        node.runtime(),
+        tasks::workflows::stranded::watch,
+    );
     supervisor.spawn("access warnings", node, access::warn_of_exposure);
 }
 

@@ -285,6 +285,12 @@ impl VnodeState {
         Ok(true)
     }
 
+    /// Keeps the running command out of comparisons, as congestion does, because its result depends
+    /// on how fast it has run.
+    pub(crate) fn mark_incomparable(&mut self) {
+        self.deferrals.met_congestion = true;
+    }
+
     /// Begins a command or a transaction that has not been refused a publication yet.
     #[doc(hidden)]
     #[inline]

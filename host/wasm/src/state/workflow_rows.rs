@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use vnode_replica::{Replica, cursor, is_workflow_key, workflow_key};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Page, RowKey, Scan};
-use vnode_workflow::{Head, Log};
+use vnode_workflow::{Entry, Head, Log, Snapshot};
 
 use super::{VnodeState, Write};
 use crate::Refusal;
@@ -33,20 +33,25 @@ impl VnodeState {
         Ok(Log { head, entries })
     }
 
+    /// Whether the stored entries at these positions are those of `log`.
+    pub(crate) fn has_entries(&mut self, log: &Log, positions: &[usize]) -> Result<bool, Refusal> {
+        for at in positions {
+            let stored = self.workflow_row(log.head.id(), Some(*at))?;
+            if stored.and_then(decode::<Entry>).as_ref() != log.entries.get(*at) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Writes the rows in which `after` differs from `before`.
-    pub(crate) fn put_workflow(
-        &mut self,
-        before: Option<&Log>,
-        after: &Log,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn put_workflow(&mut self, before: &Snapshot, after: &Log) -> Result<(), Refusal> {
         let id = after.head.id();
-        if before.is_none_or(|before| before.head != after.head) {
+        if before.head != after.head {
             self.put_workflow_row((id, None), Some(&encode(&after.head)))?;
         }
-        for (at, entry) in after.entries.iter().enumerate() {
-            if before.and_then(|before| before.entries.get(at)) != Some(entry) {
-                self.put_workflow_row((id, Some(at)), Some(&encode(entry)))?;
-            }
+        for (at, entry) in before.changes(after) {
+            self.put_workflow_row((id, Some(at)), entry.map(encode).as_deref())?;
         }
         Ok(())
     }

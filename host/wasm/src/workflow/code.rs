@@ -13,25 +13,37 @@ use crate::app::{Context, failure, sanitized};
 use crate::imports::Scratch;
 use crate::optional_exports::{WorkflowsExport, workflow_types as wit};
 use crate::state::deferred::{check_request, check_url, invocation_bytes, request_bytes};
-use crate::{Budget, Guest, GuestError, GuestLog, budget};
+use crate::{Guest, GuestError, GuestLog, budget};
 
 /// The workflows of one guest version, with an instance that is created when it is needed.
 pub struct Workflows {
-    guest: Arc<Guest>,
-    instance: Option<(Store<Scratch>, WorkflowsExport)>,
+    pub(super) guest: Arc<Guest>,
+    /// Replays the workflows that have no instance of their own.
+    pub(super) shared: Option<WorkflowInstance>,
 }
 
-/// One replay.
+/// An instance, which runs one workflow at a time.
+pub(super) struct WorkflowInstance {
+    store: Store<Scratch>,
+    exports: WorkflowsExport,
+    /// The CPU time of the slowest recent call.
+    pub(super) slowest: Duration,
+}
+
+/// The code of one workflow during one command.
 pub(super) struct Run<'a> {
-    workflows: &'a mut Workflows,
-    name: String,
-    args: Vec<Vec<u8>>,
-    context: Arc<Context>,
+    guest: &'a Guest,
+    /// `None` before the first call, and after a failure.
+    pub(super) instance: Option<WorkflowInstance>,
+    /// The name and the arguments for the next start.
+    prepared: (String, Vec<Vec<u8>>),
+    context: Context,
     /// Whether the guest's log lines are dropped even if they are new.
     is_quiet: bool,
-    budget: Budget,
-    /// Whether that is the whole budget of a command.
-    has_whole_budget: bool,
+    budget: Duration,
+    /// The thread's CPU time when the budget began to count, and after the last call.
+    begun: Duration,
+    reached: Duration,
     /// How the guest has failed, for the log.
     pub(super) failure: Option<GuestError>,
 }
@@ -39,88 +51,117 @@ pub(super) struct Run<'a> {
 impl Workflows {
     /// The workflows of a guest with the configuration of its service.
     pub fn of(guest: Arc<Guest>) -> Workflows {
-        let instance = None;
-        Workflows { guest, instance }
+        let shared = None;
+        Workflows { guest, shared }
     }
 
-    /// Checks that the guest can continue a workflow. It may take as long as a command.
+    /// Checks that the guest can continue a workflow. Each step may take as long as a command.
     pub fn check(&mut self, log: Log) -> Result<(), Fault> {
         let budget = self.guest.limits().command_budget;
-        let mut run = self.run(&log.head, None, budget);
-        vnode_workflow::check(log, &mut run)
+        let mut run = Run::new((&self.guest, self.shared.take()), &log.head, None, budget);
+        let checked = vnode_workflow::check(log, &mut run);
+        self.shared = run.instance;
+        checked
     }
+}
 
-    /// Prepares a replay within `budget`. Without a `log`, the guest's log lines are dropped.
-    pub(super) fn run(
-        &mut self,
+impl WorkflowInstance {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.store.data().memory_bytes()
+    }
+}
+
+impl<'a> Run<'a> {
+    /// Without a `log`, the guest's log lines are dropped.
+    pub(super) fn new(
+        (guest, instance): (&'a Guest, Option<WorkflowInstance>),
         head: &Head,
         log: Option<Arc<GuestLog>>,
         budget: Duration,
-    ) -> Run<'_> {
+    ) -> Run<'a> {
+        let begun = budget::thread_cpu_time();
         Run {
-            name: head.name.clone(),
-            args: head.args.clone(),
+            guest,
+            instance,
+            prepared: Default::default(),
             is_quiet: log.is_none(),
-            context: Arc::new(Context {
+            context: Context {
                 now_ms: head.started_ms,
                 seed: head.seed,
                 caller: head.caller.as_deref().map(Arc::from),
                 log: log.unwrap_or_default(),
-            }),
-            budget: Budget::new(budget),
-            has_whole_budget: budget >= self.guest.limits().command_budget,
+            },
+            budget,
+            begun,
+            reached: begun,
             failure: None,
-            workflows: self,
         }
     }
-}
 
-impl Run<'_> {
+    /// Whether the budget is that of a whole command, and not an executor's share of it.
+    fn has_whole_budget(&self) -> bool {
+        self.budget >= self.guest.limits().command_budget
+    }
+
+    fn spent(&self) -> Duration {
+        self.reached.saturating_sub(self.begun)
+    }
+
+    /// The time for the next call. A whole budget applies to each call, so that earlier steps
+    /// cannot make a later one fail.
+    fn allowance(&self) -> Result<Duration, GuestError> {
+        match self.has_whole_budget() {
+            true => Ok(self.budget),
+            false => self
+                .budget
+                .checked_sub(self.spent())
+                .ok_or(GuestError::Deadline),
+        }
+    }
+
     /// Makes one guest call. The instance is discarded if it fails.
     fn call(
         &mut self,
         moment: Option<Moment>,
         call: impl FnOnce(&wit::Guest, &mut Store<Scratch>) -> wasmtime::Result<wit::Progress>,
     ) -> Result<Progress, Fault> {
-        let called = self.instance().and_then(|(mut store, exports)| {
-            let left = self.budget.left().ok_or(GuestError::Deadline)?;
-            budget::check_at_next_tick(&mut store);
-            store.data_mut().begin_call(left);
+        let instance = self.instance.take().map_or_else(|| self.instantiate(), Ok);
+        let called = instance.and_then(|mut instance| {
+            let (store, allowance) = (&mut instance.store, self.allowance()?);
+            budget::check_at_next_tick(store);
+            store.data_mut().begin_call(allowance);
             if let Some(moment) = moment {
-                let context = Context {
-                    now_ms: moment.now_ms,
-                    ..Context::clone(&self.context)
-                };
-                store.data_mut().enter(&Arc::new(context), left);
-                store
-                    .data_mut()
-                    .begin_round(moment.stream, self.is_quiet || moment.is_replay);
+                self.context.now_ms = moment.now_ms;
+                let state = store.data_mut();
+                state.enter(&Arc::new(self.context.clone()), allowance);
+                state.begin_round(moment.stream, self.is_quiet || moment.is_replay);
             }
-            let progress = call(exports.vnode_host_workflows(), &mut store);
-            let progress = progress.map_err(|error| failure(&mut store, &error))?;
+            let progress = call(instance.exports.vnode_host_workflows(), store);
+            let progress = progress.map_err(|error| failure(store, &error))?;
             store.data_mut().end_call();
-            self.workflows.instance = Some((store, exports));
+            let before = std::mem::replace(&mut self.reached, budget::thread_cpu_time());
+            instance.slowest =
+                (self.reached.saturating_sub(before)).max(instance.slowest * 15 / 16);
+            self.instance = Some(instance);
             Ok(progress)
         });
         match called {
             Ok(progress) => self.convert(progress),
-            Err(GuestError::Deadline) if !self.has_whole_budget => Err(Fault::Interrupted),
+            Err(GuestError::Deadline) if !self.has_whole_budget() => Err(Fault::Interrupted),
             Err(error) => Err(Fault::Crashed(match self.failure.insert(error) {
-                GuestError::Deadline => "its replay exceeds the time limit (command_budget)".into(),
+                GuestError::Deadline => {
+                    "it runs too long between two steps (command_budget)".into()
+                }
                 other => other.to_string(),
             })),
         }
     }
 
-    fn instance(&mut self) -> Result<(Store<Scratch>, WorkflowsExport), GuestError> {
-        if let Some(instance) = self.workflows.instance.take() {
-            return Ok(instance);
-        }
-        let guest = &self.workflows.guest;
+    fn instantiate(&mut self) -> Result<WorkflowInstance, GuestError> {
+        let guest = self.guest;
         let indices = guest.app().workflows.as_ref();
         let indices = indices.ok_or_else(|| GuestError::Contract("it has no workflows".into()))?;
-        let budget = self.budget.left().ok_or(GuestError::Deadline)?;
-        let mut store = Scratch::for_procedures(guest, 0, budget);
+        let mut store = Scratch::for_procedures(guest, 0, self.allowance()?);
         let mut start = || {
             let instance = guest.scratch().instance_pre().instantiate(&mut store)?;
             let exports = indices.load(&mut store, &instance)?;
@@ -131,17 +172,20 @@ impl Run<'_> {
             Ok(exports)
         };
         let exports = start().map_err(|error| failure(&mut store, &error))?;
-        if self.has_whole_budget {
-            self.budget = Budget::new(guest.limits().command_budget);
+        self.reached = budget::thread_cpu_time();
+        if self.has_whole_budget() {
+            self.begun = self.reached;
         }
-        Ok((store, exports))
+        Ok(WorkflowInstance {
+            store,
+            exports,
+            slowest: Duration::ZERO,
+        })
     }
 
     fn convert(&self, progress: wit::Progress) -> Result<Progress, Fault> {
-        let mut limits = self.workflows.guest.reply_limits();
-        limits.bytes_max = limits
-            .bytes_max
-            .min(self.workflows.guest.limits().value_bytes_max);
+        let mut limits = self.guest.reply_limits();
+        limits.bytes_max = limits.bytes_max.min(self.guest.limits().value_bytes_max);
         let result = match progress.state {
             wit::State::Waiting => None,
             wit::State::Crashed(why) => return Err(Fault::Crashed(crate::one_line(&why))),
@@ -160,20 +204,19 @@ impl Run<'_> {
 }
 
 impl Code for Run<'_> {
+    fn prepare(&mut self, head: &Head) {
+        (self.prepared, self.context.seed) = ((head.name.clone(), head.args.clone()), head.seed);
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        self.has_whole_budget() && self.spent() >= self.budget
+    }
+
     fn start(&mut self, moment: Moment) -> Result<Progress, Fault> {
-        if !self
-            .workflows
-            .guest
-            .manifest()
-            .workflows
-            .contains_key(&self.name)
-        {
-            return Err(Fault::Crashed(format!(
-                "the guest has no workflow {}",
-                self.name
-            )));
+        let (name, args) = std::mem::take(&mut self.prepared);
+        if !self.guest.manifest().workflows.contains_key(&name) {
+            return Err(Fault::Crashed(format!("the guest has no workflow {name}")));
         }
-        let (name, args) = (self.name.clone(), std::mem::take(&mut self.args));
         self.call(Some(moment), |exports, store| {
             exports.call_start(store, &name, &args)
         })
@@ -191,7 +234,7 @@ impl Code for Run<'_> {
     }
 
     fn validate(&self, action: &Action) -> Result<(), Vec<u8>> {
-        let guest = &self.workflows.guest;
+        let guest = self.guest;
         let bytes = match action {
             Action::Call(Call { service, run }) => {
                 let policy = guest.manifest().policy(&run.command.to_ascii_uppercase());

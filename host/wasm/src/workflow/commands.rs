@@ -3,17 +3,22 @@
 
 use std::time::Duration;
 
+use tracing::Level;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_workflow::commands::Command;
-use vnode_workflow::{Head, Log, State, advance, tasks};
+use vnode_workflow::{Attempts, Execution, Head, Log, Snapshot, State, tasks};
 
 use super::Workflows;
-use crate::{CommandRef, CoveragePage, GuestError, Prepared, Refusal, VnodeState};
+use super::code::Run;
+use super::suspensions::Suspended;
+use crate::{CommandRef, CoveragePage, GuestError, GuestLog, Prepared, Refusal, VnodeState};
 
 /// A page of a listing ends after this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
+/// A longer log is listed without its entries, so that its page can be sent to another node.
+const LISTED_LOG_BYTES_MAX: usize = 4 << 20;
 
 /// Why a command has no reply.
 enum Stop {
@@ -81,7 +86,7 @@ impl Workflows {
                     encode(&head)
                 }
                 _ if head.is_finished() => return Ok(true),
-                _ => encode(&state.workflow_log(head)?),
+                _ => listed(state.workflow_log(head)?),
             };
             write::bulk(&mut items, &item);
             count += 1;
@@ -168,61 +173,153 @@ impl Serving<'_> {
             (self.state.caller.as_deref().map(str::to_owned), seed),
             (self.now_ms, retention_ms.unwrap_or(0)),
         );
-        self.advance(None, log, false)
+        let workflow = Suspended::unstarted(log);
+        let before = workflow.execution.snapshot();
+        self.advance(workflow, &before, false)
     }
 
     fn change(&mut self, head: Head, command: Command, args: &[&[u8]]) -> Result<bool, Stop> {
-        let before = self.state.workflow_log(head)?;
-        if command == Command::Wake && before.is_expired(self.now_ms) {
+        let mut workflow = self.open(head)?;
+        let before = workflow.execution.snapshot();
+        if command == Command::Wake && workflow.execution.log.is_expired(self.now_ms) {
             self.state.remove_workflow(&before.head)?;
             return Ok(true);
         }
-        let mut log = before.clone();
-        let is_true = match (command, args) {
+        // An interruption would cost the instance, and with it a whole replay.
+        let is_hurried = self.budget < self.state.limits().command_budget;
+        let applied = match is_hurried && workflow.may_exceed(self.budget) {
+            true => Err(Stop::Interrupted),
+            false => self.apply(&mut workflow.execution.log, command, args),
+        };
+        match applied {
+            Ok(_) => self.advance(workflow, &before, command == Command::Wake)?,
+            Err(_) => self.close(workflow),
+        }
+        applied
+    }
+
+    /// Makes a command's own change to the log, and returns its reply.
+    fn apply(&mut self, log: &mut Log, command: Command, args: &[&[u8]]) -> Result<bool, Stop> {
+        Ok(match (command, args) {
             (Command::Signal, [name, payload]) => log.signal(name, payload)?,
             (Command::Cancel, _) => log.cancel(),
             (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
-            (Command::Terminate, _) => log.terminate(self.now_ms)?,
-            (Command::Step, _) => tasks::record(&mut log, args).is_some(),
+            (Command::Terminate, [b"force"]) => log.cancel() && self.terminate(log)?,
+            (Command::Terminate, _) => self.terminate(log)?,
+            (Command::Step, _) => tasks::record(log, args).is_some(),
             _ => true,
-        };
-        self.advance(Some(&before), log, command == Command::Wake)?;
-        Ok(is_true)
+        })
+    }
+
+    fn terminate(&mut self, log: &mut Log) -> Result<bool, Stop> {
+        let has_ended = log.terminate(self.now_ms)?;
+        if has_ended {
+            for at in log.abandon_steps() {
+                self.state.defer(tasks::withdrawal(&log.head, at), 0)?;
+            }
+        }
+        Ok(has_ended)
+    }
+
+    /// Resumes a suspended workflow, or else reads its log. The command that suspended it may never
+    /// have committed, and another node or version may have advanced it since, so the rows decide.
+    fn open(&mut self, head: Head) -> Result<Suspended, Stop> {
+        if let Some(kept) = self.workflows.guest.suspended.take(&head)
+            && kept.execution.log.head == head
+            && self.state.has_entries(&kept.execution.log, &kept.touched)?
+        {
+            return Ok(kept);
+        }
+        Ok(Suspended::unstarted(self.state.workflow_log(head)?))
+    }
+
+    fn close(&mut self, workflow: Suspended) {
+        let spare = self.workflows.guest.suspended.offer(workflow, self.now_ms);
+        self.workflows.shared = self.workflows.shared.take().or(spare);
     }
 
     /// Advances a workflow, and stores its changes and tasks. A timer that `has_fired` is gone.
-    fn advance(&mut self, before: Option<&Log>, mut log: Log, has_fired: bool) -> Result<(), Stop> {
+    fn advance(
+        &mut self,
+        mut workflow: Suspended,
+        before: &Snapshot,
+        has_fired: bool,
+    ) -> Result<(), Stop> {
         let is_quiet = self.state.quiet || self.state.replica().is_dry_run();
         let lines = self.state.log.clone().filter(|_| !is_quiet);
-        let mut run = self.workflows.run(&log.head, lines.clone(), self.budget);
-        let attempts = advance(&mut log, &mut run, self.now_ms).map_err(|_| Stop::Interrupted)?;
-        let was_stuck = before.is_some_and(|log| matches!(log.head.state, State::Stuck { .. }));
-        if let (State::Stuck { why, .. }, Some(lines), false) = (&log.head.state, lines, was_stuck)
+        let instance = (workflow.instance.take()).or_else(|| self.workflows.shared.take());
+        let (guest, execution) = (&*self.workflows.guest, &mut workflow.execution);
+        let mut run = Run::new((guest, instance), &before.head, lines.clone(), self.budget);
+        let attempts = (execution.advance(&mut run, self.now_ms)).map_err(|_| Stop::Interrupted)?;
+        if let Some(lines) =
+            lines.filter(|_| before.head.state_name() != execution.log.head.state_name())
         {
-            let (name, id) = (&log.head.name, log.head.id().escape_ascii());
-            lines.line(
-                None,
-                tracing::Level::ERROR,
-                &format!("{name} {id} is stuck: {why}"),
-            );
+            report_state(&execution.log.head, &lines);
             if let Some(failure) = &run.failure {
-                lines.failure(None, &self.state.guest().descriptor().version, failure);
+                lines.failure(None, &guest.descriptor().version, failure);
             }
         }
-        self.state.put_workflow(before, &log)?;
-        for attempt in attempts {
-            let task = tasks::of_attempt(&log, &self.state.placement().service, attempt);
+        (workflow.instance, workflow.touched) = (run.instance, before.touched(&execution.log));
+        self.store((before, execution), attempts, has_fired)?;
+        self.close(workflow);
+        Ok(())
+    }
+
+    fn store(
+        &mut self,
+        (before, execution): (&Snapshot, &Execution),
+        attempts: Attempts,
+        has_fired: bool,
+    ) -> Result<(), Refusal> {
+        let log = &execution.log;
+        if execution.is_paused() {
+            self.state.mark_incomparable();
+        }
+        self.state.put_workflow(before, log)?;
+        for at in attempts.withdrawn {
+            self.state.defer(tasks::withdrawal(&log.head, at), 0)?;
+        }
+        for attempt in attempts.begun {
+            let task = tasks::of_attempt(log, &self.state.placement().service, attempt);
             task.into_iter()
                 .try_for_each(|task| self.state.defer(task, 0))?;
         }
-        let wake_before = before
-            .and_then(|log| log.head.wake_ms)
-            .filter(|_| !has_fired);
-        if log.head.wake_ms != wake_before {
+        let timer = |head: &Head| head.wake_ms.map(|at_ms| (at_ms, head.is_stuck()));
+        if timer(&log.head) != timer(&before.head).filter(|_| !has_fired) {
             self.state.defer(tasks::timer(&log.head), 0)?;
         }
         Ok(())
     }
+}
+
+/// Logs what an operator must know about the state that a workflow has entered.
+fn report_state(head: &Head, lines: &GuestLog) {
+    let say = |level, what: &str| {
+        let (name, id) = (&head.name, head.id().escape_ascii());
+        lines.line(None, level, &format!("{name} {id} {what}"));
+    };
+    if let State::Stuck { why, .. } = &head.state {
+        say(Level::ERROR, &format!("is stuck: {why}"));
+    }
+    if head.value().is_some() && head.is_cancelled() {
+        say(Level::WARN, "has completed although it was cancelled");
+    }
+    if let (Some(_), unread @ 1..) = (head.value(), head.events.len()) {
+        let advice = "a loop keeps them if it continues as new";
+        say(
+            Level::WARN,
+            &format!("has completed with unread events ({unread}); {advice}"),
+        );
+    }
+}
+
+fn listed(mut log: Log) -> Vec<u8> {
+    let whole = encode(&log);
+    if whole.len() <= LISTED_LOG_BYTES_MAX {
+        return whole;
+    }
+    log.entries.clear();
+    encode(&log)
 }
 
 fn write_status(head: &Head, out: &mut Vec<u8>) {

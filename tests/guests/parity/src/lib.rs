@@ -302,6 +302,27 @@ workflows! {
         Ok("woke".into())
     }
 
+    /// Add up votes, one in each run, until one is 0
+    #[workflow]
+    async fn tally(id: String, sum: i64) -> Result<String> {
+        match event::<i64>("vote").await? {
+            0 => Ok(sum.to_string()),
+            vote => workflow::continue_as_new(tally(id, sum + vote)).await,
+        }
+    }
+
+    /// Read a note in each turn, and then wait for `go`; returns the bytes that it has read
+    #[workflow]
+    async fn agent(id: String, turns: u64) -> Result<String> {
+        let mut context = String::new();
+        for _ in 0..turns {
+            let reply = step("turn", Note(id.clone()).recall()).await?;
+            context.extend(reply.into_iter().flatten());
+        }
+        event::<String>("go").await?;
+        Ok(context.len().to_string())
+    }
+
     /// Has a bug that the event `go` with the payload `crash` triggers
     #[workflow]
     async fn fragile(_id: String) -> Result<String> {

@@ -247,3 +247,21 @@ async def fragile(id: str) -> str:
     payload = await workflow.event("go", str)
     assert payload != "crash" or config.get("fixed") is not None, "a bug"
     return payload
+
+
+@service.workflow
+async def tally(id: str, sum: int) -> str:
+    """Add up votes, one in each run, until one is 0"""
+    if vote := await workflow.event("vote", int):
+        await workflow.continue_as_new(tally(id, sum + vote))
+    return str(sum)
+
+
+@service.workflow
+async def agent(id: str, turns: Unsigned) -> str:
+    """Read a note in each turn, and then wait for `go`; returns the bytes that it has read"""
+    context = ""
+    for _ in range(turns):
+        context += (await workflow.step("turn", Note(id).recall()))[0] or ""
+    await workflow.event("go", str)
+    return str(len(context))

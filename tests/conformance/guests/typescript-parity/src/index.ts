@@ -196,6 +196,7 @@ const echo = route('echo', {
 
 export const Paid = event('paid', z.string());
 export const Go = event('go', z.string());
+const Vote = event('vote', z.int());
 const Never = event('never', z.string());
 
 /** Passes the body on to a workflow, if it is signed with the secret `HOOK`. */
@@ -282,11 +283,35 @@ export const fragile = workflow('fragile', {
   },
 });
 
+const tally = workflow('tally', {
+  summary: 'Add up votes, one in each run, until one is 0',
+  params: { sum: z.int() },
+  returns: z.string(),
+  async run(id, { sum }): Promise<string> {
+    const vote = await step.event(Vote);
+    return vote === 0 ? String(sum) : step.continueAsNew(tally.start(id, { sum: sum + vote }));
+  },
+});
+
+const agent = workflow('agent', {
+  summary: 'Read a note in each turn, and then wait for `go`; returns the bytes that it has read',
+  params: { turns: Unsigned },
+  returns: z.string(),
+  async run(id, { turns }) {
+    let context = '';
+    for (let turn = 0; turn < turns; turn++) {
+      context += (await step.call('turn', Note(id).recall()))[0] ?? '';
+    }
+    await step.event(Go);
+    return String(context.length);
+  },
+});
+
 export default app({
   name: 'parity',
   entities: [Shelf, Stock, Note],
   procedures: [stocks, login, whoami, isDone],
-  workflows: [order, gamble, evolve, drift, fragile],
+  workflows: [order, gamble, evolve, drift, fragile, tally, agent],
   routes: [shelve, echo, hook],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },

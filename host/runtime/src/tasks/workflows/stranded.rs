@@ -1,0 +1,87 @@
+//! Finds the workflows that a rollback or a forced rollout has left with code that cannot continue
+//! them. Waking them makes them stuck at once, so that the status reports them before their next
+//! event, which may be months away.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_ring::service::Guarding;
+use vnode_ring::{Stage, View};
+use vnode_workflow::commands::Command;
+
+use super::{check, has_workflows, run};
+use crate::Runtime;
+
+/// The bounds on the delay before each search, which doubles. The vnodes switch meanwhile.
+const DELAY_MIN: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(600);
+/// How many workflows one search wakes.
+const WOKEN_MAX: usize = 10_000;
+
+/// Searches after each such change of version, whenever this node is the claimant.
+pub async fn watch(runtime: Arc<Runtime>) {
+    let mut views = runtime.router.views();
+    let (mut seen, mut searches) = (BTreeMap::new(), JoinSet::new());
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        for service in runtime.services() {
+            let change = unchecked_change(&view, service);
+            if seen.insert(service.index, change) != Some(change) && change.is_some() {
+                searches.spawn(search(Arc::clone(&runtime), Arc::clone(service)));
+            }
+        }
+        while searches.try_join_next().is_some() {}
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The id and the stage of the service's last rollout, if this node must search because of it.
+fn unchecked_change(view: &View, service: &Service) -> Option<(u64, Stage)> {
+    let rollout = view.map().versions().get(service.name())?.rollout()?;
+    let is_unchecked = match rollout.stage {
+        Stage::RolledBack => true,
+        Stage::Done => rollout.terms.forced && view.map().guarding(service.name()) != Guarding::On,
+        Stage::Finalized => rollout.terms.forced,
+        Stage::Distributing | Stage::Canary | Stage::Wave(_) => false,
+    };
+    let is_mine = view.claimant() == Some(view.me()) && !service.is_retired();
+    (is_unchecked && is_mine).then_some((rollout.id, rollout.stage))
+}
+
+/// Wakes stranded workflows until a search finds none, or the version changes again.
+async fn search(runtime: Arc<Runtime>, service: Arc<Service>) {
+    let change = || unchecked_change(&runtime.view(), &service);
+    let (first, mut delay) = (change(), DELAY_MIN);
+    loop {
+        sleep(delay).await;
+        if change() != first || matches!(wake(&runtime, &service).await, Ok(0)) {
+            return;
+        }
+        delay = DELAY_MAX.min(delay * 2);
+    }
+}
+
+/// Wakes the running workflows that the serving version cannot continue, and counts them.
+async fn wake(runtime: &Arc<Runtime>, service: &Service) -> Result<usize, Failure> {
+    let serving = {
+        let table = runtime.registry.command_table();
+        table
+            .guest_version(service.index.into())
+            .map(|one| Arc::clone(&one.guest))
+    };
+    let Some(guest) = serving.filter(|_| has_workflows(runtime, service)) else {
+        return Ok(0);
+    };
+    let found = check(runtime, service, guest, WOKEN_MAX).await?;
+    for one in &found {
+        run(runtime, service, Command::Wake, &[one.head.id()]).await?;
+    }
+    Ok(found.len())
+}
