@@ -253,9 +253,8 @@ fn a_backup_with_a_copy_has_a_version_that_older_hosts_refuse_and_restores_its_k
         let manifest = std::fs::read_to_string(folder.join(file)).unwrap();
         manifest.split(' ').nth(1).unwrap().to_owned()
     };
-    assert_eq!(version(), "1");
     host(node, "service restore clerk --to 0s --as copy");
-    assert_eq!(version(), "2");
+    assert_eq!(version(), "3");
     retry(node, "copy.ADD k 10");
     host(node, &format!("backup restore {} --yes", arg(&folder)));
     assert_eq!(retry(node, "copy.ADD k 2").int(), 3);

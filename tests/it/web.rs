@@ -7,8 +7,10 @@ mod files;
 mod identity;
 mod listener;
 mod live;
+mod operations;
 mod procedures;
 mod rollouts;
+mod secrets;
 
 use std::io::Write;
 use std::process::{Output, Stdio};

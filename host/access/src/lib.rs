@@ -17,6 +17,7 @@ mod sessions;
 mod throttle;
 mod turns;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
@@ -40,6 +41,9 @@ pub struct AccessControl {
     /// Limits the work on the passwords of end users.
     #[doc(hidden)]
     pub passwords: app::passwords::Passwords,
+    /// The keys that encrypt secrets and stored replies.
+    #[doc(hidden)]
+    pub keyring: Arc<app::keyring::Keyring>,
     /// The dashboard's login sessions.
     pub sessions: Sessions,
     /// Login and authorization counters, for metrics.
@@ -68,6 +72,7 @@ impl AccessControl {
             version: AtomicU64::new(0),
             logins: Logins::default(),
             passwords: app::passwords::Passwords::default(),
+            keyring: Arc::default(),
             sessions: Sessions::default(),
             counts: Counts::default(),
         }

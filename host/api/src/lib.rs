@@ -11,6 +11,8 @@
 mod encoding;
 
 pub mod backup;
+#[doc(hidden)]
+pub mod backup_settings;
 pub mod changes;
 pub mod cluster;
 pub mod command;

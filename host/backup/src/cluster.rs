@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use vnode_api::backup::{
     Catalog, ChangesQuery, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest,
 };
+use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 
 /// Why a request to the cluster failed, after any retries.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
@@ -28,6 +29,21 @@ pub trait Cluster: Sync {
     #[doc(hidden)]
     fn paused_effects(&self) -> Result<BTreeSet<String>, ClusterError> {
         Ok(BTreeSet::new())
+    }
+    /// The settings of all services; `None` below feature level 4.
+    #[doc(hidden)]
+    fn settings(&self) -> Result<Option<BackupSettings>, ClusterError> {
+        Ok(None)
+    }
+    /// Like [`finish_restore_pausing`](Self::finish_restore_pausing), and restores the settings in
+    /// the same step. Returns what the services lack. Needs feature level 4.
+    #[doc(hidden)]
+    fn switch(
+        &self,
+        _request: &SwitchRequest,
+        _paused: &BTreeSet<String>,
+    ) -> Result<Vec<String>, ClusterError> {
+        Err("this client does not support restoring settings".into())
     }
     /// Downloads the component of a service.
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError>;

@@ -36,6 +36,7 @@ pub fn create(
         random_id()? & 0xffff
     );
     let catalog = serving_catalog(cluster)?;
+    let begun_ms = cluster.settings()?.map(|settings| settings.begun_ms);
     let mut shortfalls = check(&catalog, options)?;
     let earlier = match repository.find(None) {
         Err(Error::Absent { .. } | Error::Damaged { .. }) => Vec::new(),
@@ -64,6 +65,11 @@ pub fn create(
     drafts.into_iter().try_for_each(|one| copier.finish(one))?;
     others.iter().try_for_each(|one| copier.copy(one))?;
 
+    // The settings are read last, because the rows may need a secret that was set meanwhile.
+    let settings = cluster.settings()?.map(|mut settings| {
+        settings.begun_ms = begun_ms.unwrap_or(0);
+        settings
+    });
     let after = serving_catalog(cluster)?;
     check_unchanged(&catalog, &after)?;
     shortfalls.extend(check(&after, options)?);
@@ -80,9 +86,11 @@ pub fn create(
     };
     // Older hosts would hash the keys of a restored copy with the wrong name.
     let has_copy = definitions().any(|one| one.settings.origin().is_some());
-    let additions = match (has_copy || !senders.is_empty()) && cluster.is_at_level_3()? {
+    let has_additions = settings.is_some() || has_copy || !senders.is_empty();
+    let additions = match has_additions && cluster.is_at_level_3()? {
         true => Some(Additions {
             paused_effects: cluster.paused_effects()?,
+            settings,
         }),
         false => None,
     };

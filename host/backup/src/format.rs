@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! manifest  "vnode-backup " version " " SHA-256 of the rest in hex "\n" JSON
-//!           in version 2, followed by "\n" and the JSON of the additions
+//!           from version 2, followed by "\n" and the JSON of the additions
 //! chunk     "VNBK" 1:u8 zstd(content)         named by the SHA-256 of its content
 //! rows      (hash:u64 flags:u8 key length:u16 object length:u32 key object)*     big-endian
 //! page      length:u32 position  length:u32 corrections  rows                    little-endian
@@ -18,6 +18,7 @@ use std::io::Read;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use vnode_api::backup::ServiceDefinition;
+use vnode_api::backup_settings::BackupSettings;
 use vnode_ring::{HashId, ObjectRef};
 use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
 
@@ -27,6 +28,8 @@ pub const VERSION: u8 = 1;
 /// [`Additions`]. The higher number makes older hosts reject the backup, instead of restoring rows
 /// that they would ignore.
 const LEVEL_3_VERSION: u8 = 2;
+/// The manifest version whose [`Additions`] have settings, which need feature level 4.
+const LEVEL_4_VERSION: u8 = 3;
 /// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
 /// size.
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
@@ -44,7 +47,7 @@ const ZSTD_LEVEL: i32 = 1;
 pub enum FormatError {
     /// The data has an unsupported format version.
     #[error(
-        "its format version is {0}, but this host reads only up to version {LEVEL_3_VERSION}; \
+        "its format version is {0}, but this host reads only up to version {LEVEL_4_VERSION}; \
              use a newer host"
     )]
     Version(u8),
@@ -82,12 +85,15 @@ pub struct Manifest {
     pub services: Vec<ServiceBackup>,
 }
 
-/// The fields that a version 2 manifest has in addition to those of [`Manifest`].
+/// The fields that later manifests have in addition to those of [`Manifest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Additions {
     /// The services whose effects an operator had paused.
     pub(crate) paused_effects: BTreeSet<String>,
+    /// The services' other settings, from version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) settings: Option<BackupSettings>,
 }
 
 /// One service of a backup.
@@ -162,7 +168,10 @@ pub(crate) fn encode_versioned(
     if let Some(additions) = additions {
         json += &(serde_json::to_string(additions).map_err(malformed)? + "\n");
     }
-    let version = additions.map_or(VERSION, |_| LEVEL_3_VERSION);
+    let version = additions.map_or(VERSION, |additions| match additions.settings {
+        Some(_) => LEVEL_4_VERSION,
+        None => LEVEL_3_VERSION,
+    });
     let file = format!(
         "{MANIFEST_MAGIC} {version} {}\n{json}",
         digest(json.as_bytes())
@@ -185,7 +194,7 @@ pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, Option<Addition
     let mut words = head.splitn(3, ' ');
     let version = (words.next() == Some(MANIFEST_MAGIC)).then(|| words.next()?.parse::<u8>().ok());
     let version = version.flatten().ok_or_else(foreign)?;
-    if !(VERSION..=LEVEL_3_VERSION).contains(&version) {
+    if !(VERSION..=LEVEL_4_VERSION).contains(&version) {
         return Err(FormatError::Version(version));
     }
     if words.next() != Some(digest(json.as_bytes()).as_str()) {

@@ -133,8 +133,7 @@ impl Repository {
         self.versioned_manifest(id).map(|(manifest, _)| manifest)
     }
 
-    /// Reads a backup's manifest. For format version 2, also returns the fields that this version
-    /// added.
+    /// Reads a backup's manifest. Also returns the fields that later format versions added.
     pub(crate) fn versioned_manifest(
         &self,
         id: &str,

@@ -1,6 +1,9 @@
 //! Verifies a backup, and loads it into a cluster.
 
+use std::time::UNIX_EPOCH;
+
 use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
+use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 
 use crate::format::{Additions, Manifest};
 use crate::pace::Pacer;
@@ -36,10 +39,21 @@ pub fn verify(
 /// remain if that fails. `progress` has one callback for verifying and one for loading.
 pub fn restore(
     cluster: &dyn Cluster,
-    (repository, manifest): (&Repository, &Manifest),
+    backup: (&Repository, &Manifest),
     options: RestoreOptions,
     progress: [&mut Progress<'_>; 2],
 ) -> Result<(), Error> {
+    restore_with_warnings(cluster, backup, options, progress).map(drop)
+}
+
+/// Like [`restore`], and returns what the restored services lack.
+#[doc(hidden)]
+pub fn restore_with_warnings(
+    cluster: &dyn Cluster,
+    (repository, manifest): (&Repository, &Manifest),
+    options: RestoreOptions,
+    progress: [&mut Progress<'_>; 2],
+) -> Result<Vec<String>, Error> {
     let [verifying, loading] = progress;
     let additions = read_additions(cluster, repository, manifest)?;
     if !options.replace {
@@ -58,10 +72,23 @@ pub fn restore(
             replace: options.replace,
         };
         cluster.begin_restore(&request)?;
+        let paused = &additions.paused_effects;
+        let switch = additions
+            .settings
+            .map(|settings| SwitchRequest::new(request.clone(), settings));
+        if let Some(mut trial) = switch.clone() {
+            trial.dry_run = true;
+            cluster.switch(&trial, paused)?;
+        }
         let pacer = Pacer::new(options.bytes_per_second, loading);
         let loaded = load(cluster, (repository, manifest), id, pacer);
         loaded.map_err(|error| Error::HalfRestored(Box::new(error)))?;
-        Ok(cluster.finish_restore_pausing(&request, &additions.paused_effects)?)
+        Ok(match switch {
+            Some(switch) => cluster.switch(&switch, paused)?,
+            None => cluster
+                .finish_restore_pausing(&request, paused)
+                .map(|()| Vec::new())?,
+        })
     })?
 }
 
@@ -89,27 +116,48 @@ fn load(
     Ok(())
 }
 
-/// Reads the manifest fields that were added at feature level 3. Fails if the backup needs that
-/// level and the cluster has not reached it.
+/// Reads the fields of later manifests. They have settings exactly if the cluster can take them.
+/// Fails if the backup needs a feature level that the cluster has not reached.
 fn read_additions(
     cluster: &dyn Cluster,
     repository: &Repository,
     manifest: &Manifest,
 ) -> Result<Additions, Error> {
-    if !manifest.services.iter().any(|one| one.definition.has_tasks) {
-        return Ok(Additions::default());
-    }
     let (_, additions) = repository.versioned_manifest(&manifest.id)?;
-    if additions.is_none() || cluster.is_at_level_3()? {
-        return Ok(additions.unwrap_or_default());
+    if cluster.settings()?.is_some() {
+        let mut additions = additions.unwrap_or_default();
+        additions
+            .settings
+            .get_or_insert_with(|| empty_settings(manifest));
+        return Ok(additions);
     }
+    let has_tasks = manifest.services.iter().any(|one| one.definition.has_tasks);
+    let (contents, level) = match additions {
+        Some(Additions {
+            settings: Some(_), ..
+        }) => ("settings", 4),
+        Some(_) if has_tasks && !cluster.is_at_level_3()? => ("timers or messages", 3),
+        additions => return Ok(additions.unwrap_or_default()),
+    };
     Err(Error::Refused {
         why: format!(
-            "backup {} contains timers or messages, which need feature level 3",
+            "backup {} contains {contents}, which need feature level {level}",
             manifest.id
         ),
         next: "nothing was changed; upgrade every member of this cluster first",
     })
+}
+
+/// Stands in for the settings of a backup that was taken below feature level 4.
+fn empty_settings(manifest: &Manifest) -> BackupSettings {
+    let begun = humantime::parse_rfc3339(&manifest.started_at).ok();
+    let begun = begun
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+        .unwrap_or_default();
+    let mut settings = BackupSettings::default();
+    settings.cluster.clone_from(&manifest.cluster);
+    settings.begun_ms = begun.as_millis().try_into().unwrap_or(0);
+    settings
 }
 
 /// Fails if the restore would replace an existing service. Services left over from an interrupted

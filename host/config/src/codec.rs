@@ -73,6 +73,8 @@ pub(super) struct Switch;
 pub(super) struct NodeName;
 /// Codec for a directory path.
 pub(super) struct Directory;
+/// The path of a file.
+pub(super) struct File;
 /// A short printable label, such as a rack name.
 pub(super) struct Label;
 /// A keyword that names an enum variant.
@@ -383,6 +385,22 @@ impl Codec for Directory {
             .as_ref()
             .map(|path| path.display().to_string())
             .unwrap_or_default()
+    }
+}
+
+impl Codec for File {
+    type Value = Option<PathBuf>;
+    const KIND: Kind = Kind::Path;
+
+    fn parse(text: &str) -> Result<Option<PathBuf>, String> {
+        if text.is_empty() || text.contains('\0') {
+            return Err(format!("{text:?} is not the path of a file"));
+        }
+        expand_home(Path::new(text)).map(Some)
+    }
+
+    fn show(value: &Option<PathBuf>) -> String {
+        Directory::show(value)
     }
 }
 

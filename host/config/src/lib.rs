@@ -91,6 +91,8 @@ pub struct Config {
     pub tls_expiry_warning: Duration,
     /// Additional host names and origins that the HTTP listener accepts. Default none.
     pub http_allow: AllowList,
+    /// The file with the keys that encrypt secrets. Default none.
+    pub secrets_key_file: Option<PathBuf>,
     /// The settings of the web listener.
     #[doc(hidden)]
     pub web: Web,
@@ -698,6 +700,7 @@ impl Default for Config {
             client_tls_optional: false,
             tls_expiry_warning: Duration::from_secs(21 * 24 * 60 * 60),
             http_allow: AllowList::default(),
+            secrets_key_file: None,
             web: Web::default(),
             data: None,
             ring_size: 64,

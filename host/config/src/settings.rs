@@ -11,8 +11,8 @@ use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_store::KEY_BYTES_MAX;
 
 use super::codec::{
-    Bytes, Codec, Contact, Count, Directory, Endpoint, Kind, Label, MemoryLimit, NodeName, Port,
-    Replicas, RingSize, Switch, Time, Word, guests,
+    Bytes, Codec, Contact, Count, Directory, Endpoint, File, Kind, Label, MemoryLimit, NodeName,
+    Port, Replicas, RingSize, Switch, Time, Word, guests,
 };
 use super::listen::Address;
 use super::log_filter::LogFilter;
@@ -194,6 +194,9 @@ pub const SETTINGS: &[Setting] = &[
     setting!("tls_expiry_warning", "tls-expiry-warning", "VNODE_TLS_EXPIRY_WARNING", Time<0, YEAR>, "TIME", tls_expiry_warning,
         "`host status` reports certificates that expire within this time"),
     HTTP_ALLOW,
+    setting!("secrets_key_file", "secrets-key-file", "VNODE_SECRETS_KEY_FILE", File, "FILE", secrets_key_file,
+        "File with the key that encrypts secrets and stored replies: 32 bytes in base64, the \
+         same on all nodes [default: no encryption]"),
     setting!("web", "web", "VNODE_WEB", OptionalAddress, "ADDR:PORT", web.address,
         "Listen address for the routes, public commands and static files of services; opened only \
          if there are any [default: 127.0.0.1 and the RESP port + 3]"),

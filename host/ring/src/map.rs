@@ -4,6 +4,10 @@
 //! epoch. It is a state machine without I/O: Raft orders the events, and every node applies them to
 //! get the same map. See `change.rs` for staged changes and `plan.rs` for the effect of a commit.
 
+#[doc(hidden)]
+pub mod app_settings;
+#[doc(hidden)]
+pub mod apps;
 pub mod change;
 mod dead;
 mod effects;
@@ -23,7 +27,11 @@ pub mod plan;
 pub mod quotas;
 mod recovery;
 pub mod resize;
+#[doc(hidden)]
+pub mod secrets_key;
 mod services;
+#[doc(hidden)]
+pub mod sessions;
 mod strong;
 #[doc(hidden)]
 pub mod web;

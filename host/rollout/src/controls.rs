@@ -2,6 +2,7 @@
 //! history, its web settings and its secrets.
 
 use vnode_cluster::features::FeatureLevel;
+use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::extension::Extension;
 use vnode_ring::map::history::RetentionChange;
 use vnode_ring::map::quotas::Quota;
@@ -57,6 +58,28 @@ impl RolloutManager {
         match self.runtime.registry.service(service) {
             Some(_) => self.control(service, event).await,
             None => self.propose_extension(event).await.map(drop),
+        }
+    }
+
+    /// Whether every member supports [`Self::change_app`], and restores with settings.
+    #[doc(hidden)]
+    pub fn has_apps(&self) -> bool {
+        self.runtime.cluster.feature_level() >= FeatureLevel::V4
+    }
+
+    /// Changes a service's encrypted secrets, sessions or suspended endpoints. Returns once every
+    /// live node has applied the change.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn change_app(&self, service: &str, event: AppEvent) -> Result<(), DeployError> {
+        match self.has_apps() {
+            true => {
+                self.control(service, Extension::App(service.to_owned(), event))
+                    .await
+            }
+            false => Err(DeployError::OldMembers),
         }
     }
 

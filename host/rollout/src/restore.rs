@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use vnode_cluster::ProposeError;
 use vnode_cluster::wire::BODY_BYTES_MAX;
+use vnode_ring::map::app_settings::AppSettings;
+use vnode_ring::map::extension::Extension;
 use vnode_ring::map::leases::{LeaseEvent, Switch};
 use vnode_ring::service::{Change, Mode, Restoration, ServiceError, ServiceEvent};
 use vnode_ring::{MapEvent, Release};
@@ -17,7 +19,7 @@ use crate::RolloutManager;
 use crate::deploy::DeployError;
 use crate::leases::loaded_by;
 
-/// Maximum size of the event that begins a restore. Its Raft entry must fit into one message
+/// Maximum size of an event of a restore. Its Raft entry must fit into one message
 /// between nodes.
 const EVENT_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 
@@ -83,10 +85,7 @@ impl RolloutManager {
                 replace,
                 services,
             });
-            if to_bytes(&event).len() > EVENT_BYTES_MAX {
-                let why = "the settings of these services are too large to restore in one step";
-                return Err(DeployError::Unfit(why.into()));
-            }
+            check_size(&event)?;
             self.propose(event).await?;
         } else {
             self.add_unused(services).await?;
@@ -137,20 +136,48 @@ impl RolloutManager {
     #[doc(hidden)]
     pub async fn switch(&self, switch: Switch) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
-        let (id, before) = (switch.id, self.runtime.view());
-        let names = Vec::from_iter(switch.services.keys().cloned());
-        let epoch = match self.has_leases() {
-            true => self.propose_lease(LeaseEvent::Switch(switch)).await,
+        let event = match self.has_leases() {
+            true => LeaseEvent::Switch(switch.clone()).into(),
             false if !switch.paused.is_empty() => return Err(DeployError::OldMembers),
-            false => {
-                self.commit(ServiceEvent::RestoreFinished(id, switch.services))
-                    .await
-            }
-        }?;
+            false => MapEvent::Service(Box::new(ServiceEvent::RestoreFinished(
+                switch.id,
+                switch.services.clone(),
+            ))),
+        };
+        self.commit_switch(&switch, event).await
+    }
+
+    /// Like [`Self::switch`], and gives the services their settings in the same step.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn switch_with_settings(
+        &self,
+        switch: Switch,
+        settings: BTreeMap<String, AppSettings>,
+        is_dry_run: bool,
+    ) -> Result<(), DeployError> {
+        if !self.has_apps() {
+            return Err(DeployError::OldMembers);
+        }
+        let event = Extension::Restored(switch.clone(), settings).into();
+        check_size(&event)?;
+        if is_dry_run {
+            let mut trial = self.runtime.view().map().as_ref().clone();
+            trial.apply(&event).map_err(ProposeError::Refused)?;
+            return Ok(());
+        }
+        self.commit_switch(&switch, event).await
+    }
+
+    async fn commit_switch(&self, switch: &Switch, event: MapEvent) -> Result<(), DeployError> {
+        let (id, before) = (switch.id, self.runtime.view());
+        let epoch = self.propose(event).await?;
         // Also wait until the nodes have applied the change to the temporary services into which
         // the rows were loaded. A node reports that change as applied only after it has deleted the
         // rows of the replaced service.
-        let names = names.iter().map(String::as_str);
+        let names = switch.services.keys().map(String::as_str);
         for name in names.chain(loaded_by(&before, id)) {
             // Only log a failure here. The restore has already finished, and a slow or down node
             // must not make the client repeat it.
@@ -180,4 +207,12 @@ impl RolloutManager {
         self.check_settings(&guest, name, settings, &unchanged)
             .await
     }
+}
+
+fn check_size(event: &MapEvent) -> Result<(), DeployError> {
+    if to_bytes(event).len() > EVENT_BYTES_MAX {
+        let why = "the settings of these services are too large to restore in one step";
+        return Err(DeployError::Unfit(why.into()));
+    }
+    Ok(())
 }

@@ -24,6 +24,7 @@ pub fn install(
     let Some(slot) = slot.filter(|_| view.ring().size() == size) else {
         return false;
     };
+    service.encrypt_with(&runtime.access.keyring);
     let cells = runtime.scheduler.cells();
     for (partition, vnode) in size.partitions().zip(vnodes) {
         let number = cells.number(index, partition);

@@ -44,6 +44,8 @@ pub mod registry;
 pub mod replication;
 pub mod router;
 pub mod scheduler;
+#[doc(hidden)]
+pub mod secrets;
 mod signal;
 pub mod strong;
 pub mod tasks;
@@ -156,6 +158,13 @@ impl Runtime {
             cluster,
             engine,
         };
+        for service in runtime.services() {
+            service.encrypt_with(&runtime.access.keyring);
+        }
+        runtime
+            .access
+            .keyring
+            .follow(runtime.view().map().secrets_key());
         scheduler::vnodes::take_up_ownership(&runtime);
         Arc::new(runtime)
     }

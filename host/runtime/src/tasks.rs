@@ -7,6 +7,7 @@
 //!
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
+//! - `clearance` holds a request back while its secret or its permission is missing.
 //! - `workflows` reads and controls workflows for an operator.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
@@ -16,11 +17,12 @@ mod attempt;
 #[doc(hidden)]
 pub mod census;
 mod cleanup;
+#[doc(hidden)]
+pub mod clearance;
 pub mod dead_letters;
 mod fair_queue;
 mod http;
 mod node_state;
-mod secrets;
 mod slots;
 mod step;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ pub mod gossip;
 pub(crate) mod overload;
 pub(crate) mod readiness;
 mod rollouts;
+mod secrets;
 mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -253,6 +254,7 @@ impl HealthReport {
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
         problems.extend(overload::problems(&self.runtime));
+        problems.extend(secrets::problems(&self.runtime, view));
         problems.extend(rollouts::dropping_fields(&self.runtime));
         problems.extend(self.web.get().into_iter().flat_map(|web| web.problems()));
         if let Some(certificates) = self.certificates.get() {

@@ -20,6 +20,7 @@ mod deploys;
 mod differences;
 mod dispatch;
 mod effects;
+mod endpoints;
 mod events;
 mod guard;
 mod history;
@@ -36,7 +37,9 @@ mod rollouts;
 mod secrets;
 mod serve;
 mod services;
+mod sessions;
 mod shadow;
+mod static_files;
 mod stats;
 mod subscribe;
 mod transfers;
@@ -215,6 +218,8 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(backups::restore::begin_restore))
         .routes(routes!(backups::restore::load_rows).layer(rows_limit))
         .routes(routes!(backups::restore::finish_restore))
+        .routes(routes!(backups::settings::backup_settings))
+        .routes(routes!(backups::settings::switch_restore))
         .routes(routes!(backups::restore::import_rows).layer(rows_limit))
         .routes(routes!(openapi::openapi))
 }

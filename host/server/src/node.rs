@@ -9,6 +9,7 @@ mod guests;
 mod joining;
 mod listener;
 mod membership;
+mod secrets_key;
 mod services;
 #[cfg(feature = "sim")]
 pub mod simulated;
@@ -197,6 +198,7 @@ impl Node {
         let node = NodeName::new(&name)?;
         let certificates = Arc::new(Certificates::load(&config, &node)?);
         let (tls, client_tls) = (certificates.peer.clone(), certificates.client.clone());
+        let secrets_keys = secrets_key::read(&config)?;
         let path = config.data_dir(&name);
         let new_directory = !path.join("node.toml").exists();
         let control = Builder::new_multi_thread()
@@ -278,6 +280,7 @@ impl Node {
             started,
         };
         let (shared, about) = parts.assemble(&membership, stamps);
+        shared.runtime().access.keyring.load(secrets_keys);
         shared.health().certificates.get_or_init(|| certificates);
         let greeter = Arc::new(membership.greeter());
         let executors = threads::start(

@@ -402,7 +402,7 @@ pub enum Guest {
     /// Show each guest's version, digest, replication, commands and rollout state
     Show,
     /// Show what a new version would change and its rollout stages, without starting it
-    #[command(arg = super::web::static_arg())]
+    #[command(args = super::web::static_args())]
     Plan {
         /// The new version: a .wasm component, or the name of a built-in guest
         file: PathBuf,
@@ -414,7 +414,7 @@ pub enum Guest {
     Shadow(Shadow),
     /// Roll out a new version to all nodes without downtime; rolls back automatically if the new
     /// version performs worse than the old one
-    #[command(arg = super::web::static_arg())]
+    #[command(args = super::web::static_args())]
     Upgrade(Upgrade),
     /// Pause the rollout
     Pause(OfService),

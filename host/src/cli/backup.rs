@@ -90,6 +90,9 @@ struct Summary {
     stored_bytes: Option<u64>,
     written_bytes: Option<u64>,
     shortfalls: Vec<String>,
+    /// What the services lack after a restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -115,6 +118,7 @@ impl Summary {
             stored_bytes: Some(sizes.fold(0, u64::saturating_add)),
             written_bytes: Some(manifest.written_bytes),
             shortfalls: manifest.shortfalls.clone(),
+            warnings: Vec::new(),
             services,
         }
     }
@@ -156,10 +160,11 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
             )
         }
     };
-    let summary = Summary::of(&outcome.map_err(to_cli_error)?);
+    let summary = outcome.map_err(to_cli_error)?;
     for shortfall in &summary.shortfalls {
         warn(&shortfall.escape_debug().to_string());
     }
+    summary.warnings.iter().for_each(|warning| warn(warning));
     if session.wants_json() {
         session.print_json(&summary)?;
         return Ok(Exit::Ok);
@@ -184,23 +189,24 @@ fn create(
     session: &Session<'_>,
     at: &Destination,
     options: CreateOptions,
-) -> Result<Manifest, Error> {
+) -> Result<Summary, Error> {
     let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
     // A backup pauses the delivery of guest messages. Catch Ctrl-C, so that delivery can be resumed
     // if the backup is cancelled.
     let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
     let mut show = until_interrupted(&interrupt, show_progress(&bar, "backing up"));
-    vnode_backup::create(&remote, &repository, options, &mut show)
+    let manifest = vnode_backup::create(&remote, &repository, options, &mut show)?;
+    Ok(Summary::of(&manifest))
 }
 
-fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Manifest, Error> {
+fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Summary, Error> {
     let ((repository, manifest), bar) = (chosen.open()?, Bar::new(session, "verifying"));
     vnode_backup::verify(
         &repository,
         &manifest,
         &mut show_progress(&bar, "verifying"),
     )?;
-    Ok(manifest)
+    Ok(Summary::of(&manifest))
 }
 
 fn restore(
@@ -208,7 +214,7 @@ fn restore(
     chosen: &Chosen,
     options: RestoreOptions,
     pause_effects: bool,
-) -> Result<Manifest, Error> {
+) -> Result<Summary, Error> {
     let mut remote = Remote::new(session).map_err(boxed)?;
     let (repository, manifest) = chosen.open()?;
     if pause_effects {
@@ -230,8 +236,16 @@ fn restore(
     let [mut verifying, mut loading] = ["verifying", "restoring"]
         .map(|verb| until_interrupted(&interrupt, show_progress(&bar, verb)));
     let backup = (&repository, &manifest);
-    vnode_backup::restore(&remote, backup, options, [&mut verifying, &mut loading])?;
-    Ok(manifest)
+    let warnings = vnode_backup::restore_with_warnings(
+        &remote,
+        backup,
+        options,
+        [&mut verifying, &mut loading],
+    )?;
+    Ok(Summary {
+        warnings,
+        ..Summary::of(&manifest)
+    })
 }
 
 fn list(session: &mut Session<'_>, at: &Destination) -> anyhow::Result<Exit> {

@@ -33,7 +33,7 @@ impl Group {
             "storage" | "sync" | "sync_interval" | "tombstone_grace" => Group::Storage,
             "cache_bytes" | "memory_max" => Group::Storage,
             key if key.starts_with("web") => Group::Web,
-            "recover_users" | "http_allow" => Group::Security,
+            "recover_users" | "http_allow" | "secrets_key_file" => Group::Security,
             key if key.contains("tls_") => Group::Security,
             "executors" | "memory_per_vnode" | "command_budget" => Group::Guests,
             "instance_idle_timeout" | "guest_gc" => Group::Guests,

@@ -15,7 +15,7 @@ use super::rollout::milliseconds;
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Add a service, or redeploy a removed service; returns when every node that is up serves it
-    #[command(args = [super::web::mount_arg(), super::web::static_arg()])]
+    #[command(arg = super::web::mount_arg(), args = super::web::static_args())]
     Deploy {
         /// A .wasm component, or the name of a built-in guest
         file: PathBuf,

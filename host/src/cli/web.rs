@@ -28,14 +28,21 @@ fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
         .help_heading("Web")
 }
 
-pub(super) fn static_arg() -> Arg {
-    option(
+pub(super) fn static_args() -> [Arg; 2] {
+    let directory = option(
         "static",
         "DIR",
         "Serve the files in this directory with this version of the guest",
     )
     .value_parser(value_parser!(PathBuf))
-    .value_hint(ValueHint::DirPath)
+    .value_hint(ValueHint::DirPath);
+    let none = Arg::new("no-static")
+        .long("no-static")
+        .help("Remove the files of an earlier --static, which otherwise stay")
+        .help_heading("Web")
+        .action(ArgAction::SetTrue)
+        .conflicts_with("static");
+    [directory, none]
 }
 
 pub(super) fn mount_arg() -> Arg {
@@ -77,6 +84,7 @@ pub(super) fn setting_args() -> [Arg; 5] {
 #[derive(Clone, Debug, Default)]
 pub(super) struct WebOptions {
     static_dir: Option<PathBuf>,
+    no_static: bool,
     pub(super) mount: Option<String>,
     cors: Option<Vec<String>>,
     issuers: Option<Vec<String>>,
@@ -96,6 +104,7 @@ impl WebOptions {
         };
         WebOptions {
             static_dir: matches.try_get_one("static").ok().flatten().cloned(),
+            no_static: matches!(matches.try_get_one::<bool>("no-static"), Ok(Some(true))),
             mount: list("mount").and_then(|mut mounts| mounts.pop()),
             cors: list("cors"),
             issuers: list("issuer"),
@@ -131,7 +140,9 @@ impl WebOptions {
 
     /// Appends the files of `--static` to a component.
     pub(super) fn with_files(&self, mut component: Vec<u8>) -> anyhow::Result<Vec<u8>> {
-        if let Some(directory) = &self.static_dir {
+        if self.no_static {
+            files::append_none(&mut component);
+        } else if let Some(directory) = &self.static_dir {
             let size = component.len();
             append_directory(&mut component, directory, "")?;
             if component.len() == size {

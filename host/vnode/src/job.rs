@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use tokio::time::Instant;
-use vnode_replica::Memo;
 use vnode_replica::history::{Call, Source};
 use vnode_replica::tasks::Invocation;
 use vnode_ring::Role;
@@ -16,6 +14,7 @@ use crate::op::codec::EncodedTransaction;
 use crate::origin::Trigger;
 use crate::request::Request;
 use crate::seeds;
+use crate::stored_reply::StoredReply;
 use crate::transaction::{self, Step};
 
 /// The arguments of a command, as the typed interface takes them.
@@ -57,7 +56,7 @@ pub(crate) struct Job<'a> {
     pub(crate) page: Option<Option<&'a [u8]>>,
     /// For a command with an idempotency token, the row in which its reply is stored. That row is
     /// committed together with the command's writes.
-    pub(crate) memo: Option<&'a Memo>,
+    pub(crate) memo: Option<&'a StoredReply>,
     /// Why the host runs the command, and the hash of its first key. `None` for an ordinary
     /// command.
     pub(crate) origin: Option<(Trigger, u64)>,
@@ -131,11 +130,7 @@ impl<'a> Job<'a> {
             None => prepared.is_ok(),
         };
         if let Some(memo) = self.memo.filter(|_| is_final) {
-            let staged =
-                instance
-                    .state()
-                    .replica_mut()
-                    .stage_memo(memo, &items, Instant::now().into_std());
+            let staged = memo.stage(instance.state().replica_mut(), &items);
             staged.map_err(|error| {
                 GuestError::TooBig(format!(
                     "cannot store the reply for the idempotency token: {error}"

@@ -74,6 +74,7 @@ mod shared_instances;
 #[doc(hidden)]
 pub mod spans;
 mod stats;
+mod stored_reply;
 pub mod strong;
 pub mod tag;
 pub mod tasks;

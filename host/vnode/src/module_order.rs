@@ -12,7 +12,7 @@ use self::checker::{backward_imports, imports, rank, sources};
 const ORDER: &str = "
     args trace spans stats failure request seeds order op caller tag strong replica origin
     procedure_pool guest_version figures guard comparison service procedure
-    dry_run runner transaction tasks backup history
+    dry_run runner transaction tasks backup history stored_reply
     rows serial cold job outcome replay touched shared_instances frames trial replication commit
     typed turn batch admission vnode call compat golden";
 

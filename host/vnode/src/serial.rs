@@ -1,15 +1,13 @@
 //! Serves the requests that run no guest code, but are ordered and replicated like commands. Also
 //! stores the replies of commands with an idempotency token.
 
-use tokio::time::Instant;
-use vnode_replica::Memo;
 use vnode_store::Commit;
 
 use crate::failure::Failure;
 use crate::op::Serial;
-use crate::op::codec::memo_of;
 use crate::request::Request;
 use crate::runner::GuestRunner;
+use crate::stored_reply::StoredReply;
 use crate::{backup, history, tasks, transaction};
 
 /// Commits the request's changes, and returns its reply and commit.
@@ -20,7 +18,7 @@ pub(crate) fn serve(
 ) -> Result<(Vec<u8>, Option<Commit>), Failure> {
     match op {
         Serial::Claim { reply } => {
-            let memo = memo_of(request);
+            let memo = StoredReply::of(runner, request);
             let first = recall(runner, memo.as_ref())?;
             let store = || remember(runner, memo.as_ref(), reply).map(|()| reply.to_vec());
             Ok((first.map_or_else(store, Ok)?, None))
@@ -45,25 +43,19 @@ pub(crate) fn serve(
 /// The stored reply for a request's idempotency token, if any.
 pub(crate) fn recall(
     runner: &mut GuestRunner,
-    memo: Option<&Memo>,
+    memo: Option<&StoredReply>,
 ) -> Result<Option<Vec<u8>>, Failure> {
-    let (Some(memo), partition) = (memo, runner.partition()) else {
-        return Ok(None);
-    };
-    let recalled = runner.try_replica()?.recall(memo);
-    let recalled = recalled.map_err(|error| Failure::of_store(&error, partition))?;
-    Ok(recalled.map(<[u8]>::to_vec))
+    memo.map_or(Ok(None), |memo| memo.recall(runner))
 }
 
 /// Stores the reply of a request that wrote no rows under its idempotency token, if it has one.
 pub(crate) fn remember(
     runner: &mut GuestRunner,
-    memo: Option<&Memo>,
+    memo: Option<&StoredReply>,
     reply: &[u8],
 ) -> Result<(), Failure> {
     if let Some(memo) = memo {
-        let now = Instant::now().into_std();
-        runner.commit_staged(|replica| Ok(replica.stage_memo(memo, reply, now)?))?;
+        runner.commit_staged(|replica| Ok(memo.stage(replica, reply)?))?;
     }
     Ok(())
 }

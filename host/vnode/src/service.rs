@@ -4,6 +4,8 @@
 //! later version adds get the next free numbers. The number in a queued request therefore names the
 //! same command in every version.
 
+#[doc(hidden)]
+pub mod blocked;
 mod guest_stats;
 #[doc(hidden)]
 pub mod quota;
@@ -16,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use vnode_access::app::keyring::Keyring;
 use vnode_config::Replication;
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
 use vnode_replica::history::Timeline;
@@ -75,6 +78,10 @@ pub struct Service {
     /// Whether the service records its history, and the time of its records.
     #[doc(hidden)]
     pub timeline: Arc<Timeline>,
+    /// What its HTTP requests wait for.
+    #[doc(hidden)]
+    pub blocked: blocked::Blocked,
+    keyring: OnceLock<Arc<Keyring>>,
     tracer: OnceLock<Arc<Tracer>>,
     quota: QuotaMeter,
     name: Arc<str>,
@@ -189,6 +196,8 @@ impl Service {
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.engine().limits().value_bytes_max),
             timeline: Arc::default(),
+            blocked: blocked::Blocked::default(),
+            keyring: OnceLock::new(),
             tracer: OnceLock::new(),
             quota: QuotaMeter::new(spec.executors),
             name: name.into(),
@@ -265,6 +274,16 @@ impl Service {
     #[inline]
     pub(crate) fn tracer(&self) -> Option<&Tracer> {
         self.tracer.get().map(Arc::as_ref)
+    }
+
+    /// Gives the service the node's keys for its stored replies. Call it before the service runs.
+    #[doc(hidden)]
+    pub fn encrypt_with(&self, keyring: &Arc<Keyring>) {
+        self.keyring.get_or_init(|| Arc::clone(keyring));
+    }
+
+    pub(crate) fn keyring(&self) -> &Arc<Keyring> {
+        self.keyring.get_or_init(Arc::default)
     }
 
     /// The service's generation in the cluster map; see [`Entry::generation`].

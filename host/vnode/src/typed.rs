@@ -12,11 +12,12 @@ use vnode_wasm::{CommandRef, CoveragePage, Done, Refusal, TypedCommand};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
-use crate::op::codec::{self, memo_of};
+use crate::op::codec;
 use crate::op::{Body, Invocation, Trigger};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 use crate::stats::Ended;
+use crate::stored_reply::StoredReply;
 use crate::trial::Trial;
 use crate::{serial, transaction};
 
@@ -41,7 +42,7 @@ pub(crate) fn invoke(
     invocation: Invocation<'_>,
     budget: Duration,
 ) -> Result<(Reply, Option<Ended>), Retry> {
-    let memo = memo_of(request);
+    let memo = StoredReply::of(runner, request);
     if let Some(first) = serial::recall(runner, memo.as_ref()).transpose() {
         return Ok((first.map(|reply| (reply, None)), None));
     }

@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderMap};
 use vnode_access::app::tokens::{self, Expected, TokenError};
 use vnode_protocol::app::end_user::{EndUser, identity, own_issuer};
+use vnode_ring::map::sessions::Sessions;
+use vnode_ring::map::web::{Secret, TOKEN_KEY};
+use vnode_runtime::secrets::{self, Unusable};
 
 use crate::clients::Ticket;
+use crate::issuers::Proof;
 use crate::refusal::Refusal;
 use crate::{Site, Web};
 
@@ -43,6 +48,8 @@ pub(crate) struct User {
     pub(crate) caller: Arc<str>,
     /// When the token expires.
     pub(crate) expires_ms: u64,
+    /// The keys that verified the token, if it comes from an external issuer.
+    pub(crate) proof: Option<Proof>,
 }
 
 /// Verifies a client's token. One that is invalid is refused even if a token `is_optional`.
@@ -61,16 +68,24 @@ pub(crate) async fn authenticate(
         audience,
         now_ms: web.runtime.clock.now_ms(),
     };
-    let verified = if issuer == own_issuer(service) {
-        let key = own_key(web, service).await.ok_or(TokenError::UnknownKey)?;
-        tokens::verify_own(&key, token, expect(&issuer))?
+    let (verified, proof) = if issuer == own_issuer(service) {
+        let key = own_key(web, service).await?;
+        let verified = tokens::verify_own(&key.0, token, expect(&issuer))?;
+        let (view, unrestored) = (web.runtime.view(), Sessions::default());
+        verified.check_session(
+            view.map()
+                .app(service)
+                .map_or(&unrestored, |app| &app.sessions),
+        )?;
+        (verified, None)
     } else {
         let audience = site
             .settings
             .issuers
             .get(&issuer)
             .ok_or(TokenError::Issuer)?;
-        web.issuers.verify(web, token, expect(audience)).await?
+        let (verified, proof) = web.issuers.verify(web, token, expect(audience)).await?;
+        (verified, Some(proof))
     };
     let user = EndUser {
         issuer: &issuer,
@@ -80,6 +95,7 @@ pub(crate) async fn authenticate(
     Ok(Some(User {
         caller: user.encode().into(),
         expires_ms: verified.expires_ms,
+        proof,
     }))
 }
 
@@ -92,14 +108,22 @@ pub(crate) fn admit(user: Option<&User>, ticket: &Ticket) -> Result<Option<Arc<s
 }
 
 /// The service's key. Another node may have just created it, so a missing key is awaited briefly.
-async fn own_key(web: &Web, service: &str) -> Option<Vec<u8>> {
+async fn own_key(web: &Web, service: &str) -> Result<Secret, Refusal> {
     const ARRIVES_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
-    let key = || Some(web.runtime.view().map().token_key(service)?.0.clone());
-    if let Some(key) = key() {
-        return Some(key);
+    let read = || secrets::read(&web.runtime, web.runtime.view().map(), service, TOKEN_KEY);
+    if let Ok(key) = read() {
+        return Ok(key);
     }
     let mut views = web.runtime.router.views();
-    let arrives = views.wait_for(|view| view.map().token_key(service).is_some());
+    let arrives = views.wait_for(|view| view.map().secret(service, TOKEN_KEY).is_some());
     drop(tokio::time::timeout(ARRIVES_WITHIN, arrives).await);
-    key()
+    read().map_err(|why| match why {
+        Unusable::Unset => TokenError::UnknownKey.into(),
+        // The token may be valid, so its client must not discard it.
+        _ => Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "TRYAGAIN",
+            "this node cannot verify tokens now",
+        ),
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::{StatusCode, Uri};
@@ -16,7 +16,9 @@ use vnode_access::app::tokens::{Expected, KeySet, TokenError, Verified};
 use crate::Web;
 use crate::refusal::Refusal;
 
-/// Older keys are fetched again in the background, so that a withdrawn key stops working.
+/// Older keys are fetched again in the background, so that a busy node never waits for them.
+const REFRESH_AFTER: Duration = Duration::from_secs(45);
+/// Older keys are fetched again before they are used, so that a withdrawn key stops working.
 const FRESH_FOR: Duration = Duration::from_secs(60);
 /// How long keys are used while their issuer cannot be reached.
 const USABLE_FOR: Duration = Duration::from_secs(3600);
@@ -68,13 +70,54 @@ struct State {
     keys: Option<(Arc<KeySet>, Instant)>,
     /// When the last fetch began.
     attempted: Option<Instant>,
-    failure: Option<String>,
+    /// Why and when the last fetch failed, if it did.
+    failure: Option<(String, Instant)>,
+}
+
+impl State {
+    /// The keys and their age, unless they must be fetched first.
+    fn usable_keys(&self, now: Instant) -> Option<(Arc<KeySet>, Duration)> {
+        let (keys, fetched) = self.keys.as_ref()?;
+        let is_unreachable = self
+            .failure
+            .as_ref()
+            .is_some_and(|(_, failed)| now - *failed < FRESH_FOR);
+        let (age, age_max) = (
+            now - *fetched,
+            if is_unreachable {
+                USABLE_FOR
+            } else {
+                FRESH_FOR
+            },
+        );
+        (age < age_max).then(|| (Arc::clone(keys), age))
+    }
+}
+
+/// Tells a watch when it must have its token verified again.
+pub(crate) struct Proof {
+    keys: Weak<KeySet>,
+    until: Instant,
+}
+
+impl Proof {
+    fn new(keys: &Arc<KeySet>, age: Duration) -> Proof {
+        Proof {
+            keys: Arc::downgrade(keys),
+            until: Instant::now() + REFRESH_AFTER.saturating_sub(age).max(FETCH_EVERY),
+        }
+    }
+
+    /// Whether the issuer's keys have been fetched again, or should be.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.keys.strong_count() == 0 || self.until <= Instant::now()
+    }
 }
 
 impl Issuers {
     pub(crate) fn failures(&self) -> Vec<(String, String)> {
         let failure = |(url, issuer): (&String, &Arc<Issuer>)| {
-            Some((url.clone(), issuer.state.lock().failure.clone()?))
+            Some((url.clone(), issuer.state.lock().failure.clone()?.0))
         };
         self.0.lock().iter().filter_map(failure).collect()
     }
@@ -85,27 +128,34 @@ impl Issuers {
         web: &Web,
         token: &str,
         expected: Expected<'_>,
-    ) -> Result<Verified, Refusal> {
+    ) -> Result<(Verified, Proof), Refusal> {
         let (url, arrived) = (expected.issuer, Instant::now());
         let issuer = Arc::clone(self.0.lock().entry(url.to_owned()).or_default());
         let refresh = |turn| {
             web.control
                 .spawn(Arc::clone(&issuer).refresh(url.to_owned(), arrived, turn))
         };
-        if let Some((keys, fetched)) = issuer.usable_keys() {
-            if fetched.elapsed() > FRESH_FOR
+        if let Some((keys, age)) = issuer.usable_keys() {
+            if age > REFRESH_AFTER
                 && let Ok(turn) = Arc::clone(&issuer.fetching).try_lock_owned()
             {
                 refresh(turn);
             }
             match keys.verify(token, expected) {
                 Err(TokenError::UnknownKey) => {}
-                verified => return Ok(verified?),
+                verified => return Ok((verified?, Proof::new(&keys, age))),
             }
         }
-        drop(refresh(Arc::clone(&issuer.fetching).lock_owned().await).await);
+        let turn = Arc::clone(&issuer.fetching).lock_owned().await;
+        // The fetch that this request has waited for may have brought its key.
+        if let Some((keys, age)) = issuer.usable_keys()
+            && let Ok(verified) = keys.verify(token, expected)
+        {
+            return Ok((verified, Proof::new(&keys, age)));
+        }
+        drop(refresh(turn).await);
         match issuer.usable_keys() {
-            Some((keys, _)) => Ok(keys.verify(token, expected)?),
+            Some((keys, age)) => Ok((keys.verify(token, expected)?, Proof::new(&keys, age))),
             None => {
                 let message = "the keys of the token's issuer cannot be fetched";
                 Err(Refusal::new(
@@ -119,9 +169,8 @@ impl Issuers {
 }
 
 impl Issuer {
-    fn usable_keys(&self) -> Option<(Arc<KeySet>, Instant)> {
-        let keys = self.state.lock().keys.clone();
-        keys.filter(|(_, fetched)| fetched.elapsed() < USABLE_FOR)
+    fn usable_keys(&self) -> Option<(Arc<KeySet>, Duration)> {
+        self.state.lock().usable_keys(Instant::now())
     }
 
     /// Fetches the keys, unless a fetch has begun since `wanted`.
@@ -144,7 +193,7 @@ impl Issuer {
             Ok(keys) => {
                 (state.keys, state.failure) = (Some((Arc::new(keys), Instant::now())), None)
             }
-            Err(why) => state.failure = Some(why),
+            Err(why) => state.failure = Some((why, Instant::now())),
         }
     }
 }
@@ -187,6 +236,30 @@ fn fetch_keys(issuer: &str) -> Result<KeySet, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_older_than_a_minute_are_used_only_if_a_fetch_has_just_failed() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (failed, now, is_usable) in [
+            (None, 59, true),
+            (None, 60, false),
+            (Some(100), 159, true),
+            (Some(100), 160, false),
+            (Some(3599), 3600, false),
+        ] {
+            let state = State {
+                keys: Some((Arc::default(), start)),
+                attempted: None,
+                failure: failed.map(|failed| (String::new(), at(failed))),
+            };
+            assert_eq!(
+                state.usable_keys(at(now)).is_some(),
+                is_usable,
+                "{failed:?} {now}"
+            );
+        }
+    }
 
     #[test]
     fn plain_http_is_allowed_only_on_loopback() {

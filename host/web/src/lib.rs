@@ -52,7 +52,7 @@ pub use self::issuers::check_issuer;
 pub use self::listener::serve;
 use self::live::Live;
 pub use self::mount::Mount;
-pub use self::sites::{Site, Sites};
+pub use self::sites::{Site, Sites, shared_request};
 
 type Response = http::Response<Bytes>;
 

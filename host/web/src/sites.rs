@@ -143,7 +143,7 @@ impl Sites {
             let guests = std::iter::once(&site.guest).chain(&site.rolling);
             let shared = guests
                 .map(|guest| guest.manifest())
-                .find_map(|other| overlap(manifest, other).or_else(|| overlap(other, manifest)))?;
+                .find_map(|other| shared_request(manifest, other))?;
             Some(format!(
                 "{service} and {} both serve {shared} at {mount}",
                 site.service.name()
@@ -166,6 +166,12 @@ impl Sites {
             .or_else(|| first(&|site| site.other_methods(path)))
             .or_else(|| first(&|site| site.fallback().filter(|_| reads && request.wants_page)))
     }
+}
+
+/// A request that two guests would both answer if they had the same mount.
+#[doc(hidden)]
+pub fn shared_request(one: &Manifest, other: &Manifest) -> Option<String> {
+    overlap(one, other).or_else(|| overlap(other, one))
 }
 
 /// A request that `one` and `other` would both answer. Files of `other` are not compared with

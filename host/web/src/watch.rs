@@ -13,6 +13,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 
 use crate::clients::{self, Counted, Ticket};
 use crate::identity::{self, User};
+use crate::issuers::Proof;
 use crate::live::{Answer, Caller, Question, Starter, Subscription};
 use crate::refusal::Refusal;
 use crate::{Site, Sites, Web, cors, exchange};
@@ -80,6 +81,7 @@ pub(crate) struct Watch<R> {
     expires_ms: u64,
     /// The epoch of the cluster map in which the client was last permitted.
     permitted_in: u64,
+    proof: Option<Proof>,
     /// The request for a run that was made when it joined its query. An earlier answer could be
     /// older than what the client has seen elsewhere.
     first: u64,
@@ -120,7 +122,11 @@ impl<R> Watch<R> {
             first: subscription.dependencies().request(),
             subscription,
             caller,
-            expires_ms: permitted.user.map_or(u64::MAX, |user| user.expires_ms),
+            expires_ms: permitted
+                .user
+                .as_ref()
+                .map_or(u64::MAX, |user| user.expires_ms),
+            proof: permitted.user.and_then(|user| user.proof),
             permitted_in: sites.epoch,
             held: VecDeque::new(),
             sent: None,
@@ -159,7 +165,8 @@ impl<R> Watch<R> {
             .user;
         self.expires_ms = user.as_ref().map_or(u64::MAX, |user| user.expires_ms);
         self.permitted_in = sites.epoch;
-        let caller = user.map(|user| user.caller);
+        let (caller, proof) = user.map(|user| (user.caller, user.proof)).unzip();
+        self.proof = proof.flatten();
         match std::mem::replace(&mut self.caller, caller) == self.caller {
             true => Ok(()),
             false => self.resubscribe(client, false),
@@ -174,6 +181,12 @@ impl<R> Watch<R> {
             .iter_mut()
             .for_each(|(request, _)| *request = self.first);
         Ok(())
+    }
+
+    /// Whether a key, a session, an issuer or an origin may have been removed since the last check.
+    fn may_be_revoked(&self, client: &Client) -> bool {
+        self.permitted_in != client.web.runtime.view().map().epoch()
+            || self.proof.as_ref().is_some_and(Proof::is_stale)
     }
 
     /// The newest answer, unless the client has it. An error ends the watch.
@@ -201,10 +214,11 @@ impl<R> Watch<R> {
                 .sent
                 .as_ref()
                 .is_none_or(|sent| !Arc::ptr_eq(sent, &answer));
-            if is_new && self.permitted_in != client.web.runtime.view().map().epoch() {
-                // A key, an issuer or an origin may have been removed.
+            if is_new && self.may_be_revoked(client) {
                 let sites = client.web.sites();
-                Box::pin(client.permit(&sites, self.subscription.question())).await?;
+                let permitted =
+                    Box::pin(client.permit(&sites, self.subscription.question())).await?;
+                self.proof = permitted.user.and_then(|user| user.proof);
                 self.permitted_in = sites.epoch;
             }
             match answer.audience.visibility {

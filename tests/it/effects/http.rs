@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use tests::resp::Reply;
 
 use super::{MODES, await_dead_letters, await_note, couriers, ok};
+use crate::overload::problem;
 use crate::strong::{await_in_sync, deploy};
 
 /// Starts a server that sends `answers` in order. Returns its URL and a channel of the requests, in
@@ -91,7 +92,7 @@ fn an_http_effect_is_retried_with_the_same_idempotency_key_and_follows_no_redire
 }
 
 #[test]
-fn retried_dead_letter_is_not_sent_to_a_url_that_was_removed_from_the_allowlist() {
+fn a_request_for_a_denied_url_waits_and_fails_only_after_a_second_denial() {
     let (url, requests) = endpoint(&["500 Broken", "200 OK"]);
     let cluster = couriers(1, &["--allow-http", &url, "--delivery-attempts", "1"]);
     let (node, retry) = (
@@ -106,6 +107,9 @@ fn retried_dead_letter_is_not_sent_to_a_url_that_was_removed_from_the_allowlist(
 
     node.must(&["service", "set", "courier", "--deny-http", &url]);
     node.must(&retry);
+    tests::eventually("a report", || problem(node, "requests_blocked"));
+    await_dead_letters(node, 0);
+    node.must(&["service", "set", "courier", "--deny-http", &url]);
     assert_eq!(
         await_dead_letters(node, 1)[0]["error"],
         "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`"

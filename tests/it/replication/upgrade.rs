@@ -293,7 +293,7 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn release_0_1_1_refuses_to_restore_a_backup_whose_timers_need_feature_level_3() {
+fn release_0_1_1_refuses_to_restore_a_backup_of_a_later_feature_level() {
     let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
     let source = crate::effects::couriers(1, &[]);
     let timer = "TIMER k t 3600000 0 TIMER k t 0 0 HOOK k url";
@@ -303,7 +303,7 @@ fn release_0_1_1_refuses_to_restore_a_backup_whose_timers_need_feature_level_3()
 
     let old = released_cluster(&release, 1);
     let restore = ["backup", "restore", at, "--yes"];
-    old.node(1).refuses(&restore, &["need feature level 3"]);
+    old.node(1).refuses(&restore, &["need feature level 4"]);
     let endpoint = old.node(1).http.to_string();
     let mut old_cli = Command::new(&release.program);
     let refused = old_cli

@@ -6,11 +6,12 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 use tests::site::Site;
+use tests::socket::Socket;
 use tests::{Node, arg, eventually, finish, root, text, tool};
 
 use super::{assert_has, desk, host, host_with_input};
 use crate::overload::problem;
-use crate::strong::deploy;
+use crate::strong::{deploy, retry};
 
 /// An OpenID Connect issuer on loopback; see tests/dashboard/issuer.js.
 struct Issuer {
@@ -54,12 +55,12 @@ impl Drop for Issuer {
     }
 }
 
-fn set_secret(node: &Node, name: &str, value: &str) {
+pub(super) fn set_secret(node: &Node, name: &str, value: &str) {
     let output = host_with_input(node, &format!("secret set desk {name}"), value);
     assert!(output.status.success(), "{}", text(&output));
 }
 
-fn own_token(site: &Site, service: &str, seconds: u32) -> String {
+pub(super) fn own_token(site: &Site, service: &str, seconds: u32) -> String {
     let token = site
         .call(&format!("{service}/TOKEN"), &json!(["ada", seconds]))
         .json();
@@ -175,11 +176,22 @@ fn tokens_of_a_trusted_issuer_are_verified_through_a_key_rotation() {
         );
     }
 
-    let old = site.signed_in(&issuer.token(&json!({})));
+    deploy(&node, "parity-rust", &["--mount", "/parity"]);
+    host(
+        &node,
+        &format!("service set parity --issuer {url} --audience desk"),
+    );
+    let (token, mut socket) = (issuer.token(&json!({})), Socket::open(&site));
+    socket.send(&json!({"auth": token}));
+    assert!(socket.watch(1, "parity/RECALL", &json!(["note:a"]))["value"].is_array());
+    let old = site.signed_in(&token);
     issuer.site.send("POST /rotate", "");
     let new = site.signed_in(&issuer.token(&json!({})));
     assert_eq!(new.get("/me").status, 200);
     assert_has(&old.get("/me").text, "key is unknown");
+    retry(&node, "JOT note:a text");
+    assert_eq!(socket.receive()["error"]["code"], "UNAUTHORIZED");
+    host(&node, "service set parity --issuer none");
 
     drop(issuer);
     assert_eq!((old.get("/me").status, new.get("/me").status), (401, 200));

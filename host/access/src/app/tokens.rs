@@ -7,6 +7,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde_json::{Map, Value};
+use vnode_ring::map::sessions::{Sessions, Stamp};
 
 /// The maximum size of a token.
 pub const TOKEN_BYTES_MAX: usize = 8 << 10;
@@ -37,6 +38,9 @@ pub enum TokenError {
     /// It has expired, or is not valid yet.
     #[error("the token has expired or is not valid yet")]
     Expired,
+    /// A restore may have given its subject to another user.
+    #[error("the service was restored to a time before this token; sign in again")]
+    Undone,
 }
 
 /// The contents of a valid token.
@@ -48,6 +52,24 @@ pub struct Verified {
     pub claims: String,
     /// The `exp` claim, in milliseconds.
     pub expires_ms: u64,
+    stamp: Option<Stamp>,
+    issued_seconds: Option<u64>,
+}
+
+impl Verified {
+    /// Refuses a service's own token if a restore has undone the time at which it was signed.
+    ///
+    /// # Errors
+    /// Only [`TokenError::Undone`].
+    pub fn check_session(&self, sessions: &Sessions) -> Result<(), TokenError> {
+        let is_valid = match self.stamp {
+            Some(stamp) => sessions.accepts(stamp),
+            None => self
+                .issued_seconds
+                .is_none_or(|seconds| sessions.accepts_unstamped(seconds)),
+        };
+        is_valid.then_some(()).ok_or(TokenError::Undone)
+    }
 }
 
 /// What a token must say to be valid.
@@ -61,7 +83,8 @@ pub struct Expected<'a> {
     pub now_ms: u64,
 }
 
-/// Signs a token that is valid from `expected.now_ms` for `lifetime_seconds`.
+/// Signs a token that is valid from `expected.now_ms` for `lifetime_seconds`. The stamp becomes its
+/// `kid` header, so that guests see no new claim.
 ///
 /// # Errors
 /// If the subject or the claims are invalid.
@@ -70,6 +93,7 @@ pub fn sign(
     expected: Expected<'_>,
     (subject, claims): (&str, &str),
     lifetime_seconds: u32,
+    stamp: Option<Stamp>,
 ) -> Result<String, String> {
     // The SDKs name an external user `issuer|subject`, which an own subject must not imitate.
     if !is_subject(subject) || subject.contains('|') {
@@ -94,7 +118,9 @@ pub fn sign(
         ("exp".into(), (now + u64::from(lifetime_seconds)).into()),
     ]);
     let key = EncodingKey::from_secret(key).map_err(|error| error.to_string())?;
-    let token = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key);
+    let mut header = Header::new(Algorithm::HS256);
+    header.kid = stamp.map(|stamp| stamp.to_string());
+    let token = jsonwebtoken::encode(&header, &claims, &key);
     let token = token.map_err(|error| error.to_string())?;
     (token.len() <= TOKEN_BYTES_MAX)
         .then_some(token)
@@ -223,6 +249,8 @@ fn verify(
     }
     Ok(Verified {
         subject: subject.to_owned(),
+        stamp: decoded.header.kid.as_deref().and_then(Stamp::parse),
+        issued_seconds: claims.get("iat").and_then(Value::as_u64),
         #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
         expires_ms: (ends * 1000.0).ceil() as u64,
         claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
@@ -246,7 +274,7 @@ mod tests {
 
     #[test]
     fn an_own_token_is_valid_only_with_its_key_audience_and_time() {
-        let token = sign(KEY, SHOP, ("ada", r#"{"sub":"root","role":"a"}"#), 60).unwrap();
+        let token = sign(KEY, SHOP, ("ada", r#"{"sub":"root","role":"a"}"#), 60, None).unwrap();
         let verified = verify_own(KEY, &token, SHOP).unwrap();
         assert_eq!(verified.subject, "ada");
         assert!(verified.claims.contains(r#""role":"a""#));
@@ -287,7 +315,10 @@ mod tests {
     #[test]
     fn a_subject_cannot_imitate_another_issuer() {
         for subject in ["", "https://id.example|ada", "a\nb"] {
-            assert!(sign(KEY, SHOP, (subject, "{}"), 60).is_err(), "{subject}");
+            assert!(
+                sign(KEY, SHOP, (subject, "{}"), 60, None).is_err(),
+                "{subject}"
+            );
         }
     }
 
@@ -296,7 +327,7 @@ mod tests {
         let document = serde_json::json!({"keys": [{"kty": "oct", "k": "BwcH"}, 3]});
         let (keys, token) = (
             KeySet::parse(&document).unwrap(),
-            sign(&[7; 3], SHOP, ("a", "{}"), 9),
+            sign(&[7; 3], SHOP, ("a", "{}"), 9, None),
         );
         assert_eq!(
             keys.verify(&token.unwrap(), SHOP).unwrap_err(),

@@ -44,6 +44,7 @@ fn any_corruption_of_a_backup_manifest_is_detected() {
     assert_eq!(decode_manifest(&file).unwrap(), manifest);
     let additions = Additions {
         paused_effects: ["shop".into()].into(),
+        settings: None,
     };
     let later = encode_versioned(&manifest, Some(&additions)).unwrap();
     assert!(later.starts_with(b"vnode-backup 2 "));
@@ -59,8 +60,23 @@ fn any_corruption_of_a_backup_manifest_is_detected() {
         assert!(decode_manifest(&file[..at]).is_err(), "{at} bytes");
     }
     assert_eq!(
-        decode_manifest(b"vnode-backup 3 x\n"),
-        Err(FormatError::Version(3))
+        decode_manifest(b"vnode-backup 4 x\n"),
+        Err(FormatError::Version(4))
+    );
+}
+
+#[test]
+fn settings_have_a_fixed_format_in_a_manifest_of_version_3() {
+    let line = include_str!("../../../../tests/golden/backup-settings.json");
+    let (manifest, additions) = (
+        golden().find(None).unwrap(),
+        serde_json::from_str(line).unwrap(),
+    );
+    let file = encode_versioned(&manifest, Some(&additions)).unwrap();
+    assert!(file.starts_with(b"vnode-backup 3 ") && file.ends_with(line.as_bytes()));
+    assert_eq!(
+        decode_versioned(&file).unwrap(),
+        (manifest, Some(additions))
     );
 }
 

@@ -14,6 +14,8 @@ use super::sections::{self, Section};
 
 /// The name of a file's section is this prefix and the file's path.
 const SECTION_PREFIX: &str = "vnode-file:";
+/// The name of an empty section which says that a component inherits no files.
+const NONE_SECTION: &str = "vnode-no-files";
 const FILES_MAX: usize = 10_000;
 
 /// One file.
@@ -90,6 +92,30 @@ impl Files {
 /// Appends a file to a component.
 pub fn append(component: &mut Vec<u8>, path: &str, content: &[u8]) {
     sections::append(component, &format!("{SECTION_PREFIX}{path}"), content);
+}
+
+/// Appends the files that were appended to another component.
+pub fn append_all(component: &mut Vec<u8>, other: &[u8]) {
+    for section in sections::of(other).filter(|one| has_prefix(*one, SECTION_PREFIX)) {
+        component.extend(section.whole);
+    }
+}
+
+/// Marks a component as one that does not inherit the files of the version before it.
+pub fn append_none(component: &mut Vec<u8>) {
+    sections::append(component, NONE_SECTION, &[]);
+}
+
+/// Whether a component has appended files, or is marked as having none.
+pub fn are_specified(component: &[u8]) -> bool {
+    sections::of(component)
+        .any(|one| has_prefix(one, SECTION_PREFIX) || has_prefix(one, NONE_SECTION))
+}
+
+fn has_prefix(section: Section<'_>, prefix: &str) -> bool {
+    section
+        .custom()
+        .is_some_and(|(name, _)| name.starts_with(prefix.as_bytes()))
 }
 
 #[cfg(test)]

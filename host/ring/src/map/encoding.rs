@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::change::Staged;
-use super::extension::Extended;
+use super::extension::{Extended, Level4};
 use super::limits::TransferLimits;
 use super::resize::Resize;
 use super::{ClusterId, ClusterMap, Transfer};
@@ -48,6 +48,17 @@ enum Tail {
         Users,
     ),
     Extended(Box<Level3>),
+    Level4(Box<Level3>, Level4),
+}
+
+impl Tail {
+    /// The oldest form that holds all of `fields`.
+    fn extended(mut fields: Box<Level3>) -> Tail {
+        match std::mem::take(&mut fields.extended.level4) {
+            level4 if level4 == Level4::default() => Tail::Extended(fields),
+            level4 => Tail::Level4(fields, level4),
+        }
+    }
 }
 
 /// The trailing fields of a serialized cluster map that uses feature level 3. Only `extended` is
@@ -75,6 +86,13 @@ impl TryFrom<Parts> for ClusterMap {
             Tail::Users(resize, services, groups, users) => (resize, (services, groups), users),
             Tail::Extended(tail) => {
                 extended = tail.extended;
+                (tail.resize, (tail.services, tail.groups), tail.users)
+            }
+            Tail::Level4(tail, level4) => {
+                extended = Extended {
+                    level4,
+                    ..tail.extended
+                };
                 (tail.resize, (tail.services, tail.groups), tail.users)
             }
         };
@@ -112,7 +130,7 @@ impl From<ClusterMap> for Parts {
             limits: map.limits,
             versions: map.versions,
             tail: match (map.services.is_empty(), map.users.is_empty()) {
-                _ if map.extended != Extended::default() => Tail::Extended(Box::new(Level3 {
+                _ if map.extended != Extended::default() => Tail::extended(Box::new(Level3 {
                     resize: map.resize,
                     services: map.services,
                     groups: map.groups,

@@ -1,20 +1,25 @@
-//! Events and state that feature level 3 adds to the cluster map.
+//! Events and state that feature levels 3 and 4 add to the cluster map.
 //!
 //! [`MapEvent`] is part of a released API and cannot gain variants. An [`Extension`] is therefore
 //! encoded into the service name of an existing event, using a name that no real service can have.
-//! Propose extensions only at feature level 3, because older hosts would not apply them.
+//! Propose extensions only at their feature level, because older hosts would not apply them.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
+use super::app_settings::AppSettings;
+use super::apps::{AppEvent, Apps};
 use super::effects::PausedEffects;
 use super::history::{RetentionChange, Retentions};
 use super::late_rollbacks::Acknowledged;
-use super::leases::{LeaseEvent, Leases};
+use super::leases::{LeaseEvent, Leases, Switch};
 use super::quotas::{Quota, Quotas};
+use super::secrets_key::{KeyId, SecretsKey};
 use super::web::{Sites, WebEvent};
 use super::{ClusterMap, MapError, MapEvent};
+use crate::NodeName;
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
 
@@ -42,6 +47,13 @@ pub enum Extension {
     RollbackAcknowledged(String, u64),
     /// An operator turns the history of a service on or off, or changes how much it keeps.
     RetentionChanged(String, RetentionChange),
+    /// A service's encrypted secrets, sessions or suspended endpoints change. This and the later
+    /// variants need feature level 4.
+    App(String, AppEvent),
+    /// A member tells which key it would encrypt secrets with.
+    KeyAnnounced(NodeName, Option<KeyId>),
+    /// A restore has loaded all its rows, and its services get these settings.
+    Restored(Switch, BTreeMap<String, AppSettings>),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -62,6 +74,18 @@ pub(super) struct Extended {
     pub(super) acknowledged: Acknowledged,
     /// See [`ClusterMap::retention`].
     pub(super) retentions: Retentions,
+    /// Encoded separately, so that the encoding of level 3 stays as it is.
+    #[serde(skip)]
+    pub(super) level4: Level4,
+}
+
+/// The state that feature level 4 adds. State about a service also belongs in [`AppSettings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Level4 {
+    /// See [`ClusterMap::app`].
+    pub(super) apps: Apps,
+    /// See [`ClusterMap::secrets_key`].
+    pub(super) secrets_key: SecretsKey,
 }
 
 impl ClusterMap {
@@ -79,6 +103,9 @@ impl ClusterMap {
             Extension::RetentionChanged(service, change) => {
                 self.change_retention(&service, change)?;
             }
+            Extension::App(service, event) => self.apply_app_event(&service, event)?,
+            Extension::KeyAnnounced(node, key) => self.announce_key(node, key),
+            Extension::Restored(switch, settings) => self.switch_with_settings(switch, settings)?,
         }
         Ok(())
     }

@@ -112,6 +112,7 @@ impl ClusterMap {
                 self.services.purge(name, self.member_numbers())?;
                 self.versions.remove(name);
                 self.extended.sites.purge(name);
+                self.extended.level4.apps.purge(name);
                 self.extended.retentions.purge(name);
             }
             ServiceEvent::RolloutBegun {

@@ -88,6 +88,15 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// The value of a secret, as the map holds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredSecret<'a> {
+    /// In the clear.
+    Plain(&'a Secret),
+    /// Encrypted.
+    Encrypted(&'a [u8]),
+}
+
 /// A change of one service. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebEvent {
@@ -171,34 +180,42 @@ impl ClusterMap {
         Some(&self.extended.sites.get(service)?.settings)
     }
 
-    /// The key with which a service signs its tokens, once it has one.
+    /// A secret of a service, if it is set.
     #[doc(hidden)]
     #[must_use]
-    pub fn token_key(&self, service: &str) -> Option<&Secret> {
-        self.extended.sites.get(service)?.secrets.get(TOKEN_KEY)
-    }
-
-    /// A secret that the service's guest has named.
-    ///
-    /// # Errors
-    /// Says how to set the secret.
-    #[doc(hidden)]
-    pub fn secret(&self, service: &str, name: &str) -> Result<&Secret, String> {
-        let site = self
-            .extended
-            .sites
-            .get(service)
-            .filter(|_| name != TOKEN_KEY);
-        site.and_then(|site| site.secrets.get(name)).ok_or_else(|| {
-            format!("{service} has no secret {name:.64?} for its guest; see `host secret set`")
+    pub fn secret(&self, service: &str, name: &str) -> Option<StoredSecret<'_>> {
+        let site = self.extended.sites.get(service);
+        Some(match site.and_then(|site| site.secrets.get(name)) {
+            Some(plain) => StoredSecret::Plain(plain),
+            None => StoredSecret::Encrypted(self.app(service)?.secrets.get(name)?.as_ref()?),
         })
     }
 
-    /// The names of a service's secrets.
+    /// The names of a service's secrets, including those whose value a backup lacked.
     #[doc(hidden)]
-    pub fn secret_names(&self, service: &str) -> impl Iterator<Item = &String> {
-        let site = self.extended.sites.get(service);
-        site.into_iter().flat_map(|site| site.secrets.keys())
+    #[must_use]
+    pub fn secret_names(&self, service: &str) -> BTreeSet<&String> {
+        let plain = self
+            .extended
+            .sites
+            .get(service)
+            .into_iter()
+            .flat_map(|site| site.secrets.keys());
+        let others = self
+            .app(service)
+            .into_iter()
+            .flat_map(|app| app.secrets.keys());
+        plain.chain(others).collect()
+    }
+
+    pub(super) fn check_room_for_secret(&self, service: &str, name: &str) -> Result<(), MapError> {
+        let mut names = self.secret_names(service);
+        names.retain(|one| *one != TOKEN_KEY);
+        match names.len() < ENTRIES_MAX || name == TOKEN_KEY || names.iter().any(|one| *one == name)
+        {
+            true => Ok(()),
+            false => Err(refused(format!("a service may have {ENTRIES_MAX} secrets"))),
+        }
     }
 
     pub(super) fn apply_web_event(
@@ -212,6 +229,15 @@ impl ClusterMap {
             .is_some_and(|one| one.is_hosted());
         if !is_hosted && !matches!(event, WebEvent::Changed(_)) {
             return Err(ServiceError::Unknown(service.to_owned()).into());
+        }
+        match &event {
+            WebEvent::TokenKeyOffered(_) if self.secret(service, TOKEN_KEY).is_some() => {
+                return Ok(());
+            }
+            WebEvent::SecretSet(name, _) => {
+                self.change_app(service, |app| drop(app.secrets.remove(name)))
+            }
+            WebEvent::TokenKeyOffered(_) | WebEvent::Changed(_) => {}
         }
         let sites = &mut self.extended.sites;
         let mut site = sites.get(service).cloned().unwrap_or_default();

@@ -15,6 +15,7 @@ use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
 use vnode_ring::strong::encode;
 
+use super::clearance::Unanswered;
 use super::{cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of};
 use crate::Runtime;
 use crate::observe::spans;
@@ -45,6 +46,8 @@ pub(super) enum Failed {
     Rejected(String),
     /// The endpoint failed, and requested this many milliseconds of delay before the next attempt.
     Postponed(String, u64),
+    /// The request waits for an operator, and is checked again after this many milliseconds.
+    Blocked(String, u64),
     /// The attempt failed because of a cluster problem, so it does not count against the task.
     Deferred(Failure),
 }
@@ -81,6 +84,11 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
             let failed = Settlement::Failed(failure.to_string(), None);
             (TaskOutcome::Deferred, Some(failed), 0)
         }
+        Err(Failed::Blocked(why, delay_ms)) => (
+            TaskOutcome::Deferred,
+            Some(Settlement::Failed(why, None)),
+            delay_ms,
+        ),
         // As a dead letter, it would halt its workflow or let a step apply twice.
         Err(Failed::Rejected(why))
             if vnode_workflow::tasks::is_own(version.id.queue, &task.action) =>
@@ -115,6 +123,7 @@ fn describe(action: &Action, failed: Option<&Failed>) -> Label {
     };
     let error = failed.map(|failed| match failed {
         Failed::Deferred(failure) => failure.code().into(),
+        Failed::Blocked(..) => "BLOCKED".into(),
         Failed::Rejected(_) | Failed::Postponed(..) => "REJECTED".into(),
     });
     Label { name, kind, error }
@@ -183,7 +192,9 @@ async fn attempt(
                 (Some(run), Ok(response)) if is_final(response.status) => {
                     (run, response.status, response.body)
                 }
-                (Some(run), Err(why)) if reports_failure => (run, 0, why.into_bytes()),
+                (Some(run), Err(Unanswered::Failed(why))) if reports_failure => {
+                    (run, 0, why.into_bytes())
+                }
                 (None, Ok(response)) if (200..300).contains(&response.status) => {
                     return Ok(Some(Settlement::Succeeded));
                 }
@@ -193,7 +204,10 @@ async fn attempt(
                         response.retry_after_ms,
                     ));
                 }
-                (_, Err(why)) => return Err(Failed::Rejected(why)),
+                (_, Err(Unanswered::Blocked(why, delay_ms))) => {
+                    return Err(Failed::Blocked(why, delay_ms));
+                }
+                (_, Err(Unanswered::Failed(why))) => return Err(Failed::Rejected(why)),
             };
             let mut run = run.clone();
             run.args.extend([status.to_string().into_bytes(), body]);

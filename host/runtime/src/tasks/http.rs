@@ -9,7 +9,7 @@ use ureq::tls::TlsConfig;
 use vnode::service::Service;
 use vnode_replica::tasks::HttpRequest;
 
-use super::secrets;
+use super::clearance::{self, Unanswered};
 use crate::Runtime;
 use crate::blocking::run_on_own_thread;
 use crate::observe::spans;
@@ -46,13 +46,8 @@ pub(super) async fn send(
     service: &Service,
     request: &HttpRequest,
     idempotency_key: String,
-) -> Result<Response, String> {
-    if !service.settings().endpoints.allows(&request.url) {
-        let why =
-            "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`";
-        return Err(why.into());
-    }
-    let mut request = secrets::fill_in(runtime.view().map(), service.name(), request.clone())?;
+) -> Result<Response, Unanswered> {
+    let mut request = clearance::clear(runtime, service, request)?;
     if !request
         .headers
         .iter()
@@ -64,8 +59,8 @@ pub(super) async fn send(
     let now_ms = runtime.clock.now_ms();
     let exchange = move || exchange(request, &idempotency_key, now_ms);
     let sent = run_on_own_thread(("http-request", None), exchange).await;
-    let response = sent.map_err(|error| error.to_string())?;
-    response.map_err(|error| format!("the request failed: {error}"))
+    let response = sent.map_err(|error| Unanswered::Failed(error.to_string()))?;
+    response.map_err(|error| Unanswered::Failed(format!("the request failed: {error}")))
 }
 
 /// Sends the request and reads the response. Blocks the thread.

@@ -114,7 +114,7 @@ impl Slots {
                 Target::Tag(receiver.map_or(0, |one| one.placement.hash_of(key)))
             }
             Action::Http { request, .. } => {
-                // Requests to URLs that are no longer allowed share a queue, and fail at once.
+                // Requests to URLs that are no longer allowed share a queue, and are not sent.
                 let endpoints = self.service.settings().endpoints;
                 Target::Endpoint(endpoints.prefix_of(&request.url).unwrap_or_default().into())
             }

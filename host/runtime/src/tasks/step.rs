@@ -15,6 +15,7 @@ use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Call, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
+use super::clearance::Unanswered;
 use super::{http, stream_of, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
@@ -46,7 +47,9 @@ pub(super) async fn run(
         _ => match call(runtime, service, taken, attempt.call()).await {
             Ok(result) => (result, 0),
             Err(Failed::Deferred(failure)) => return Err(failure),
-            Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
+            Err(Failed::Rejected(why) | Failed::Postponed(why, _) | Failed::Blocked(why, _)) => {
+                (error("ERR", &why), 0)
+            }
         },
     };
     Ok(Some(attempt.ended(result, retry_after_ms)))
@@ -125,7 +128,8 @@ async fn send(
     let stream = stream_of(runtime, service, (0, 0));
     let key = format!("{stream:016x}{}", attempt.key().escape_ascii());
     match http::send(runtime, service, request, key).await {
-        Err(why) => (error("HTTPFAILED", &why), 0),
+        Err(Unanswered::Blocked(why, delay_ms)) => (vnode_workflow::unsent::result(&why), delay_ms),
+        Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
         Ok(response) if http::is_transient(response.status, is_repeat) => (
             error("HTTPFAILED", &response.failure()),
             response.retry_after_ms,

@@ -4,6 +4,7 @@
 pub(super) mod changes;
 pub(super) mod leases;
 pub(super) mod restore;
+pub(super) mod settings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

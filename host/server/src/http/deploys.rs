@@ -25,7 +25,7 @@ use super::backups::leases::require_unleased;
 use super::body::JsonBody;
 use super::changes::propose_problem;
 use super::problem::Problem;
-use super::{Node, services, web};
+use super::{Node, endpoints, services, static_files, web};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
@@ -95,7 +95,7 @@ async fn deploy(
     query: Option<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
-    let bytes = component(body)?;
+    let mut bytes = component(body)?;
     // `ServiceChange` is a released type, so it cannot gain the field `mount`.
     let pairs = query.as_deref().unwrap_or_default().split('&');
     let (mount, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| pair.starts_with("mount="));
@@ -103,7 +103,7 @@ async fn deploy(
         .map_err(|error| invalid(format!("the query: {error}")))?;
     let change = serde_html_form::from_str(&others.join("&"));
     let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
-    let guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
+    let mut guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     authorize(identity, &name, &change)?;
@@ -115,6 +115,12 @@ async fn deploy(
     if let Some(removed) = known.filter(|one| view.map().services().is_removed(one.name())) {
         check_same_guest(removed, &guest)?;
         removed.name().clone_into(&mut name);
+    }
+    if let Some(known) = known
+        && let Some(whole) = static_files::inherit(node, known, &bytes).await?
+    {
+        guest = compile(node, identity, Some(&name), whole.clone()).await?;
+        bytes = whole;
     }
     check_capacity(node, &name)?;
     check_replicas(node, &name, &change).await?;
@@ -245,7 +251,7 @@ pub(super) async fn change_service(
     let change = to_change(change)?;
     authorize(&identity, &name, &change)?;
     check_replicas(&node, &name, &change).await?;
-    let changed = node.rollouts().change(&service, change);
+    let changed = endpoints::change_settings(&node, &service, change);
     changed.await.map_err(refused)?;
     Ok(Json(services::describe(&node, &service)))
 }

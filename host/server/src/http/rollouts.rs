@@ -35,7 +35,7 @@ use super::body::IgnoredBody;
 use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::problem::Problem;
-use super::{Node, services, workflows};
+use super::{Node, services, sessions, static_files, workflows};
 use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
@@ -77,6 +77,8 @@ pub(super) async fn start_rollout(
         require_unleased(&node, &service, None).await?;
     }
     let service = services::find(&node, &service)?;
+    let with_files = static_files::inherit(&node, &service, &body).await?;
+    let (keeps_files, body) = (with_files.is_some(), with_files.unwrap_or(body));
     let guest = load(&node, &identity, &service, body.clone()).await?;
     super::web::check_clash(&node, service.name(), None, guest.manifest())?;
     let view = node.runtime().view();
@@ -116,6 +118,8 @@ pub(super) async fn start_rollout(
         let obstacle = obstacle.filter(|_| !query.unguarded);
         plan.warnings
             .extend(obstacle.map(|why| format!("the rollout cannot be guarded: {why}")));
+        let kept = "the present static files stay; --static replaces and --no-static removes them";
+        plan.warnings.extend(keeps_files.then(|| kept.into()));
         return Ok(Json(plan).into_response());
     }
     if !changes.needs_force.is_empty() && !query.force {
@@ -352,8 +356,12 @@ pub(super) async fn control_rollout(
         true => Some(node.rollouts().writes(service.name(), id, restore).await),
         false => None,
     };
+    let writes = writes.map(report::writes);
+    if restore && writes.as_ref().is_some_and(|one| !one.restored.is_empty()) {
+        sessions::end_since(&node, service.name(), sessions::UNKNOWN_TIME).await?;
+    }
     Ok(Json(api::Rollout {
-        writes: writes.map(report::writes),
+        writes,
         ..rollout_report(&node, &service).await?
     }))
 }

@@ -1,16 +1,22 @@
 //! Sets, lists and removes the secrets of services. No route returns a value.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use vnode_api::backup::Binary;
 use vnode_api::web::Secrets;
+use vnode_ring::map::apps::{AppEvent, Ciphertext};
 use vnode_ring::map::web::{Secret, WebEvent};
+use vnode_runtime::secrets;
 
 use super::problem::Problem;
 use super::{Node, deploys, services};
 use crate::shared::Shared;
+
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(5);
 
 /// List the names of a service's secrets
 #[utoipa::path(
@@ -43,7 +49,7 @@ pub(super) async fn list_secrets(
     responses(
         (status = 200, description = "The names; every live node has the secret", body = Secrets),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded"),
+        (status = 409, description = "At least one member has not been upgraded, or lacks the secrets key"),
         (status = 413, description = "The value is longer than 8 KiB"),
         (status = 422, description = "The name or the value is invalid"),
     ),
@@ -54,7 +60,24 @@ pub(super) async fn set_secret(
     value: Bytes,
 ) -> Result<Json<Secrets>, Problem> {
     let service = services::find(&node, &service)?;
-    change(&node, service.name(), name, Some(Secret(value.into()))).await
+    let (service, value, rollouts) = (service.name(), Secret(value.into()), node.rollouts());
+    value.check(&name).map_err(|why| {
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
+    })?;
+    let changed = match encrypt(&node, &name, &value).await? {
+        Some(value) => {
+            rollouts
+                .change_app(service, AppEvent::SecretSet(name, value))
+                .await
+        }
+        None => {
+            rollouts
+                .change_web(service, WebEvent::SecretSet(name, Some(value)))
+                .await
+        }
+    };
+    changed.map_err(deploys::refused)?;
+    Ok(names(&node, service))
 }
 
 /// Remove a secret
@@ -76,40 +99,45 @@ pub(super) async fn remove_secret(
     Path((service, name)): Path<(String, String)>,
 ) -> Result<Json<Secrets>, Problem> {
     let service = services::find(&node, &service)?;
-    if !names(&node, service.name()).names.contains(&name) {
+    let view = node.runtime().view();
+    if !view.map().secret_names(service.name()).contains(&name) {
         let detail = format!("{} has no secret {name:.64?}", service.name());
         return Err(
             Problem::new(StatusCode::NOT_FOUND, detail).hint("`host secret list` shows the names")
         );
     }
-    change(&node, service.name(), name, None).await
-}
-
-async fn change(
-    node: &Shared,
-    service: &str,
-    name: String,
-    value: Option<Secret>,
-) -> Result<Json<Secrets>, Problem> {
-    if let Some(value) = &value {
-        value.check(&name).map_err(|why| {
-            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
-        })?;
-    }
-    let changed = node
+    let removed = node
         .rollouts()
-        .change_web(service, WebEvent::SecretSet(name, value));
-    changed.await.map_err(deploys::refused)?;
-    Ok(names(node, service))
+        .change_web(service.name(), WebEvent::SecretSet(name, None));
+    removed.await.map_err(deploys::refused)?;
+    Ok(names(&node, service.name()))
 }
 
+/// Encrypts a value, unless neither this node nor the cluster has a key.
+async fn encrypt(node: &Shared, name: &str, value: &Secret) -> Result<Option<Ciphertext>, Problem> {
+    let runtime = node.runtime();
+    let own = runtime.access.keyring.preferred();
+    // A node that has just started may not have announced its key yet.
+    let mut views = runtime.router.views();
+    let announced = views.wait_for(|view| !view.map().awaits_key(view.me(), own));
+    drop(tokio::time::timeout(ANNOUNCED_WITHIN, announced).await);
+    match secrets::encrypt(runtime, name, value) {
+        Ok(encrypted) if encrypted.is_some() || own.is_none() => Ok(encrypted),
+        _ => {
+            let detail = "the secret cannot be encrypted until the members have the same key";
+            let hint = "nothing was changed; upgrade all nodes, and start them with the same \
+                        --secrets-key-file";
+            Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
+        }
+    }
+}
+
+/// The secrets that have a value.
 fn names(node: &Shared, service: &str) -> Json<Secrets> {
-    let names = node
-        .runtime()
-        .view()
-        .map()
-        .secret_names(service)
-        .cloned()
-        .collect();
-    Json(Secrets { names })
+    let view = node.runtime().view();
+    let names = view.map().secret_names(service).into_iter();
+    let names = names.filter(|name| view.map().secret(service, name).is_some());
+    Json(Secrets {
+        names: names.cloned().collect(),
+    })
 }

@@ -13,7 +13,7 @@ use vnode_runtime::observe::slow_log;
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
-use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, strong, tasks};
+use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, secrets, strong, tasks};
 
 use super::Shared;
 use crate::health::{clocks, gossip};
@@ -47,6 +47,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("data links", runtime, handover::check_links);
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("row expiry", runtime, expiry::sweep);
+    supervisor.spawn("secrets key", runtime, secrets::keep_encrypted);
     supervisor.spawn("quotas", runtime, quotas::watch);
     supervisor.spawn("history retention", runtime, history::retention::run);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);

@@ -8,6 +8,7 @@ use vnode_api::backup::{
     Catalog, ChangesQuery, ChangesStep, HoldAction, HoldRequest, INTERRUPTED, ImportQuery,
     LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreRequest,
 };
+use vnode_api::backup_settings::{BackupSettings, SwitchRequest, Switched};
 use vnode_api::effects::AllEffects;
 use vnode_backup::{Cluster, ClusterError};
 
@@ -49,21 +50,26 @@ impl Remote {
         Ok(())
     }
 
-    fn restore_step(
+    /// The URL of a step that begins or finishes a restore.
+    fn restore_url(
         &self,
-        path: &str,
+        step: &str,
         request: &RestoreRequest,
         paused: &BTreeSet<String>,
-    ) -> Result<(), ClusterError> {
+    ) -> String {
         // The service names need no URL escaping, because they come from a validated manifest.
         let names = request.services.iter().map(|one| one.name.as_str());
         let paused = Vec::from_iter(names.filter(|name| paused.contains(*name))).join(",");
-        let path = format!(
-            "{path}?pause_effects={}&paused={paused}",
+        format!(
+            "/v1/backups/{step}?pause_effects={}&paused={paused}",
             self.pauses_effects
-        );
-        self.retry(|| self.client.post(&path, request))?;
-        Ok(())
+        )
+    }
+
+    fn feature_level_is_at_least(&self, level: u8) -> Result<bool, ClientError> {
+        let cluster: vnode_api::cluster::Cluster =
+            self.retry(|| self.client.fetch("/v1/cluster"))?;
+        Ok(cluster.feature_level >= Some(level.into()))
     }
 
     pub(in crate::cli) fn fetch_catalog(&self) -> Result<Catalog, ClientError> {
@@ -155,11 +161,24 @@ impl Cluster for Remote {
     }
 
     fn is_at_level_3(&self) -> Result<bool, ClusterError> {
-        let fetch = || {
-            self.client
-                .fetch::<vnode_api::cluster::Cluster>("/v1/cluster")
-        };
-        Ok(self.retry(fetch)?.feature_level >= Some(3))
+        Ok(self.feature_level_is_at_least(3)?)
+    }
+
+    fn settings(&self) -> Result<Option<BackupSettings>, ClusterError> {
+        let fetch = || self.retry(|| self.client.fetch("/v1/backups/settings"));
+        Ok(self.feature_level_is_at_least(4)?.then(fetch).transpose()?)
+    }
+
+    fn switch(
+        &self,
+        request: &SwitchRequest,
+        paused: &BTreeSet<String>,
+    ) -> Result<Vec<String>, ClusterError> {
+        let url = self.restore_url("restore/switch", &request.restore, paused);
+        let switched: Switched = self
+            .client
+            .view(&self.retry(|| self.client.post(&url, request))?)?;
+        Ok(switched.warnings)
     }
 
     fn paused_effects(&self) -> Result<BTreeSet<String>, ClusterError> {
@@ -233,7 +252,9 @@ impl Cluster for Remote {
     }
 
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        self.restore_step("/v1/backups/restore", request, &BTreeSet::new())
+        let url = self.restore_url("restore", request, &BTreeSet::new());
+        self.retry(|| self.client.post(&url, request))?;
+        Ok(())
     }
 
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError> {
@@ -251,6 +272,8 @@ impl Cluster for Remote {
         request: &RestoreRequest,
         paused: &BTreeSet<String>,
     ) -> Result<(), ClusterError> {
-        self.restore_step("/v1/backups/restore/finish", request, paused)
+        let url = self.restore_url("restore/finish", request, paused);
+        self.retry(|| self.client.post(&url, request))?;
+        Ok(())
     }
 }

@@ -258,7 +258,8 @@ fn restore_text(done: &EntityRestored) -> String {
         true => format!("restored to {to}, undoing {changes}:\n{rows}{effects}"),
         false => format!(
             "restoring to {to} would undo {changes}:\n{rows}{effects}nothing was changed; to \
-             restore, repeat with --to {to} --yes\n"
+             restore, repeat with --to {to} --yes, which also signs out any end user who has \
+             signed in since then\n"
         ),
     }
 }

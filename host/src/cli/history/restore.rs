@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde::Serialize;
 use vnode_api::backup::{LoadQuery, RestoreRequest, ServiceDefinition};
+use vnode_api::backup_settings::SwitchRequest;
 use vnode_api::entity::SentEffect;
 use vnode_api::text::count;
 use vnode_api::time;
-use vnode_backup::{Cluster, with_lease};
+use vnode_backup::{Cluster, ClusterError, with_lease};
 use vnode_replica::history::{BucketSpan, Record, RowChange, Source};
 use vnode_replica::is_internal;
 use vnode_replica::tasks::{Action, Deferred, TaskId, task_in};
+use vnode_ring::map::web::TOKEN_KEY;
 use vnode_ring::{ObjectRef, Release};
 use vnode_runtime::history::entity::is_irreversible;
 use vnode_store::{Batch, Changes, RowKey};
@@ -22,7 +24,7 @@ use vnode_store::{Batch, Changes, RowKey};
 use super::entity::effects_text;
 use super::past::{Past, check_reach};
 use crate::cli::backup::remote::Remote;
-use crate::cli::output::Session;
+use crate::cli::output::{Session, warn};
 use crate::cli::progress::spin_while;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::service_args::name;
@@ -83,7 +85,8 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyho
         session.print(&plan_text(&plan))?;
     }
     if !options.dry_run {
-        spin_while(session, "restoring", || copy.create(request))?;
+        let warnings = spin_while(session, "restoring", || copy.create(request))?;
+        warnings.iter().for_each(|warning| warn(warning));
         plan.restored = true;
     }
     let Plan { copy, .. } = &plan;
@@ -223,7 +226,8 @@ impl Copy<'_> {
         Ok(plan)
     }
 
-    fn create(&self, request: RestoreRequest) -> anyhow::Result<()> {
+    /// Returns what the copy lacks.
+    fn create(&self, request: RestoreRequest) -> anyhow::Result<Vec<String>> {
         let remote = self.remote;
         let failed = anyhow::Error::from_boxed;
         remote
@@ -240,10 +244,29 @@ impl Copy<'_> {
                         .map_err(failed)
                 })?;
             }
-            remote
-                .finish_restore_pausing(&request, &names)
-                .map_err(failed)
+            self.finish(request, &names).map_err(failed)
         })?
+    }
+
+    /// Gives the copy the settings of its origin, except for the mount, history and token key.
+    fn finish(
+        &self,
+        request: RestoreRequest,
+        names: &BTreeSet<String>,
+    ) -> Result<Vec<String>, ClusterError> {
+        let Some(mut all) = self.remote.settings()? else {
+            self.remote.finish_restore_pausing(&request, names)?;
+            return Ok(Vec::new());
+        };
+        let mut own = all.services.remove(&self.origin.name).unwrap_or_default();
+        (own.web.mount, own.history) = (String::new(), None);
+        own.app.secrets.remove(TOKEN_KEY);
+        all.begun_ms = self.to_ms;
+        all.services = names
+            .iter()
+            .map(|name| (name.clone(), own.clone()))
+            .collect();
+        self.remote.switch(&SwitchRequest::new(request, all), names)
     }
 
     /// Passes rows to `load`. The last object of each row is the one that it had at the time.

@@ -1,8 +1,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::map::apps::AppEvent;
 use crate::map::change::{Change as RingChange, Staged};
 use crate::map::quotas::Quota;
+use crate::map::web::{Secret, StoredSecret, WebEvent};
 use crate::rollout::shadow::Expected;
 use crate::service::{Change, Deployment, Settings, State, storage_name};
 use crate::{
@@ -284,4 +286,63 @@ fn a_quota_stays_with_its_name_through_a_restore_and_a_purge() {
     let redeployed = after(&[set(), purge("a"), deploy("a")]);
     assert_eq!([restored.quota("a"), redeployed.quota("a")], [quota; 2]);
     assert_eq!(restored.quota("b"), Quota::default());
+}
+
+#[test]
+fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() {
+    let plain = |name: &str, value| {
+        MapEvent::from(Extension::Web(
+            "a".into(),
+            WebEvent::SecretSet(name.into(), value),
+        ))
+    };
+    let encrypted = |name: &str, byte| {
+        MapEvent::from(Extension::App(
+            "a".into(),
+            AppEvent::SecretSet(name.into(), vec![byte]),
+        ))
+    };
+    let source = after(&[
+        plain("lost", Some(Secret(vec![1]))),
+        encrypted("added", 1),
+        encrypted("rotated", 1),
+    ]);
+    let restored = MapEvent::from(Extension::Restored(
+        Switch::new(7, [("a".into(), None)].into()),
+        [("a".into(), source.app_settings("a"))].into(),
+    ));
+    let mut map = after(&[
+        encrypted("rotated", 2),
+        restore(7, &["a"], true),
+        restored.clone(),
+    ]);
+    assert_eq!(
+        Vec::from_iter(map.secret_names("a")),
+        ["added", "lost", "rotated"]
+    );
+    assert_eq!(map.secret("a", "lost"), None);
+    assert_eq!(
+        map.secret("a", "added"),
+        Some(StoredSecret::Encrypted(&[1]))
+    );
+    assert_eq!(
+        map.secret("a", "rotated"),
+        Some(StoredSecret::Encrypted(&[2]))
+    );
+
+    let encoding = bincode::config::standard();
+    let bytes = bincode::serde::encode_to_vec(&map, encoding).unwrap();
+    assert_eq!(
+        bincode::serde::decode_from_slice::<ClusterMap, _>(&bytes, encoding)
+            .unwrap()
+            .0,
+        map
+    );
+
+    for event in [plain("lost", None), plain("added", None), restored] {
+        map.apply(&event).unwrap();
+    }
+    assert_eq!(Vec::from_iter(map.secret_names("a")), ["rotated"]);
+    map.apply(&purge("a")).unwrap();
+    assert_eq!(map.app("a"), None);
 }

@@ -12,17 +12,19 @@ use vnode::service::Service;
 use vnode_access::app::passwords::Permit;
 use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
+use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
+use vnode_ring::map::sessions::Stamp;
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
-use super::{Liveness, keys, query};
+use super::{Liveness, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
-use crate::router::once::Token;
+use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
 use crate::router::{call, permissions, reply, retry};
-use crate::{Runtime, join_all};
+use crate::{Runtime, join_all, secrets};
 
 /// How long a call is retried, which covers the failover of a strong range.
 const RETRY_FOR: Duration = Duration::from_secs(10);
@@ -42,6 +44,8 @@ pub(super) struct Calls<'a> {
     /// How often each write command has been called on each key.
     writes: BTreeMap<[u8; 32], u32>,
     has_written: bool,
+    /// The era of the service's tokens when the procedure began, before it read any user's id.
+    era: u64,
 }
 
 /// A call, with the parts that depend on the calls before it.
@@ -55,7 +59,8 @@ enum Function<'a> {
     /// A password and its salt.
     Hash(&'a str, Token),
     Verify(&'a str, Option<&'a str>),
-    Sign(&'a Claims),
+    /// The claims, and where a client's retry finds the token's stamp.
+    Sign(&'a Claims, Token),
     /// The name of a secret, a message, and the MAC to compare with.
     Hmac(&'a str, &'a [u8], Option<&'a [u8]>),
 }
@@ -87,6 +92,11 @@ impl<'a> Calls<'a> {
             liveness,
             writes: BTreeMap::new(),
             has_written: false,
+            era: runtime
+                .view()
+                .map()
+                .app(service.name())
+                .map_or(0, |app| app.sessions.era()),
         }
     }
 
@@ -118,7 +128,10 @@ impl<'a> Calls<'a> {
             }
             Call::HashPassword(password) => Function::Hash(password, self.salt()?),
             Call::VerifyPassword((password, hash)) => Function::Verify(password, hash.as_deref()),
-            Call::SignToken(claims) => Function::Sign(claims),
+            Call::SignToken(claims) => Function::Sign(
+                claims,
+                self.token_for([b"", b"stamp", claims.subject.as_bytes()])?,
+            ),
             Call::Hmac((name, message)) => Function::Hmac(name, message, None),
             Call::VerifyHmac((name, message, mac)) => Function::Hmac(name, message, Some(mac)),
         }))
@@ -280,13 +293,14 @@ impl<'a> Calls<'a> {
                 let verify = move |permit: Permit| permit.verify(&password, hash.as_deref());
                 write::boolean(&mut out, self.with_permit(verify).await?, Protocol::Resp3);
             }
-            Function::Sign(claims) => write::bulk(&mut out, self.sign(claims).await?.as_bytes()),
+            Function::Sign(claims, once) => {
+                write::bulk(&mut out, self.sign(claims, once).await?.as_bytes())
+            }
             Function::Hmac(name, message, mac) => {
-                let view = self.runtime.view();
-                let secret = &view
-                    .map()
-                    .secret(self.service.name(), name)
-                    .map_err(Failure::Usage)?
+                let service = self.service.name();
+                let secret = secrets::read_for_guest(self.runtime, service, name);
+                let secret = &secret
+                    .map_err(|why| Failure::Usage(why.describe(service, name)))?
                     .0;
                 match mac {
                     Some(mac) => {
@@ -322,7 +336,33 @@ impl<'a> Calls<'a> {
         done.map_err(|error| Failure::Usage(error.to_string()))
     }
 
-    async fn sign(&self, token: &Claims) -> Result<String, Failure> {
+    /// Stamps a token with the present time, since its account may be younger than the procedure.
+    /// A client's retry gets the same stamp, and therefore the same token.
+    async fn stamp(&self, once: Token) -> Result<Option<Stamp>, Failure> {
+        let Calls {
+            runtime,
+            service,
+            era,
+            ..
+        } = *self;
+        if runtime.cluster.feature_level() < FeatureLevel::V4 {
+            return Ok(None);
+        }
+        let stamp = Stamp {
+            era,
+            at_ms: runtime.clock.now_ms(),
+        };
+        if !self.may_run_again {
+            return Ok(Some(stamp));
+        }
+        let claim = format!("+{stamp}\r\n");
+        let first =
+            idempotency::first_claim(runtime, service, self.executor, (once, &claim)).await?;
+        let first = Stamp::parse(String::from_utf8_lossy(&first).trim_matches(['+', '\r', '\n']));
+        first.map(Some).ok_or_else(once::reused)
+    }
+
+    async fn sign(&self, token: &Claims, once: Token) -> Result<String, Failure> {
         let key = keys::token_key(self.runtime, self.service).await?;
         let issuer = own_issuer(self.service.name());
         let expected = Expected {
@@ -331,7 +371,9 @@ impl<'a> Calls<'a> {
             now_ms: self.context.now_ms,
         };
         let claims = (&*token.subject, &*token.claims);
-        tokens::sign(&key.0, expected, claims, token.lifetime_seconds).map_err(Failure::Usage)
+        let stamp = self.stamp(once).await?;
+        tokens::sign(&key.0, expected, claims, token.lifetime_seconds, stamp)
+            .map_err(Failure::Usage)
     }
 }
 

@@ -50,28 +50,31 @@ pub(super) async fn reserve(
     let fingerprint = KeyHash(request.first_chunk().copied().unwrap_or_default());
     let (fingerprint, token) = (format!("+{fingerprint} "), Token::new(&owned)?);
     let claim = format!("{fingerprint}{}\r\n", runtime.clock.now_ms());
-    let (range, words) = (
-        runtime.ring_size().range_of(token.hash()),
-        [claim.as_bytes()],
-    );
-    let submission = Submission {
-        id: token.id(None),
-        hash: token.hash(),
-        ..Submission::internal(
-            runtime,
-            service,
-            range,
-            Work::Claim,
-            CommandArgs::copy(words),
-        )
-    };
-    let first = submit_on(runtime, invoke.executor, submission, true).await?;
-    if first.starts_with(b"-") {
-        return Err(Failure::of_answer(&first));
-    }
+    let first = first_claim(runtime, service, invoke.executor, (token, &claim)).await?;
     let time = first.strip_prefix(fingerprint.as_bytes());
     let time = time.and_then(|time| str::from_utf8(time).ok()?.trim_end().parse().ok());
     // The time is part of the seed, so a token that is used again after its reservation has
     // expired starts a new procedure.
     Ok((time.ok_or_else(once::reused)?, derive(&owned, [&*first])))
+}
+
+/// Stores a RESP value under a token unless it has one, and returns the value that it has now.
+pub(super) async fn first_claim(
+    runtime: &Runtime,
+    service: &Service,
+    executor: Option<usize>,
+    (token, claim): (Token, &str),
+) -> Result<Vec<u8>, Failure> {
+    let range = runtime.ring_size().range_of(token.hash());
+    let words = CommandArgs::copy([claim.as_bytes()]);
+    let submission = Submission {
+        id: token.id(None),
+        hash: token.hash(),
+        ..Submission::internal(runtime, service, range, Work::Claim, words)
+    };
+    let first = submit_on(runtime, executor, submission, true).await?;
+    match first.starts_with(b"-") {
+        true => Err(Failure::of_answer(&first)),
+        false => Ok(first),
+    }
 }

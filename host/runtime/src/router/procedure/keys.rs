@@ -4,26 +4,33 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::app::new_token_key;
 use vnode_cluster::features::FeatureLevel;
+use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::extension::Extension;
-use vnode_ring::map::web::{Secret, WebEvent};
+use vnode_ring::map::web::{Secret, TOKEN_KEY, WebEvent};
 
 use crate::Runtime;
+use crate::secrets::{self, Unusable};
 
 /// The service's key. If several nodes offer one, the first offer in the Raft log wins.
 pub(super) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Secret, Failure> {
     let (name, mut views) = (service.name(), runtime.router.views());
-    if let Some(key) = runtime.view().map().token_key(name) {
-        return Ok(key.clone());
+    let read = || secrets::read(runtime, runtime.view().map(), name, TOKEN_KEY);
+    let unusable = |why: Unusable| Failure::NotActive(why.describe(name, TOKEN_KEY));
+    match read() {
+        Err(Unusable::Unset) => {}
+        key => return key.map_err(unusable),
     }
     let failed = |why: String| Failure::NotActive(format!("{name} has no token key yet: {why}"));
     if runtime.cluster.feature_level() < FeatureLevel::V3 {
         return Err(failed("finish upgrading all nodes".into()));
     }
-    let key = new_token_key().map_err(|error| failed(error.to_string()))?;
-    let offer = Extension::Web(name.to_owned(), WebEvent::TokenKeyOffered(Secret(key)));
+    let key = Secret(new_token_key().map_err(|error| failed(error.to_string()))?);
+    let offer = match secrets::encrypt(runtime, TOKEN_KEY, &key).map_err(unusable)? {
+        Some(key) => Extension::App(name.to_owned(), AppEvent::TokenKeyOffered(key)),
+        None => Extension::Web(name.to_owned(), WebEvent::TokenKeyOffered(key)),
+    };
     let epoch = runtime.cluster.propose(offer.into()).await;
     let epoch = epoch.map_err(|error| failed(error.to_string()))?;
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
-    let key = runtime.view().map().token_key(name).cloned();
-    key.ok_or_else(|| failed("it was removed at once".into()))
+    read().map_err(unusable)
 }

@@ -13,6 +13,7 @@ use vnode::service::Service;
 use vnode_api::backup::{
     Binary, ImportQuery, LoadQuery, RestoreQuery, RestoreRequest, ServiceDefinition, StepDone,
 };
+use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 use vnode_api::rollout::Component;
 use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
@@ -28,6 +29,7 @@ use super::super::access::Identity;
 use super::super::body::JsonBody;
 use super::super::deploys::{compile, component, refused};
 use super::super::problem::Problem;
+use super::super::sessions::{self, UNKNOWN_TIME};
 use super::super::{Node, services};
 use super::leases::{holder, lapsed, require_unleased};
 use super::{DONE, invalid, unavailable};
@@ -35,7 +37,7 @@ use crate::capacity::Capacity;
 use crate::shared::Shared;
 
 /// Maximum request body size. It is large enough for a restore of the maximum number of services.
-const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(super) const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Upload a component for a later restore
 ///
@@ -189,7 +191,7 @@ pub(in crate::http) async fn load_rows(
 }
 
 /// Finds the staged service that receives the rows of service `name` during the restore `id`.
-fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> {
+pub(super) fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> {
     let view = node.runtime().view();
     let all = view.map().services();
     // Below feature level 3 there are no staged services, so the rows are loaded into a service
@@ -207,7 +209,8 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
 
 /// Finish a restore
 ///
-/// The restored services atomically replace the services with the same names.
+/// The restored services atomically replace the services with the same names. Their end users must
+/// sign in again.
 #[utoipa::path(
     post,
     path = "/v1/backups/restore/finish",
@@ -224,13 +227,27 @@ pub(in crate::http) async fn finish_restore(
     Query(query): Query<RestoreQuery>,
     JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
-    let services = request.services.into_iter();
+    if node.rollouts().has_apps() {
+        let request = SwitchRequest::new(request, BackupSettings::default());
+        return super::settings::switch(&node, &query, &request)
+            .await
+            .map(|_| DONE);
+    }
+    let switched = node.rollouts().switch(switch_of(&request, &query));
+    switched.await.map_err(refused)?;
+    for service in &request.services {
+        sessions::end_since(&node, &service.name, UNKNOWN_TIME).await?;
+    }
+    Ok(DONE)
+}
+
+pub(super) fn switch_of(request: &RestoreRequest, query: &RestoreQuery) -> Switch {
+    let services = request.services.iter().cloned();
     let services = services.map(|one| (one.name, (!one.is_removed).then_some(one.short_names)));
     let mut switch = Switch::new(request.id, services.collect());
     let names = switch.services.keys().cloned();
     switch.paused = names.filter(|name| query.pauses(name)).collect();
-    node.rollouts().switch(switch).await.map_err(refused)?;
-    Ok(DONE)
+    switch
 }
 
 /// Write rows into a service, bypassing its guest
@@ -276,7 +293,8 @@ pub(in crate::http) async fn import_rows(
         check_not_swapped(&node, &service).await?;
     } else {
         let imported = backup::import(node.runtime(), &service, &rows);
-        imported.await.map_err(not_stored)?;
+        let imported = sessions::rewinding(&node, (service.name(), UNKNOWN_TIME), imported);
+        imported.await?.map_err(not_stored)?;
     }
     Ok(DONE)
 }

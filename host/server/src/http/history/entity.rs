@@ -34,6 +34,7 @@ use crate::http::body::JsonBody;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
+use crate::http::sessions::rewinding;
 use crate::http::workflows::report;
 use crate::shared::Shared;
 
@@ -220,7 +221,8 @@ pub(in crate::http) async fn show_entity_history(
 /// Restore an entity to an earlier time
 ///
 /// Its rows and timers are written back in one commit, which is recorded like any other. Messages,
-/// HTTP requests and workflows are not taken back.
+/// HTTP requests and workflows are not taken back. The service's own tokens from after that time
+/// are refused.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/entity/restore",
@@ -266,7 +268,7 @@ pub(in crate::http) async fn restore_entity(
             Source::Restore,
             &[&request.tag, &to],
         );
-        history.restore(&plan, call).await?;
+        rewinding(&node, (service.name(), to_ms), history.restore(&plan, call)).await??;
     }
     let effects = plan.effects.iter().map(|(time_ms, effect)| SentEffect {
         time: time::format(*time_ms),

@@ -1,0 +1,115 @@
+//! What feature level 4 records about each service: its encrypted secrets, the eras of its tokens,
+//! and the endpoints that it may no longer call.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::sessions::{Rewind, Sessions};
+use super::web::{TOKEN_KEY, WebEvent};
+use super::{ClusterMap, MapError};
+use crate::service::{Endpoints, ServiceError};
+
+/// A secret's value, encrypted with a key that the map does not hold.
+pub type Ciphertext = Vec<u8>;
+
+/// The state of one service. It lasts until the service is purged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct App {
+    /// The secrets that are not stored in the clear. `None` is one whose value a backup lacked.
+    pub secrets: BTreeMap<String, Option<Ciphertext>>,
+    /// Which of its tokens are valid.
+    pub sessions: Sessions,
+    /// The prefixes that were removed from its allowlist. Requests for them wait.
+    pub suspended: Endpoints,
+}
+
+/// A change of one service. New variants go at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppEvent {
+    /// Sets a secret.
+    SecretSet(String, Ciphertext),
+    /// Sets [`TOKEN_KEY`], unless the service has one.
+    TokenKeyOffered(Ciphertext),
+    /// Encrypts the value that a secret had at this epoch. Ignored at any other epoch.
+    SecretEncrypted(String, Ciphertext, u64),
+    /// Some of its rows go back in time.
+    Rewound(Rewind),
+    /// Requests for a prefix begin or cease to wait while it is not allowed.
+    EndpointSuspended(String, bool),
+}
+
+/// The states by service name, in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Apps(BTreeMap<String, Arc<App>>);
+
+impl Apps {
+    fn change(&mut self, service: &str, change: impl FnOnce(&mut App)) {
+        let name = service.to_ascii_lowercase();
+        let mut app = self.0.remove(&name).unwrap_or_default();
+        change(Arc::make_mut(&mut app));
+        if *app != App::default() {
+            self.0.insert(name, app);
+        }
+    }
+
+    pub(super) fn purge(&mut self, service: &str) {
+        self.0.remove(&service.to_ascii_lowercase());
+    }
+}
+
+impl ClusterMap {
+    /// The state of a service, unless it is the default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn app(&self, service: &str) -> Option<&App> {
+        let mut apps = self.extended.level4.apps.0.iter();
+        let found = apps.find(|(name, _)| name.eq_ignore_ascii_case(service));
+        found.map(|(_, app)| &**app)
+    }
+
+    pub(super) fn apply_app_event(
+        &mut self,
+        service: &str,
+        event: AppEvent,
+    ) -> Result<(), MapError> {
+        let entry = self.services().get(service).filter(|one| one.is_hosted());
+        entry.ok_or_else(|| ServiceError::Unknown(service.to_owned()))?;
+        match event {
+            AppEvent::TokenKeyOffered(_) if self.secret(service, TOKEN_KEY).is_some() => {}
+            AppEvent::TokenKeyOffered(key) => self.set_encrypted(service, TOKEN_KEY.into(), key)?,
+            AppEvent::SecretEncrypted(.., epoch) if epoch != self.epoch() => {}
+            AppEvent::SecretSet(name, value) | AppEvent::SecretEncrypted(name, value, _) => {
+                self.set_encrypted(service, name, value)?;
+            }
+            AppEvent::Rewound(rewind) => {
+                self.change_app(service, |app| app.sessions.rewind(rewind))
+            }
+            // A full list must not keep an operator from denying an endpoint. Its requests then
+            // become dead letters.
+            AppEvent::EndpointSuspended(prefix, is_suspended) => {
+                self.change_app(service, |app| {
+                    drop(app.suspended.set(&prefix, is_suspended))
+                });
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_app(&mut self, service: &str, change: impl FnOnce(&mut App)) {
+        self.extended.level4.apps.change(service, change);
+    }
+
+    fn set_encrypted(
+        &mut self,
+        service: &str,
+        name: String,
+        value: Ciphertext,
+    ) -> Result<(), MapError> {
+        self.check_room_for_secret(service, &name)?;
+        self.apply_web_event(service, WebEvent::SecretSet(name.clone(), None))?;
+        self.change_app(service, |app| drop(app.secrets.insert(name, Some(value))));
+        Ok(())
+    }
+}

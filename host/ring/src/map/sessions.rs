@@ -1,0 +1,150 @@
+//! Which of a service's own tokens are still valid after its rows went back in time.
+//!
+//! A restore can undo a sign-up, and the next user then gets the same id. So each restore begins a
+//! new *era*, and a token of an earlier era stays valid only if it was signed before the time to
+//! which the rows went back. Eras are random, because the cluster from which a backup was taken may
+//! go on signing tokens with the same key.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The tokens of older eras are refused.
+const ERAS_MAX: usize = 256;
+
+/// When the host signed a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// The service's era.
+    pub era: u64,
+    /// The time, in milliseconds since 1970.
+    pub at_ms: u64,
+}
+
+impl Stamp {
+    /// The inverse of `to_string`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Stamp> {
+        let (era, at_ms) = text.strip_prefix("vnode.")?.split_once('.')?;
+        Some(Stamp {
+            era: era.parse().ok()?,
+            at_ms: at_ms.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "vnode.{}.{}", self.era, self.at_ms)
+    }
+}
+
+/// A restore, as far as it concerns tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rewind {
+    /// The era that begins.
+    pub era: u64,
+    /// The time of the restore.
+    pub at_ms: u64,
+    /// The time to which rows go back; 0 if it is unknown.
+    pub to_ms: u64,
+}
+
+/// The eras that have led to a service's present rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sessions {
+    /// 0 until the first restore.
+    era: u64,
+    /// The earlier eras, oldest first, each with the time from which its tokens are refused.
+    ended: Vec<(u64, u64)>,
+    first_restore_ms: u64,
+}
+
+impl Sessions {
+    /// The era of new tokens.
+    #[must_use]
+    pub fn era(&self) -> u64 {
+        self.era
+    }
+
+    /// Whether a token with this stamp is valid.
+    #[must_use]
+    pub fn accepts(&self, Stamp { era, at_ms }: Stamp) -> bool {
+        let covers = |&(ended, until_ms): &(u64, u64)| ended == era && at_ms < until_ms;
+        era == self.era || self.ended.iter().any(covers)
+    }
+
+    /// Whether a token without a stamp is valid, given its `iat` claim. Up to the first restore, an
+    /// older host may have signed it. Later ones come from another program that has the key.
+    #[must_use]
+    pub fn accepts_unstamped(&self, seconds: u64) -> bool {
+        let earliest_ms = seconds.saturating_mul(1000);
+        let at_ms = earliest_ms.saturating_add(999);
+        earliest_ms >= self.first_restore_ms || self.accepts(Stamp { era: 0, at_ms })
+    }
+
+    /// Begins a new era. This is idempotent.
+    pub fn rewind(&mut self, Rewind { era, at_ms, to_ms }: Rewind) {
+        if era == self.era {
+            return;
+        }
+        if self.ended.is_empty() {
+            self.first_restore_ms = at_ms;
+        }
+        self.ended
+            .push((std::mem::replace(&mut self.era, era), to_ms));
+        for (_, until_ms) in &mut self.ended {
+            *until_ms = to_ms.min(*until_ms);
+        }
+        // An era that ends together with its predecessor has no valid token.
+        self.ended.dedup_by_key(|(_, until_ms)| *until_ms);
+        self.ended
+            .drain(..self.ended.len().saturating_sub(ERAS_MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sessions after restores, each given as its time and the time that it goes back to.
+    fn after(restores: &[(u64, u64)]) -> Sessions {
+        let mut sessions = Sessions::default();
+        for (era, &(at_ms, to_ms)) in (1..).zip(restores) {
+            sessions.rewind(Rewind { era, at_ms, to_ms });
+        }
+        sessions
+    }
+
+    #[test]
+    fn a_token_is_valid_unless_a_restore_has_undone_the_time_at_which_it_was_signed() {
+        for (restores, (era, at_ms), is_valid) in [
+            (&[][..], (0, 50), true),
+            (&[], (1, 50), false),
+            (&[(20, 10)], (0, 9), true),
+            (&[(20, 10)], (0, 10), false),
+            (&[(20, 10)], (0, 50), false),
+            (&[(20, 10)], (1, 19), true),
+            (&[(20, 10), (40, 30)], (0, 15), false),
+            (&[(20, 10), (40, 30)], (1, 25), true),
+            (&[(20, 10), (40, 30)], (1, 35), false),
+            (&[(20, 10), (40, 5)], (0, 4), true),
+            (&[(20, 10), (40, 5)], (0, 9), false),
+            (&[(20, 10), (40, 15)], (1, 25), false),
+        ] {
+            let stamp = Stamp::parse(&format!("vnode.{era}.{at_ms}")).unwrap();
+            assert_eq!(
+                after(restores).accepts(stamp),
+                is_valid,
+                "{stamp} after {restores:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_token_without_a_stamp_is_refused_if_any_part_of_its_second_was_undone() {
+        let sessions = after(&[(4500, 2500)]);
+        let valid = [1, 2, 4, 5].map(|seconds| sessions.accepts_unstamped(seconds));
+        assert_eq!(valid, [true, false, false, true]);
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads the secrets of services, and keeps them encrypted with the cluster's key.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode_access::app::keyring::key_of;
+use vnode_cluster::features::FeatureLevel;
+use vnode_ring::ClusterMap;
+use vnode_ring::map::apps::{AppEvent, Ciphertext};
+use vnode_ring::map::extension::Extension;
+use vnode_ring::map::web::{Secret, StoredSecret, TOKEN_KEY};
+
+use crate::Runtime;
+
+/// The pause after a proposal that has failed, or that the feature level does not allow yet.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Why a secret cannot be used. The text follows the secret's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unusable {
+    /// It has no value.
+    #[error("is not set")]
+    Unset,
+    /// This node lacks its key.
+    #[error("needs a key that is not in the node's --secrets-key-file")]
+    NoKey,
+    /// An HTTP header cannot have its value.
+    #[error("is not valid in a header")]
+    NotText,
+}
+
+impl Unusable {
+    /// The whole message.
+    pub fn describe(self, service: &str, name: &str) -> String {
+        format!("the secret {name:.64?} of {service} {self}")
+    }
+}
+
+/// The value that a secret has in `map`.
+pub fn read(
+    runtime: &Runtime,
+    map: &ClusterMap,
+    service: &str,
+    name: &str,
+) -> Result<Secret, Unusable> {
+    match map.secret(service, name).ok_or(Unusable::Unset)? {
+        StoredSecret::Plain(value) => Ok(value.clone()),
+        StoredSecret::Encrypted(value) => decrypt(runtime, name, value),
+    }
+}
+
+/// The value of a secret that a guest has named.
+pub(crate) fn read_for_guest(
+    runtime: &Runtime,
+    service: &str,
+    name: &str,
+) -> Result<Secret, Unusable> {
+    match name {
+        TOKEN_KEY => Err(Unusable::Unset),
+        _ => read(runtime, runtime.view().map(), service, name),
+    }
+}
+
+/// Describes each secret of a service that this node cannot read.
+pub fn missing(runtime: &Runtime, map: &ClusterMap, service: &str) -> Vec<String> {
+    let describe = |name: &String| {
+        Some(
+            read(runtime, map, service, name)
+                .err()?
+                .describe(service, name),
+        )
+    };
+    map.secret_names(service)
+        .into_iter()
+        .filter_map(describe)
+        .collect()
+}
+
+/// Encrypts the value of a secret. Returns `None` if the cluster uses no key.
+pub fn encrypt(
+    runtime: &Runtime,
+    name: &str,
+    value: &Secret,
+) -> Result<Option<Ciphertext>, Unusable> {
+    let encrypt = |key| {
+        runtime
+            .access
+            .keyring
+            .encrypt(key, name.as_bytes(), &value.0)
+    };
+    let key = runtime.view().map().secrets_key();
+    key.map(|key| encrypt(key).ok_or(Unusable::NoKey))
+        .transpose()
+}
+
+/// The inverse of [`encrypt`].
+pub fn decrypt(runtime: &Runtime, name: &str, value: &[u8]) -> Result<Secret, Unusable> {
+    let value = runtime.access.keyring.decrypt(name.as_bytes(), value);
+    value.map(Secret).ok_or(Unusable::NoKey)
+}
+
+/// Announces this node's key, for as long as the node runs. The claimant also encrypts each secret
+/// that is in the clear or has an earlier key.
+pub async fn keep_encrypted(runtime: Arc<Runtime>) {
+    let (mut views, key) = (runtime.router.views(), runtime.access.keyring.preferred());
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        let event = if view.map().awaits_key(view.me(), key) {
+            Some(Extension::KeyAnnounced(view.me().clone(), key))
+        } else if view.claimant() == Some(view.me()) {
+            next_encryption(&runtime, view.map())
+        } else {
+            None
+        };
+        let has_work = event.is_some();
+        if let Some(event) = event
+            && runtime.cluster.feature_level() >= FeatureLevel::V4
+            && let Err(error) = runtime.cluster.propose(event.into()).await
+        {
+            tracing::debug!(%error, "cannot bring the secrets key into use now");
+        }
+        tokio::select! {
+            biased;
+            changed = views.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY_AFTER), if has_work => {}
+        }
+    }
+}
+
+fn next_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<Extension> {
+    let key = map.secrets_key()?;
+    let event = |service: &str, name: &String| match map.secret(service, name)? {
+        StoredSecret::Encrypted(value) if key_of(value) == Some(key) => None,
+        _ => {
+            let value = encrypt(runtime, name, &read(runtime, map, service, name).ok()?).ok()??;
+            let event = AppEvent::SecretEncrypted(name.clone(), value, map.epoch());
+            Some(Extension::App(service.to_owned(), event))
+        }
+    };
+    map.services()
+        .hosted()
+        .into_iter()
+        .find_map(|(service, _)| {
+            map.secret_names(service)
+                .into_iter()
+                .find_map(|name| event(service, name))
+        })
+}

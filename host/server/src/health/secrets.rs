@@ -1,0 +1,46 @@
+//! Health problems of secrets and their key, and the HTTP requests that wait for an operator.
+
+use vnode::service::blocked::Obstacle;
+use vnode_ring::{NodeName, View};
+use vnode_runtime::tasks::clearance;
+use vnode_runtime::{Runtime, secrets};
+
+use super::Problem;
+
+pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(differing_keys(runtime, view));
+    for service in runtime.served(view) {
+        let name = service.name();
+        let missing = secrets::missing(runtime, view.map(), name);
+        if !missing.is_empty() {
+            let hint = format!(
+                "start the nodes with the --secrets-key-file that encrypted it, set it with `host \
+                 secret set {name} NAME`, or give it up with `host secret remove {name} NAME`"
+            );
+            problems.push(Problem::new("secrets_missing", missing.join("; "), hint).about(name));
+        }
+        for (obstacle, why) in clearance::obstacles(runtime, service) {
+            let text = format!("HTTP requests of {name} are waiting, because {why}");
+            let hint = match obstacle {
+                Obstacle::Secret(_) => format!("they are sent after `host secret set {name} NAME`"),
+                Obstacle::Endpoint(_) => format!(
+                    "they are sent after `host service set {name} --allow-http URL`; to let them \
+                     fail instead, repeat the --deny-http"
+                ),
+            };
+            problems.push(Problem::new("requests_blocked", text, hint).about(name));
+        }
+    }
+    problems
+}
+
+fn differing_keys(runtime: &Runtime, view: &View) -> Option<Problem> {
+    let (map, own) = (view.map(), runtime.access.keyring.preferred());
+    let others = map
+        .members_without_key(own)
+        .filter(|node| *node != view.me());
+    let others = Vec::from_iter(others.map(NodeName::as_str)).join(", ");
+    let text = format!("this node's secrets key differs from that of {others}");
+    let hint = "upgrade all nodes, and start them with the same --secrets-key-file";
+    (!others.is_empty()).then(|| Problem::new("secrets_key_differs", text, hint))
+}

@@ -1,0 +1,127 @@
+//! `--secrets-key-file`, and restores with and without it.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use tests::endpoint::Endpoint;
+use tests::site::Site;
+use tests::{Cluster, Node, arg, eventually, text};
+
+use super::identity::{own_token, set_secret};
+use super::{assert_has, cluster_of, host, host_with_input};
+use crate::overload::problem;
+use crate::strong::{SMALL, deploy, retry};
+
+const FLAG: &str = "--secrets-key-file";
+const SECRET: &str = "a-secret-of-more-than-thirty-two-bytes";
+
+/// Writes a file with one key for each letter.
+fn key_file(folder: &Path, letters: &str) -> String {
+    let keys = letters
+        .chars()
+        .map(|one| one.to_string().repeat(42) + "A=\n");
+    let path = folder.join(format!("{letters}.key"));
+    fs::write(&path, String::from_iter(keys)).unwrap();
+    arg(&path).into()
+}
+
+/// Whether a file has this text, as it is, in hexadecimal or as a list of numbers.
+fn reveals(folder: &Path, text: &str) -> bool {
+    let hex = String::from_iter(text.bytes().map(|byte| format!("{byte:02x}")));
+    let list = json!(text.as_bytes()).to_string();
+    let mut files = tests::tree(folder)
+        .into_iter()
+        .filter_map(|(_, bytes)| bytes);
+    files.any(|bytes| {
+        let content = String::from_utf8_lossy(&bytes);
+        [text, &hex, &list].iter().any(|one| content.contains(one))
+    })
+}
+
+fn signature(node: &Node) -> String {
+    retry(node, "SIGN API message").text()
+}
+
+#[test]
+fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_without() {
+    let (mut nodes, provider) = (Cluster::apart(1, SMALL), Endpoint::start(|_, _| 200));
+    let (key, backup) = (key_file(nodes.folder(), "a"), nodes.folder().join("backup"));
+    let numbers = [nodes.add(&[FLAG, &key]), nodes.add(&[FLAG, &key]), 1];
+    let [old, new, keyless] = numbers.map(|number| nodes.node(number));
+    deploy(
+        old,
+        "desk",
+        &["--allow-http", &provider.url, "--delivery-attempts", "1"],
+    );
+    set_secret(old, "API", SECRET);
+    set_secret(old, "VNODE_TOKEN_KEY", SECRET);
+    for _ in 0..2 {
+        assert_eq!(
+            retry(old, "VNODE.WITH ID once -- desk.ADD a 918273645").int(),
+            918_273_645
+        );
+    }
+    host(old, "effects pause desk");
+    retry(old, &format!("NOTIFY a {} API", provider.url));
+    let early = own_token(&Site::of(old), "desk", 3600);
+    host(old, &format!("backup create {}", arg(&backup)));
+
+    let restore = ["backup", "restore", arg(&backup), "--yes"];
+    new.must(&restore);
+    assert_eq!(signature(new), signature(old));
+    let [late, own] = [old, new].map(|node| own_token(&Site::of(node), "desk", 3600));
+    let status = |token: String| Site::of(new).signed_in(&token).get("/me").status;
+    assert_eq!([early, late, own].map(status), [200, 401, 200]);
+
+    let said = text(&keyless.cli(&restore));
+    assert_has(&said, "\"API\" of desk needs a key");
+    assert_has(&said, "must sign in again");
+    assert_has(&problem(keyless, "secrets_missing").unwrap(), "API");
+    host(keyless, "effects resume desk");
+    eventually("a report", || problem(keyless, "requests_blocked"));
+    set_secret(keyless, "API", "another");
+    eventually("the request", || provider.requests().pop());
+    assert_eq!(problem(keyless, "secrets_missing"), None);
+
+    let data = old.data.clone();
+    nodes.kill(numbers[0]);
+    let found = ["918273645", ":918273645\r\n", SECRET].map(|text| reveals(&data, text));
+    assert_eq!(
+        (found, reveals(&backup, SECRET)),
+        ([true, false, false], false)
+    );
+}
+
+#[test]
+fn a_key_is_introduced_and_replaced_node_by_node_while_secrets_work() {
+    let mut cluster = cluster_of(2, "desk", SMALL);
+    set_secret(cluster.node(1), "API", SECRET);
+    let signed = signature(cluster.node(1));
+    let restart = |cluster: &mut Cluster, number, keys| {
+        cluster.kill(number);
+        cluster.restart_with(number, &[FLAG, &key_file(cluster.folder(), keys)]);
+    };
+    let stored = |node: &Node| {
+        node.json("/v1/backups/settings")["services"]["desk"]["app"]["secrets"]["API"].take()
+    };
+    for keys in ["a", "ba"] {
+        let before = stored(cluster.node(1));
+        restart(&mut cluster, 1, keys);
+        assert!(problem(cluster.node(1), "secrets_key_differs").is_some());
+        assert!(cluster.nodes().all(|node| signature(node) == signed));
+        restart(&mut cluster, 2, keys);
+        eventually("encryption", || {
+            cluster
+                .nodes()
+                .all(|node| stored(node) != before)
+                .then_some(())
+        });
+    }
+    restart(&mut cluster, 1, "b");
+    restart(&mut cluster, 2, "a");
+    assert_eq!(signature(cluster.node(1)), signed);
+    eventually("a report", || problem(cluster.node(2), "secrets_missing"));
+    let refused = host_with_input(cluster.node(2), "secret set desk OTHER", SECRET);
+    assert_has(&text(&refused), "the same key");
+}
