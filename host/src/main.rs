@@ -1,7 +1,8 @@
 //! The `host` binary: parses the command line, runs a node or a command, and sets the exit code.
 
 use std::io::{self, IsTerminal, Stdout, Write};
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use tracing_subscriber::filter::ParseError;
@@ -12,7 +13,7 @@ use vnode_host::allocator::Allocator;
 use vnode_host::cli::{self, Exit, Invocation, JsonError};
 use vnode_host::text;
 use vnode_host::text::log::{JsonLog, TextFields};
-use vnode_server::node::LogLevel;
+use vnode_server::node::{Ending, LogLevel};
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -74,8 +75,16 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    vnode_server::node::run_with(*config, Some(log_level))?;
-    Ok(Exit::Ok)
+    // The path is read now, because it changes if an upgrade replaces the file.
+    let program = std::env::current_exe().ok();
+    let ending = vnode_server::node::run_process(*config, Some(log_level), program.is_some())?;
+    match program.filter(|_| ending == Ending::Repair) {
+        None => Ok(Exit::Ok),
+        Some(program) => Err(Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .exec())
+        .context("cannot restart for a repair\n  next: start the node again"),
+    }
 }
 
 /// Installs the global `tracing` subscriber for a node. The library does not do this, because tests

@@ -21,6 +21,7 @@ mod cold_rows;
 mod config;
 mod counter;
 mod coverage;
+mod damage;
 mod dashboard;
 mod deployment;
 mod dev;

@@ -3,9 +3,9 @@
 //! It has the guarantees of the `disk` backend under `sync always`. A commit is visible at once and
 //! durable after the next sync. Acknowledgements wait for that sync. A crash keeps a random prefix
 //! of the unsynced commits, because a journal is written in order. After a crash every partition
-//! writes under a new actor id. Some reads miss the cache.
+//! writes under a new actor id. Some reads miss the cache. Damaged rows cannot be read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex};
 
@@ -29,6 +29,8 @@ pub(crate) type Place = (String, u16);
 #[derive(Clone, Default)]
 pub(crate) struct Rows {
     pub(crate) rows: BTreeMap<Key, Vec<u8>>,
+    /// The rows that cannot be read until they are written again.
+    damaged: BTreeSet<Key>,
     live: u64,
     bytes: u64,
 }
@@ -97,6 +99,35 @@ impl Disk {
         }
     }
 
+    /// Makes about a third of the rows unreadable.
+    pub(crate) fn damage(&mut self) {
+        self.sync();
+        for rows in self.places.values_mut() {
+            let hit = rows.rows.keys().filter(|_| self.rng.random_ratio(1, 3));
+            rows.damaged.extend(hit.cloned());
+        }
+    }
+
+    /// The partitions that have unreadable rows.
+    pub(crate) fn damaged(&self) -> BTreeSet<Place> {
+        let damaged = self
+            .places
+            .iter()
+            .filter(|(_, rows)| !rows.damaged.is_empty());
+        damaged.map(|(place, _)| place.clone()).collect()
+    }
+
+    /// Durably removes the unreadable rows.
+    pub(crate) fn salvage(&mut self) {
+        self.sync();
+        for rows in self.places.values_mut() {
+            for key in std::mem::take(&mut rows.damaged) {
+                let object = rows.set(key.clone(), None).unwrap();
+                rows.live -= u64::from(vnode_replica::salvage::is_live(&key.1, &object));
+            }
+        }
+    }
+
     /// Marks the crash point. The crash that follows discards all later commits.
     pub(crate) fn halt(&mut self) {
         self.halted = Some(self.commit);
@@ -128,7 +159,18 @@ impl Disk {
 }
 
 impl Rows {
+    fn require_readable(&self, row: RowKey<'_>) -> Result<(), StoreError> {
+        match !self.damaged.is_empty() && self.damaged.contains(&(row.hash, row.key.to_vec())) {
+            true => Err(StoreError::Corrupt {
+                path: "the simulated disk".into(),
+                what: "wrong bytes".into(),
+            }),
+            false => Ok(()),
+        }
+    }
+
     fn set(&mut self, key: Key, object: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        self.damaged.remove(&key);
         let size = |key: &Key, object: &Vec<u8>| (key.1.len() + object.len()) as u64;
         if let Some(object) = &object {
             self.bytes += size(&key, object);
@@ -187,6 +229,7 @@ impl Store for DiskStore {
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
         self.may_miss()?;
         let disk = self.disk.lock().unwrap();
+        disk.places[&self.place].require_readable(row)?;
         match disk.places[&self.place]
             .rows
             .get(&(row.hash, row.key.to_vec()))
@@ -239,12 +282,14 @@ impl Store for DiskStore {
         let owned = |row: RowKey<'_>| (row.hash, row.key.to_vec());
         let range = (scan.from.map(owned), Bound::Unbounded);
         let (mut rows, mut bytes) = (0, 0);
-        for ((hash, key), object) in disk.places[&self.place].rows.range(range) {
+        let stored = &disk.places[&self.place];
+        for ((hash, key), object) in stored.rows.range(range) {
             if *hash > scan.to_hash {
                 break;
             }
             bytes += key.len() + object.len();
             let row = RowKey { hash: *hash, key };
+            stored.require_readable(row)?;
             let full = rows == scan.max_rows || (bytes > scan.max_bytes && rows > 0);
             if full || visit(row, object) == ControlFlow::Break(()) {
                 return Ok(Page::More);

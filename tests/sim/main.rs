@@ -17,6 +17,7 @@ mod board;
 mod book;
 mod client;
 mod couriers;
+mod damage;
 mod deaths;
 mod deploys;
 mod disk;

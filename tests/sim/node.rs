@@ -205,7 +205,9 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
         .iter()
         .map(|(guest, _)| Arc::clone(guest));
     let deployable = deployable.chain(setup.served.fetched.iter().cloned());
-    simulated::run_with(parts, deployable.collect(), ready).await?;
+    let damaged = setup.disk.lock().unwrap().damaged();
+    let salvage = || setup.disk.lock().unwrap().salvage();
+    simulated::run_damaged(parts, deployable.collect(), (damaged, salvage), ready).await?;
     setup.board.lock().unwrap().leaves(setup.name);
     Ok(())
 }

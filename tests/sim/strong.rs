@@ -24,14 +24,14 @@ use crate::{couriers, number};
 const STORM_MS: u64 = 12_000;
 /// The time allowed after the last fault for the cluster to reach the desired state, and for every
 /// vault to answer commands.
-const RECOVER_WITHIN: Duration = Duration::from_secs(90);
-const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
+pub(crate) const RECOVER_WITHIN: Duration = Duration::from_secs(90);
+pub(crate) const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The number of nodes that stay members for the whole run. Clients connect only to these nodes.
 const LASTING: usize = 4;
 
 /// Loads these guests, each with its default consistency. The default of the `vault` guest is
 /// causal.
-fn served(guests: &[&str]) -> Served {
+pub(crate) fn served(guests: &[&str]) -> Served {
     let files = guests
         .iter()
         .map(|name| GuestSource::File(tests::guest(name)));
@@ -42,7 +42,7 @@ fn served(guests: &[&str]) -> Served {
 
 /// Runs a client until `stop` is set. The test detects that the client has exited when its `Rc` of
 /// `calls` is dropped.
-async fn work(
+pub(crate) async fn work(
     mut client: VaultClient,
     (nodes, mut dice): (Vec<&str>, Dice),
     calls: Rc<Calls>,
@@ -72,7 +72,7 @@ fn lose_power(world: &mut World) {
     (1..=5).for_each(|node| world.inject(Fault::Restart { node }, true));
 }
 
-fn await_answers(world: &mut World, calls: &Calls) {
+pub(crate) fn await_answers(world: &mut World, calls: &Calls) {
     let now = calls.now();
     world.until("every vault to answer", RECOVER_WITHIN, |_| {
         calls.all_answered_since(now, 2)

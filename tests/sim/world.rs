@@ -408,6 +408,17 @@ impl World {
         self.disks[name(node)].lock().unwrap().is_stalled = is_stalled;
     }
 
+    /// Makes some of a node's rows unreadable.
+    pub(crate) fn damage_disk(&self, node: u32) {
+        self.note(&format!("the disk of {node} is damaged"));
+        self.disks[name(node)].lock().unwrap().damage();
+    }
+
+    /// Whether a node has unreadable rows.
+    pub(crate) fn is_damaged(&self, node: u32) -> bool {
+        !self.disks[name(node)].lock().unwrap().damaged().is_empty()
+    }
+
     /// A snapshot of a node's data directory and rows.
     pub(crate) fn back_up(&self, node: u32) -> Backup {
         let files = directory();

@@ -30,6 +30,8 @@ pub mod problem;
 pub mod quotas;
 pub mod ring;
 pub mod rollout;
+#[doc(hidden)]
+pub mod scrub;
 pub mod service;
 pub mod shadow;
 pub mod tasks;

@@ -35,7 +35,7 @@ pub(crate) use self::orphan::OrphanState;
 pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
-use self::remote::RemoteNode;
+pub(crate) use self::remote::RemoteNode;
 pub(crate) use self::replacement::{LostVoter, Replacement};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN, Vnodes};
 use crate::failpoint::failpoint;

@@ -22,6 +22,7 @@
 //! - [`features`] tracks which formats every member understands, for rolling upgrades.
 //! - [`mod@failpoint`] lets tests crash the node or inject a failure at named points.
 //! - [`task`] stops the node when a task that it needs panics.
+//! - `damage` detects and repairs damaged files; `watermark` shows that a log was cut short.
 //! - [`directory`] creates directories durably.
 //! - [`net`] selects the real or the simulated network.
 //!
@@ -30,6 +31,8 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+#[doc(hidden)]
+pub mod damage;
 pub mod damping;
 #[doc(hidden)]
 pub mod dead;
@@ -57,6 +60,8 @@ pub mod stream;
 mod succession;
 pub mod task;
 pub mod tls;
+#[doc(hidden)]
+pub mod watermark;
 pub mod wire;
 
 #[allow(deprecated, reason = "the released name")]

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Cursor;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -298,6 +298,15 @@ impl Consensus {
                 .floor
                 .raise((index, applied.epoch()), known.epoch());
         }
+    }
+
+    /// Rewrites the log file if it is damaged, and returns its path in that case.
+    pub(crate) fn rewrite_log_if_damaged(&self) -> Result<Option<PathBuf>, ConsensusError> {
+        // The file of an instance that has stopped may already belong to its successor.
+        if self.failure().is_some() || self.raft.metrics().borrow().running_state.is_err() {
+            return Ok(None);
+        }
+        Ok(self.log.rewrite_if_damaged().map_err(OpenError::from)?)
     }
 
     /// Stops Raft and releases its directory.

@@ -13,7 +13,7 @@ use crate::raft::encoding::{EncodingError, decode, encode};
 use crate::raft::frames::{FrameError, Frames, read_whole};
 
 /// The file's name in the cluster directory.
-const FILE: &str = "standing";
+pub(crate) const FILE: &str = "standing";
 /// The number of trailing fields that a file from an earlier build may lack. Each of them encodes
 /// as one zero byte when empty.
 const LATER_FIELDS: usize = 6;
@@ -83,10 +83,14 @@ pub(crate) struct Asked {
 impl Standing {
     /// The membership state of a node that creates its own one-node cluster.
     pub(crate) fn alone(rng: &mut SmallRng) -> Standing {
-        let cluster = ClusterId(rng.random());
+        Standing::new(ClusterId(rng.random()), rng.random())
+    }
+
+    /// The membership state of a member about which nothing else is known.
+    pub(crate) fn new(cluster: ClusterId, number: u64) -> Standing {
         Standing {
             cluster,
-            number: rng.random(),
+            number,
             since: 0,
             contacts: Vec::new(),
             offered: BTreeMap::new(),
@@ -183,6 +187,15 @@ impl StandingFile {
 
     pub(crate) fn now(&self) -> &Standing {
         &self.now
+    }
+
+    /// Rewrites the file if it is damaged, and returns its path in that case.
+    pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StandingError> {
+        if matches!(read_whole(&self.path), Ok(Some(_))) {
+            return Ok(None);
+        }
+        write(&self.path, &self.now)?;
+        Ok(Some(self.path.clone()))
     }
 
     /// Changes the state durably. On an error the state in memory is unchanged.

@@ -21,6 +21,7 @@
 //!
 //! - `read` answers other replicas' queries, and `range_counters` feeds the metrics.
 //! - `id` identifies replicas, and `gaps` lists those that are incomplete or are aliases.
+//! - `salvage` reads and clears log positions while a damaged store is repaired.
 
 mod backup;
 mod changes;
@@ -43,6 +44,8 @@ mod read;
 mod replica;
 mod room;
 mod rows;
+#[doc(hidden)]
+pub mod salvage;
 mod stamps;
 mod surplus;
 mod tags;

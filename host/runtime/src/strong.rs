@@ -113,7 +113,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
     let conditions = Conditions {
         down: down(view),
         can_reconfigure: view.claimant().is_some_and(|claimant| view.is_up(claimant)),
-        is_resigning: is_stopping || is_unhealthy,
+        is_resigning: is_stopping || is_unhealthy || runtime.peer_health.is_damaged(),
         is_sealing: identity.is_some() && map.is_sealing(),
     };
     let place = |n| {

@@ -23,6 +23,7 @@ use vnode_runtime::peer::health::PeerReport;
 use vnode_store::Health;
 
 use crate::certificates::Certificates;
+use crate::damage::Findings;
 use crate::supervisor::Supervisor;
 use crate::web::WebListener;
 
@@ -93,6 +94,7 @@ pub struct HealthReport {
     /// The web listener, set during startup. A simulated node has none.
     pub(crate) web: OnceLock<Arc<WebListener>>,
     pub(crate) clocks: clocks::PeerClocks,
+    pub(crate) damage: Findings,
     first_seen: Mutex<FirstSeen>,
 }
 
@@ -110,6 +112,7 @@ impl HealthReport {
             certificates: OnceLock::new(),
             web: OnceLock::new(),
             clocks: clocks::PeerClocks::default(),
+            damage: Findings::default(),
             first_seen: Mutex::default(),
         }
     }
@@ -231,6 +234,7 @@ impl HealthReport {
                  failed, replace it. Reads still work",
             ));
         }
+        problems.extend(self.damage.problems());
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
         problems.extend(readiness::handover_problem(&self.runtime));
         if let unfilled @ 1.. = self.handoff.unfilled_substitutes() {

@@ -34,6 +34,7 @@ mod problem;
 mod quotas;
 mod ring;
 mod rollouts;
+mod scrub;
 mod secrets;
 mod serve;
 mod services;
@@ -146,6 +147,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(observe::hot_keys))
         .routes(routes!(observe::slow_log))
         .routes(routes!(observe::log_level, observe::set_log_level))
+        .routes(routes!(scrub::show_scrub, scrub::start_scrub))
         .routes(routes!(events::events))
         .routes(routes!(cluster::cluster))
         .routes(routes!(cluster::drain))

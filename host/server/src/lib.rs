@@ -7,6 +7,7 @@ mod certificates;
 #[doc(hidden)]
 pub mod compat;
 pub mod coordinator;
+mod damage;
 pub mod health;
 pub mod http;
 pub mod metrics;

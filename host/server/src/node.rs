@@ -9,6 +9,7 @@ mod guests;
 mod joining;
 mod listener;
 mod membership;
+mod opening;
 mod secrets_key;
 mod services;
 #[cfg(feature = "sim")]
@@ -27,7 +28,7 @@ use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -51,11 +52,11 @@ use vnode_wasm::component_store::ComponentStore;
 use self::frontends::Frontends;
 use self::membership::Membership;
 use self::startup::Startup;
-use self::storage::open_store;
 use crate::about::About;
 use crate::capacity::Shortage;
 use crate::certificates::Certificates;
 use crate::coordinator::Coordinator;
+use crate::damage::scrub;
 use crate::metrics::Metrics;
 use crate::open_files;
 use crate::otlp::Exporter;
@@ -64,6 +65,8 @@ use crate::web::WebListener;
 pub use crate::observe::log_level::LogLevel;
 pub use crate::shared::{Addresses, Shared};
 pub use guests::{BUILT_IN, GuestError, component, inspect, lacks_guests};
+#[doc(hidden)]
+pub use opening::accept_loss;
 
 /// Time allowed for the last HTTP responses during shutdown.
 const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
@@ -237,7 +240,6 @@ impl Node {
         let (mut data_dir, components, guests) = guests::load(&config, &path, &name)?;
         let (size, hash) =
             membership::ring_of(&config, &mut data_dir, || startup.ring_to_join(&config))?;
-        let engine = Arc::new(open_store(&config, &data_dir)?);
         let local = membership::LocalNode {
             path: data_dir.cluster_path(),
             node: node.clone(),
@@ -245,8 +247,9 @@ impl Node {
             ring: (size, hash),
             tls,
         };
-        let opened = membership::open(&config, local, &guests, membership::rng()?);
-        let membership = startup.run(opened)?;
+        let opened = opening::open((&config, &data_dir), (local, &guests), &frontends);
+        let opened = startup.run(opened)?;
+        let (engine, membership) = (Arc::new(opened.engine), opened.membership);
         membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
         let data_dir = Arc::new(Mutex::new(data_dir));
         let create = || {
@@ -282,6 +285,9 @@ impl Node {
         let (shared, about) = parts.assemble(&membership, stamps);
         shared.runtime().access.keyring.load(secrets_keys);
         shared.health().certificates.get_or_init(|| certificates);
+        for cause in opened.repaired {
+            shared.health().damage.note_repaired(cause);
+        }
         let greeter = Arc::new(membership.greeter());
         let executors = threads::start(
             &shared.config,
@@ -298,6 +304,7 @@ impl Node {
         ));
         control.block_on(async { tasks::start_statistics(&shared) });
         control.block_on(async { tasks::start_monitoring(&shared) });
+        control.block_on(async { scrub::start(&shared, &data_dir) });
         let exporter = Exporter::start(shared.runtime(), &shared.config);
         let exporter = exporter
             .map_err(std::io::Error::other)
@@ -334,14 +341,46 @@ impl Node {
 
     /// Waits for a shutdown signal or a drain request.
     pub fn wait(&mut self) {
+        self.await_ending();
+    }
+
+    fn await_ending(&mut self) -> Ending {
         let (terminate, shared) = (&mut self.terminate, &self.shared);
         self.control.block_on(async {
             tokio::select! {
-                _ = terminate.recv() => {}
-                _ = tokio::signal::ctrl_c() => {}
-                () = shared.drain.notified() => {}
+                _ = terminate.recv() => Ending::Stop,
+                _ = tokio::signal::ctrl_c() => Ending::Stop,
+                () = shared.drain.notified() => match shared.health().damage.is_restarting() {
+                    true => Ending::Repair,
+                    false => Ending::Stop,
+                },
             }
-        });
+        })
+    }
+
+    /// Drains the node before a repair. A signal that arrives meanwhile cancels the restart.
+    fn drain_for_repair(self) -> Result<Ending, NodeError> {
+        let listen = |kind| {
+            self.control
+                .block_on(async { signal(kind) })
+                .map_err(system("listen for signals"))
+        };
+        let mut signals = [
+            listen(SignalKind::terminate())?,
+            listen(SignalKind::interrupt())?,
+        ];
+        if let Err(error) = self.drain() {
+            tracing::warn!(%error, "the damaged store was not closed cleanly");
+        }
+        Ok(
+            match signals
+                .iter_mut()
+                .any(|one| one.recv().now_or_never().is_some())
+            {
+                true => Ending::Stop,
+                false => Ending::Repair,
+            },
+        )
     }
 
     /// Shuts the node down: refuses new work, finishes the work in progress, and flushes the store.
@@ -413,12 +452,36 @@ pub fn run(config: Config) -> Result<(), NodeError> {
 
 /// Like [`run`], with a handle through which operators can change the log level.
 pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeError> {
+    run_process(config, log_level, false).map(drop)
+}
+
+/// Why a node has stopped.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// It was told to.
+    Stop,
+    /// Its store is damaged, and is repaired at the next start.
+    Repair,
+}
+
+/// Like [`run_with`]. If the caller `restarts` the node, it may also stop for a repair.
+#[doc(hidden)]
+pub fn run_process(
+    config: Config,
+    log_level: Option<LogLevel>,
+    restarts: bool,
+) -> Result<Ending, NodeError> {
     use std::io::Write;
+    let keeps_addresses = [config.resp, config.http, config.peer]
+        .iter()
+        .all(|one| one.port() != 0);
     if config.storage == StorageKind::Disk {
         use_small_pages();
     }
     let mut node = match Node::start(config) {
-        Err(error) if startup::was_terminated(&error) => return Ok(()),
+        Err(error) if startup::was_terminated(&error) => return Ok(Ending::Stop),
         started => started?,
     };
     if let Some(log_level) = log_level {
@@ -432,10 +495,16 @@ pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeE
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());
     systemd::ready();
-    node.wait();
+    if restarts && keeps_addresses {
+        node.shared.health().damage.allow_restart();
+    }
+    if node.await_ending() == Ending::Repair {
+        tracing::warn!("restarting to repair the store");
+        return node.drain_for_repair();
+    }
     systemd::stopping();
     tracing::info!("draining");
-    node.drain()
+    node.drain().map(|()| Ending::Stop)
 }
 
 /// Disables transparent huge pages. Write buffers are freed after each flush, so the node keeps

@@ -13,6 +13,7 @@ use vnode_runtime::replication::{handover, lineage};
 use vnode_runtime::router::coverage;
 
 use crate::coordinator::Coordinator;
+use crate::damage::copies;
 use crate::vnodes;
 
 /// Handles one encoded RPC and returns the encoded response.
@@ -39,6 +40,10 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             return encode_ok(census::here(runtime, &question));
         }
         Some(Extension::Stages(ids)) => return encode_ok(runtime.tracer().stages_of(&ids)),
+        Some(Extension::WholeCopies) => return encode_ok(copies::here(&node.health).await),
+        Some(Extension::Scrub { start }) => {
+            return encode_ok(node.health.damage.scrub(runtime, start));
+        }
         None => {}
     }
     let request = match from_bytes(request) {

@@ -7,7 +7,7 @@ use vnode_api::rollout::RolloutAction;
 use super::history::{entity, feed, replay, restore};
 use super::output::Session;
 use super::report::Exit;
-use super::{effects, generate, quota, secret, workflow};
+use super::{effects, generate, quota, scrub, secret, workflow};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
@@ -31,6 +31,8 @@ pub(super) enum AddedCommand {
     Entity(entity::Command),
     /// Print the changes that a service has recorded
     Changes(feed::Changes),
+    /// Verify the files of every member, and repair damage from the other copies
+    Scrub(scrub::Options),
     #[command(skip)]
     Nested(Nested),
     #[command(skip)]
@@ -122,6 +124,7 @@ impl AddedCommand {
                     options,
                 )
             }
+            AddedCommand::Scrub(options) => scrub::run(session, options),
             AddedCommand::Nested(Nested::Restore(options)) => restore::run(session, options),
             AddedCommand::Nested(Nested::Replay(options)) => replay::run(session, options),
         }

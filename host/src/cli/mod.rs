@@ -42,6 +42,7 @@ mod ring;
 mod rollout;
 mod run_args;
 mod safety;
+mod scrub;
 mod secret;
 mod service_args;
 mod services;

@@ -136,6 +136,19 @@ impl Catalog {
             .filter_map(|place| Some((self.name(*place)?, place.partition)))
     }
 
+    /// The keys of those partitions, in order.
+    pub(super) fn places(&self) -> impl Iterator<Item = PartitionKey> {
+        self.partitions.keys().copied()
+    }
+
+    /// Rewrites the file if it is damaged, and returns its path in that case.
+    pub(super) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StoreError> {
+        match sealed::read(&self.path) {
+            Ok(Some(_)) => Ok(None),
+            _ => self.write().map(|()| Some(self.path.clone())),
+        }
+    }
+
     /// The service's name.
     pub(super) fn name(&self, place: PartitionKey) -> Option<&str> {
         self.services

@@ -5,6 +5,7 @@
 //! store/      rows (see disk.rs); unused when rows are kept in memory
 //! cluster/    the Raft log, and snapshots of the cluster map
 //! guests/     component bytes, each file named by its sha-256
+//! damaged/    stores that were set aside because they could not be opened
 //! cache/      compiled guests; may be deleted at any time, or supplied before the first start
 //! ```
 //!
@@ -168,6 +169,12 @@ impl DataDir {
                 });
             }
             Some(identity) => identity,
+            None if path.join("cluster/standing").exists() => {
+                return Err(DataDirError::Damaged {
+                    path: path.join(IDENTITY),
+                    what: "the file is missing".into(),
+                });
+            }
             None => {
                 check_empty(path)?;
                 let identity = new_identity(name)?;
@@ -180,11 +187,12 @@ impl DataDir {
             identity,
             _lock: lock,
         };
-        for path in [
-            directory.store_path(),
-            directory.guests_path(),
-            directory.cache_path(),
-        ] {
+        // A node that has run before must be able to tell that its store is gone.
+        let store = (!directory.cluster_path().exists()).then(|| directory.store_path());
+        for path in store
+            .into_iter()
+            .chain([directory.guests_path(), directory.cache_path()])
+        {
             vnode_cluster::directory::create(&path)
                 .map_err(failed("create the directory", &path))?;
         }
@@ -211,6 +219,16 @@ impl DataDir {
             self.identity = identity;
         }
         Ok(())
+    }
+
+    /// Rewrites the identity file if it is damaged, and returns its path in that case.
+    #[doc(hidden)]
+    pub fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, DataDirError> {
+        if matches!(read_identity(&self.path), Ok(Some(_))) {
+            return Ok(None);
+        }
+        write_identity(&self.path, &self.identity)?;
+        Ok(Some(self.path.join(IDENTITY)))
     }
 
     /// Raises the directory's format version, so that hosts that do not support `level` refuse to

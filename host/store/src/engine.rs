@@ -3,6 +3,8 @@
 //! Each node has one engine, in memory or on disk. It is shared by reference; stores keep the parts
 //! that they need alive.
 
+mod repair;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -20,6 +22,7 @@ use super::flush::{self, Flush, Slots};
 use super::journal::Journal;
 use super::memory::MemoryStore;
 use super::overlay::Overlay;
+use super::recovery::Recovered;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
 use super::tables::Tables;
@@ -153,8 +156,11 @@ impl Engine {
     ///
     /// Fails with [`StoreError::Corrupt`] if any file is damaged; nothing is changed then.
     pub fn disk(path: &Path, settings: DiskSettings) -> Result<Self, StoreError> {
+        let disk = Disk::open(path, settings, |catalog, tables, journal| {
+            repair::require_whole(path, catalog, tables, journal)
+        })?;
         Ok(Self {
-            backend: Backend::Disk(Disk::open(path, settings)?),
+            backend: Backend::Disk(disk),
         })
     }
 
@@ -367,17 +373,15 @@ impl Engine {
 }
 
 impl Disk {
-    fn open(path: &Path, settings: DiskSettings) -> Result<Self, StoreError> {
+    /// Opens the store, unless `check` rejects what was read.
+    fn open(
+        path: &Path,
+        settings: DiskSettings,
+        check: impl FnOnce(&Catalog, &Tables, &Recovered) -> Result<(), StoreError>,
+    ) -> Result<Self, StoreError> {
         let tables_path = path.join("tables");
         let journal_path = path.join("journal");
-        let catalog_path = path.join("catalog.toml");
-        let parts = Parts {
-            catalog: catalog_path.exists(),
-            tables: Tables::exist(&tables_path),
-            first_segment: recovery::first_segment(&journal_path)?,
-        };
-        let catalog = Catalog::open(catalog_path)?;
-        parts.check(path, catalog.partitions().next().is_some())?;
+        let (catalog, parts) = Parts::open(path)?;
         if parts.first_segment.is_none() && tables_path.exists() {
             // The node's first start was interrupted, and fjall cannot open the half-written files,
             // so delete them. No rows are lost, because writes are accepted only once the first
@@ -395,6 +399,7 @@ impl Disk {
         let recovered = recovery::recover(&journal_path, &mut |place, commit, changes| {
             replay(&tables, &mut slots, &journal_path, place, commit, changes)
         })?;
+        check(&catalog, &tables, &recovered)?;
         let dirty = slots
             .values()
             .map(|slot| slot.lock().active.footprint() as u64)
@@ -593,6 +598,19 @@ struct Parts {
 }
 
 impl Parts {
+    /// Reads the catalog of the store in `path`, and checks that no part is missing.
+    fn open(path: &Path) -> Result<(Catalog, Parts), StoreError> {
+        let catalog_path = path.join("catalog.toml");
+        let parts = Parts {
+            catalog: catalog_path.exists(),
+            tables: Tables::exist(&path.join("tables")),
+            first_segment: recovery::first_segment(&path.join("journal"))?,
+        };
+        let catalog = Catalog::open(catalog_path)?;
+        parts.check(path, catalog.partitions().next().is_some())?;
+        Ok((catalog, parts))
+    }
+
     /// Fails if the catalog, the journal or the tables are missing, although the other files show
     /// that they existed.
     fn check(&self, path: &Path, has_partitions: bool) -> Result<(), StoreError> {

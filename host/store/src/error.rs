@@ -21,8 +21,7 @@ pub enum StoreError {
     },
     /// Data on disk differs from what was written. The damaged data is not served.
     #[error(
-        "{path} is damaged: {what}; its data is not served. Restore it from a backup, or move \
-         it away and let the other replicas repair this node",
+        "{path} is damaged: {what}; its data is not served, see `host status`",
         path = path.display()
     )]
     Corrupt {
@@ -126,6 +125,21 @@ pub enum StoreError {
     /// The operating system gave no random bytes.
     #[error("cannot generate a store id: the system's random number generator failed ({0})")]
     Random(getrandom::Error),
+}
+
+impl StoreError {
+    /// Whether a file is missing, has wrong bytes or cannot be read.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            StoreError::Corrupt { .. } => true,
+            StoreError::Io { action, source, .. } => {
+                let reads =
+                    action.starts_with("read") || ["open", "list", "merge"].contains(action);
+                reads && vnode_cluster::damage::is_unreadable(source)
+            }
+            _ => false,
+        }
+    }
 }
 
 /// Wraps an I/O error with its operation and path, for `map_err`.

@@ -17,6 +17,8 @@ mod batch;
 mod budget;
 mod cache;
 mod catalog;
+#[doc(hidden)]
+pub mod damage;
 pub mod data_dir;
 mod disk;
 mod engine;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lsm_tree::TableId;
 use xxhash_rust::xxh3::xxh3_128;
@@ -18,6 +18,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::error::io_error;
 use super::{StoreError, sealed};
 
+/// The contents of the file `version`. A newer format would need a newer data directory.
+const VERSION: &[u8] = b"FJL\x03";
 /// The size of a file's trailer: magic, version, checksum type, checksum, offset of the table of
 /// contents, reserved.
 const TRAILER: u64 = 4 + 1 + 1 + 16 + 8 + 8;
@@ -31,16 +33,56 @@ pub(super) const RUNS_PER_LEVEL_MAX: usize = u8::MAX as usize;
 
 /// Fails if the metadata in the tables directory is damaged.
 pub(super) fn check(tables: &Path) -> Result<(), StoreError> {
-    let keyspaces = tables.join("keyspaces");
-    for directory in list(&keyspaces)? {
-        check_current(&directory)?;
+    check_lists(tables)?;
+    for directory in list(&tables.join("keyspaces"))? {
         for table in list(&directory.join("tables"))? {
-            check_contents(&table)
-                .map_err(io_error("read", &table))?
-                .or_damaged(&table)?;
+            check_table(&table)?;
         }
     }
     Ok(())
+}
+
+/// Fails if a list of tables is damaged. The tables may be open.
+pub(super) fn check_lists(tables: &Path) -> Result<(), StoreError> {
+    let names = tables.join("keyspaces/0/current");
+    for directory in list(&tables.join("keyspaces"))? {
+        let current = || fs::read(directory.join("current")).ok();
+        let (before, checked) = (current(), check_current(&directory));
+        // A flush or a merge may have replaced the list meanwhile.
+        if current() == before {
+            checked?;
+        }
+        // Keyspace 0 names the others, and fjall deletes those that have no name.
+        Intact(names.exists() || list(&directory.join("tables"))?.is_empty()).or_damaged(&names)?;
+    }
+    Ok(())
+}
+
+/// Fails if fjall cannot safely read the table of contents of a table.
+pub(super) fn check_table(table: &Path) -> Result<(), StoreError> {
+    check_contents(table)
+        .map_err(io_error("read", table))?
+        .or_damaged(table)
+}
+
+/// Restores the files of fjall whose contents never change. One is its empty journal, without which
+/// it would number new rows from zero, so that merges would prefer the older ones.
+pub(super) fn restore_constant_files(tables: &Path) -> Result<(), StoreError> {
+    let is_journal = |file: &PathBuf| file.extension().is_some_and(|kind| kind == "jnl");
+    let journal = list(tables)?.into_iter().find(is_journal);
+    for path in [
+        journal.unwrap_or_else(|| tables.join("0.jnl")),
+        tables.join("lock"),
+    ] {
+        if !path.is_file() {
+            sealed::replace(&path, &[])?;
+        }
+    }
+    let version = tables.join("version");
+    match fs::read(&version).is_ok_and(|found| found == VERSION) {
+        true => Ok(()),
+        false => sealed::replace(&version, VERSION),
+    }
 }
 
 /// Verifies the list of tables against the checksum in the `current` file.
@@ -175,7 +217,7 @@ impl Intact {
     }
 }
 
-fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>, StoreError> {
+pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

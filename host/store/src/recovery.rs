@@ -13,11 +13,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use vnode_cluster::watermark::Watermark;
+
 use super::StoreError;
 use super::batch::Changes;
 use super::catalog::PartitionKey;
 use super::error::io_error;
-use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head};
+use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head, segment_path};
 use super::sealed::sync_directory;
 
 /// The highest commit number that recovery accepts at the start of a journal segment. No real store
@@ -29,6 +31,8 @@ const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 pub(super) struct Recovered {
     /// The number of the newest journal segment; 0 if there is none.
     pub(super) last_segment: u64,
+    /// The last commit before the oldest segment. The tables must have it.
+    pub(super) base: u64,
     /// The number of the last commit.
     pub(super) commit: u64,
     /// The total size of all segments, in bytes.
@@ -63,6 +67,9 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
     let mut recovered = Recovered::default();
     let mut expected = None;
     let count = segments.len();
+    if count == 0 {
+        require_synced(directory, 0, 0)?;
+    }
     for (index, (number, path)) in segments.into_iter().enumerate() {
         let last = index + 1 == count;
         let bytes = fs::read(&path).map_err(io_error("read the journal", &path))?;
@@ -80,7 +87,11 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
             expected,
         };
         let (commit, whole) = segment.read(number, replay)?;
+        if index == 0 {
+            recovered.base = first_commit(&bytes, number).map_or(0, |(first, _)| first - 1);
+        }
         if last {
+            require_synced(directory, number, commit)?;
             rewrite_and_truncate(&path, bytes.get(..whole).unwrap_or_default())
                 .map_err(io_error("write the journal", &path))?;
         }
@@ -89,6 +100,20 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         expected = Some(commit + 1);
     }
     Ok(recovered)
+}
+
+/// Fails if the journal, which ends with this segment and commit, had been synced further.
+fn require_synced(directory: &Path, segment: u64, commit: u64) -> Result<(), StoreError> {
+    match Watermark::ahead_of(directory, [segment, commit]) {
+        None => Ok(()),
+        Some([segment, synced]) => Err(damaged(
+            &segment_path(directory, segment),
+            format!(
+                "the file is missing or cut short: the journal ends at commit {commit}, and was \
+                 synced up to commit {synced}"
+            ),
+        )),
+    }
 }
 
 /// Deletes the segments up to and including `sealed`, and subtracts their sizes from `file_bytes`.

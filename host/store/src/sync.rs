@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use vnode_cluster::watermark::Watermark;
+
 use super::disk::Shared;
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
@@ -39,6 +41,8 @@ const SPARE_BYTES_MAX: usize = 4 * WRITE_EARLY_BYTES;
 pub(super) struct Writer {
     file: File,
     segment: u64,
+    /// Records the segment and the last durable commit.
+    watermark: Watermark,
     offset: u64,
     /// The file's size. The bytes after `offset` are zeros.
     allocated: u64,
@@ -75,9 +79,12 @@ impl Writer {
         journal
             .file_bytes
             .fetch_add(SEGMENT_HEAD as u64, Ordering::Relaxed);
+        let watermark = Watermark::open(&journal.directory);
+        watermark.record([segment, last]);
         Ok(Self {
             file,
             segment,
+            watermark,
             offset: SEGMENT_HEAD as u64,
             allocated: SEGMENT_HEAD as u64,
             pending: Vec::new(),
@@ -262,6 +269,7 @@ impl Writer {
             let begun = Instant::now();
             self.file.sync_data().map_err(sync_failed)?;
             journal.sync_times.lock().record(begun.elapsed());
+            self.watermark.record([self.segment, self.target]);
         }
         self.unsynced = false;
         let mut state = journal.lock();

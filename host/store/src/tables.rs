@@ -9,9 +9,11 @@ mod blocks;
 mod cancel;
 mod fold;
 mod keys;
+mod salvage;
 mod sample;
 mod snapshot;
 mod thin;
+mod verify;
 
 use std::io;
 use std::ops::Bound;
@@ -31,6 +33,7 @@ use self::cancel::Cancellation;
 use self::keys::{decode_totals, encode_key, encode_totals, prefix};
 use self::snapshot::{Snapshot, Span};
 use super::catalog::PartitionKey;
+use super::damage::Alarm;
 use super::engine::DiskSettings;
 use super::rows::Rows;
 use super::{RowKey, StoreError, manifest, space};
@@ -39,6 +42,7 @@ pub(super) use self::blocks::Io;
 pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::sample::Sample;
 pub(super) use self::thin::Walk;
+pub(super) use self::verify::Defects;
 
 /// The number of flushed tables that are merged at once. Every merge rewrites the next level.
 /// fjall's default of 4 would write about a third more data, and save only one table lookup per
@@ -85,6 +89,7 @@ pub(super) struct Tables {
     /// Size of all tables.
     bytes: AtomicU64,
     cancellation: Cancellation,
+    pub(super) alarm: Alarm,
 }
 
 struct Open {
@@ -104,6 +109,9 @@ impl Open {
         cancellation: &Cancellation,
     ) -> Result<Self, StoreError> {
         manifest::check(path)?;
+        if Tables::exist(path) {
+            manifest::restore_constant_files(path)?;
+        }
         let filter = Arc::new(cancellation.clone());
         catch_panics("open", path, || {
             let database = Database::builder(path)
@@ -209,6 +217,7 @@ impl Tables {
             retry_room: AtomicU64::new(0),
             compacting: AtomicBool::new(false),
             cancellation,
+            alarm: Alarm::default(),
         })
     }
 
@@ -223,7 +232,8 @@ impl Tables {
         call: impl FnOnce(&Open) -> fjall::Result<T>,
     ) -> Result<T, StoreError> {
         match &*self.read() {
-            Some(open) => catch_panics(action, &self.path, || call(open)),
+            Some(open) => catch_panics(action, &self.path, || call(open))
+                .inspect_err(|error| self.alarm.note(error)),
             None => Err(self.not_open()),
         }
     }
@@ -256,7 +266,7 @@ impl Tables {
 
     /// Whether there are tables in `path`.
     pub(super) fn exist(path: &Path) -> bool {
-        path.join("version").exists()
+        path.join("version").exists() || path.join("keyspaces/0/current").exists()
     }
 
     /// Reads a row's object. `scratch` is a buffer for the encoded key.
@@ -286,6 +296,22 @@ impl Tables {
                 bytes.len()
             ),
         })
+    }
+
+    /// The highest commit in the totals of any partition, whether or not it is in the catalog.
+    pub(super) fn last_commit(&self) -> Result<u64, StoreError> {
+        let (mut start, mut last) = ([0; 4], 0);
+        loop {
+            let rest = Span {
+                start: start.into(),
+                end: [u8::MAX; 4].into(),
+            };
+            let first = self.cursor(&rest, Io::Blocking).next()?;
+            let Some(place) = first.and_then(|(key, _)| keys::decode_place(&key)) else {
+                return Ok(last);
+            };
+            (start, last) = (keys::after(place), last.max(self.totals(place)?.commit));
+        }
     }
 
     /// Scans a partition's rows in order, from the bound `from` up to and including the rows with
@@ -557,6 +583,7 @@ impl Cursor<'_> {
             };
             Ok(entry.transpose()?.map(|one| (one.key.user_key, one.value)))
         })
+        .inspect_err(|error| self.tables.alarm.note(error))
     }
 }
 
@@ -588,6 +615,12 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
             return StoreError::Failed {
                 path: path.to_path_buf(),
                 why: "another process has locked the tables; stop that process first".into(),
+            };
+        }
+        fjall::Error::Storage(fjall::LsmError::Unrecoverable) => {
+            return StoreError::Corrupt {
+                path: path.to_path_buf(),
+                what: "a table is missing or incomplete".into(),
             };
         }
         other => {

@@ -9,7 +9,7 @@ use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::{FeatureLevel, Levels, Reports};
 use crate::raft::encoding::{decode, encode};
-use crate::raft::frames::{Frames, read_whole};
+use crate::raft::frames::{Frames, io_error, read_whole};
 use crate::standing::StandingError;
 
 /// The name of the file in the cluster directory that stores the feature levels. The file does not
@@ -28,6 +28,8 @@ struct Record {
 #[derive(Debug)]
 pub(crate) struct FeatureStore {
     path: PathBuf,
+    /// Held while the file is written.
+    writing: Mutex<()>,
     record: Mutex<Option<Record>>,
     versions: Mutex<BTreeMap<NodeName, String>>,
 }
@@ -45,6 +47,7 @@ impl FeatureStore {
         };
         Ok(FeatureStore {
             path,
+            writing: Mutex::default(),
             record: Mutex::new(record),
             versions: Mutex::default(),
         })
@@ -69,8 +72,29 @@ impl FeatureStore {
             prepared: levels.prepared,
             active: levels.active,
         };
+        let _writing = lock(&self.writing);
         Frames::replace(&self.path, &encode("feature level", &record)?)?;
         *lock(&self.record) = Some(record);
+        Ok(())
+    }
+
+    /// Rewrites the file if it is damaged, and returns its path in that case.
+    pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StandingError> {
+        let _writing = lock(&self.writing);
+        let is_intact = matches!(read_whole(&self.path), Ok(Some(_)));
+        let Some(record) = lock(&self.record).filter(|_| !is_intact) else {
+            return Ok(None);
+        };
+        Frames::replace(&self.path, &encode("feature level", &record)?)?;
+        Ok(Some(self.path.clone()))
+    }
+
+    /// Removes the file if it is damaged. The node then learns the levels from the other members.
+    pub(crate) fn remove_if_damaged(directory: &Path) -> Result<(), StandingError> {
+        let path = directory.join(FILE);
+        if read_whole(&path).is_err() {
+            std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
+        }
         Ok(())
     }
 

@@ -101,11 +101,8 @@ impl MemberFile {
     /// Opens the member file. If the file names a cluster of which `data_directory` has no record,
     /// the node has lost its data, and refuses commands.
     pub fn open(data_directory: &Path, cluster: Arc<Cluster>) -> MemberFile {
-        let directory = std::path::absolute(data_directory).unwrap_or_default();
-        let mut path = PathBuf::from_iter(directory.components()).into_os_string();
-        path.push(SUFFIX);
         let file = MemberFile {
-            path: path.into(),
+            path: Self::path_of(data_directory),
             cluster,
         };
         if file.check().is_some() {
@@ -116,6 +113,19 @@ impl MemberFile {
             );
         }
         file
+    }
+
+    fn path_of(data_directory: &Path) -> PathBuf {
+        let directory = std::path::absolute(data_directory).unwrap_or_default();
+        let mut path = PathBuf::from_iter(directory.components()).into_os_string();
+        path.push(SUFFIX);
+        path.into()
+    }
+
+    /// The peer addresses of the other members, if `data_directory` has a member file.
+    pub(crate) fn addresses(data_directory: &Path) -> Vec<String> {
+        let content = Content::read(&Self::path_of(data_directory));
+        content.map_or_else(Vec::new, |content| content.others.into_values().collect())
     }
 
     /// Keeps the member file up to date for as long as the node runs.

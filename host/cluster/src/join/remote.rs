@@ -16,14 +16,14 @@ use crate::wire::{Hello, PROTOCOL, Purpose};
 pub(super) const ABOUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to a member, from outside its cluster.
-pub(super) struct RemoteNode {
+pub(crate) struct RemoteNode {
     address: String,
     node: NodeName,
     link: Link,
 }
 
 impl RemoteNode {
-    pub(super) async fn open(
+    pub(crate) async fn open(
         address: &str,
         name: &NodeName,
         tls: Option<&Tls>,
@@ -57,11 +57,11 @@ impl RemoteNode {
     }
 
     /// The node that answered.
-    pub(super) fn node(&self) -> &NodeName {
+    pub(crate) fn node(&self) -> &NodeName {
         &self.node
     }
 
-    pub(super) async fn rpc(
+    pub(crate) async fn rpc(
         &self,
         rpc: &ControlRequest,
         within: Duration,
@@ -75,7 +75,7 @@ impl RemoteNode {
         }
     }
 
-    pub(super) async fn about(&self) -> Result<About, JoinError> {
+    pub(crate) async fn about(&self) -> Result<About, JoinError> {
         match self.rpc(&ControlRequest::About, ABOUT_TIMEOUT).await? {
             Answer::About(about) => Ok(about),
             Answer::Failed(why) => Err(self.failed(why)),

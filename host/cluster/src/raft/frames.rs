@@ -38,8 +38,7 @@ pub enum FrameError {
     },
     /// The file is corrupt.
     #[error(
-        "{} is damaged at byte {offset}: {what}; restore the file from a backup, or empty the \
-         node's directory and let it join again",
+        "{} is damaged at byte {offset}: {what}",
         path.display()
     )]
     Damaged {
@@ -175,6 +174,17 @@ impl Frames {
         Ok(())
     }
 
+    /// Whether the file still has every frame that was written.
+    pub(crate) fn is_intact(&self) -> bool {
+        let bytes = read(&self.path).ok().flatten().unwrap_or_default();
+        scan(&self.path, &bytes).is_ok_and(|found| found.end == self.end)
+    }
+
+    /// The error for a file that lacks frames which had been synced.
+    pub(crate) fn cut_short(&self) -> FrameError {
+        damaged(&self.path, self.end, "the file is cut short")
+    }
+
     fn write(&mut self, payload: &[u8]) -> Result<(), FrameError> {
         let frame = frame(&self.path, self.end, payload)?;
         if let Err(source) = self.file.write_all(&frame) {
@@ -212,6 +222,14 @@ pub(crate) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Err
         path,
         source,
     }
+}
+
+/// The error for a file that must exist.
+pub(crate) fn missing(path: &Path) -> FrameError {
+    io_error("read", path)(io::Error::new(
+        io::ErrorKind::NotFound,
+        "the file is missing",
+    ))
 }
 
 fn damaged(path: &Path, offset: usize, what: &str) -> FrameError {

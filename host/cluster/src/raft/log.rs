@@ -24,6 +24,7 @@ use super::encoding::{EncodingError, decode, encode};
 use super::frames::{FrameError, Frames};
 use super::memory::{Progress, rank};
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
+use crate::watermark::{Counters, Watermark};
 
 /// The name of the log file in the Raft directory.
 pub const LOG_FILE: &str = "log";
@@ -95,6 +96,7 @@ pub struct Log {
 struct Open {
     path: PathBuf,
     frames: Frames,
+    watermark: Watermark,
     content: Content,
     /// Whether the log file still contains entries that Raft has purged.
     holds_purged: bool,
@@ -120,6 +122,9 @@ impl Log {
             })?;
             content.check(&path, &record)?;
             content.take(record);
+        }
+        if Watermark::ahead_of(&path, content.counters()).is_some() {
+            return Err(frames.cut_short().into());
         }
         let log = Self::over(path, frames, content);
         // Rewrite the file: after a failed sync, the data just read may exist only in the page
@@ -156,12 +161,14 @@ impl Log {
     pub fn create(directory: &Path) -> Result<Self, LogError> {
         let path = directory.join(LOG_FILE);
         let content = Content::default();
+        Watermark::open(&path).record(content.counters());
         let frames = Frames::replace(&path, &content.encoded()?)?;
         Ok(Self::over(path, frames, content))
     }
 
     fn over(path: PathBuf, frames: Frames, content: Content) -> Self {
         let open = Open {
+            watermark: Watermark::open(&path),
             path,
             frames,
             content,
@@ -217,6 +224,18 @@ impl Log {
         }
     }
 
+    /// Rewrites the file if it is damaged, and returns its path in that case.
+    pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, LogError> {
+        let mut open = self.lock();
+        // Purged entries must stay in the file until Raft's next write, which rewrites it anyway.
+        if open.holds_purged || open.frames.is_intact() {
+            return Ok(None);
+        }
+        let content = open.content.clone();
+        open.replace(content)?;
+        Ok(Some(open.path.clone()))
+    }
+
     fn append_record(&self, record: Record) -> Result<(), LogError> {
         let mut open = self.lock();
         open.content.check(&open.path, &record)?;
@@ -228,6 +247,7 @@ impl Log {
         let payload = encode("log record", &record)?;
         open.frames.append(&payload)?;
         open.content.take(record);
+        open.watermark.record(open.content.counters());
         Ok(())
     }
 
@@ -240,6 +260,7 @@ impl Log {
 impl Open {
     fn replace(&mut self, content: Content) -> Result<(), LogError> {
         self.frames.rewrite(&content.encoded()?)?;
+        self.watermark.record(content.counters());
         self.content = content;
         self.holds_purged = false;
         Ok(())
@@ -247,6 +268,14 @@ impl Open {
 }
 
 impl Content {
+    /// The term of the vote, and the number of committed entries.
+    fn counters(&self) -> Counters {
+        [
+            self.vote.map_or(0, |vote| vote.leader_id.term),
+            self.committed.map_or(0, |id| id.index + 1),
+        ]
+    }
+
     /// See [`Log::catch_up`]. Returns whether the content changed.
     pub(crate) fn catch_up(&mut self, included: LogId) -> bool {
         // Compare indexes rather than log ids, because an uncommitted entry may have a lower index

@@ -204,7 +204,7 @@ impl Dispatcher {
         let level = self.runtime.cluster.feature_level();
         self.witnesses.set_feature_level(level);
         self.delivery.followers.set_feature_level(level);
-        let read_only = self.runtime.peer_health.is_read_only();
+        let read_only = self.runtime.peer_health.hands_over();
         self.delivery.replicator.on_tick(now, read_only);
         self.delivery.replicator.set_stalled(has_stalled);
     }

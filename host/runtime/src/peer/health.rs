@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ pub struct PeerReport {
 /// Stores the members' health reports, which show which nodes can accept writes.
 pub struct PeerHealth {
     engine: Arc<Engine>,
+    /// Whether the local store is damaged, and other nodes should run its commands.
+    is_damaged: AtomicBool,
     reports: Mutex<BTreeMap<NodeName, (Instant, PeerReport)>>,
 }
 
@@ -35,6 +38,7 @@ impl PeerHealth {
     pub(crate) fn new(engine: Arc<Engine>) -> PeerHealth {
         PeerHealth {
             engine,
+            is_damaged: AtomicBool::new(false),
             reports: Mutex::default(),
         }
     }
@@ -46,6 +50,20 @@ impl PeerHealth {
                 .engine
                 .memory_budget()
                 .is_some_and(MemoryBudget::is_exhausted)
+    }
+
+    /// Whether other replicas should coordinate this node's causal commands.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.is_damaged() || self.is_read_only()
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the value has changed.
+    pub(crate) fn set_damaged(&self, is_damaged: bool) -> bool {
+        self.is_damaged.swap(is_damaged, Ordering::Relaxed) != is_damaged
     }
 
     /// Stores a member's report.

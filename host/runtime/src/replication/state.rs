@@ -35,6 +35,7 @@ use vnode_cluster::FeatureLevel;
 use vnode_replica::{ReplicaId, position};
 use vnode_ring::service::storage_name;
 use vnode_ring::{NodeName, PartitionId, View};
+use vnode_store::damage::Partitions;
 use vnode_store::{Engine, StoreError};
 
 use self::completeness::{Completeness, Positions};
@@ -105,6 +106,8 @@ impl ReplicaState {
             Some(Record::default())
         });
         let reopened = !engine.partitions().is_empty();
+        // Only a release without aliases leaves rows without a record. Any other record was lost.
+        let found = found.or_else(|| (reopened && level >= FeatureLevel::V2).then(Record::default));
         let saved = found.clone().unwrap_or_default();
         let is_new = found.is_none() && !reopened;
         let mut record = found.unwrap_or_else(|| first_record(&view, &services, reopened));
@@ -138,6 +141,22 @@ impl ReplicaState {
             tracing::warn!(%error, "cannot record which replicas are complete; retrying");
         }
         this
+    }
+
+    /// Records on disk that the replicas in these partitions are incomplete. Call this before the
+    /// node's runtime exists.
+    #[doc(hidden)]
+    pub fn record_incomplete(engine: &Engine, lost: &Partitions) -> Result<(), StoreError> {
+        let Some(file) = engine.directory().map(RecordFile::in_directory) else {
+            return Ok(());
+        };
+        let mut record = file.read().ok().flatten().unwrap_or_default();
+        for (service, id) in lost {
+            record
+                .complete
+                .clear_partition(service, PartitionId::from_id(*id));
+        }
+        file.write(&record)
     }
 
     /// Updates the replica state for a new view. Call this before serving that view's partitions.

@@ -61,6 +61,15 @@ pub(super) fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
     super::follow(runtime, &runtime.view());
 }
 
+/// Sets whether the store is damaged. While it is, the node leaves the in-sync sets that can spare
+/// it, and passes its causal commands to the next replica.
+#[doc(hidden)]
+pub fn set_damaged(runtime: &Runtime, is_damaged: bool) {
+    if runtime.peer_health.set_damaged(is_damaged) {
+        update(runtime, |_| {});
+    }
+}
+
 async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
     let (mut views, mut disk) = (runtime.router.views(), DiskWatch::default());
     let mut next: Option<Instant> = None;

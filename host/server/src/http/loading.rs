@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use vnode_api::node::{HealthProblem, Status, Verdict};
@@ -26,6 +27,10 @@ use crate::certificates::ListenerTls;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
+/// The problem code and the hint of a node that waits during its start.
+pub(crate) type Obstacle = (&'static str, &'static str);
+
+pub(crate) const JOINING: Obstacle = ("joining", HINT);
 const HINT: &str = "the node keeps trying to join. Check that the nodes listed in --join are \
     running and reachable; a new cluster needs all of them. If most members have lost their data, \
     run `host recover` on a survivor. Only a new node may omit --join to serve alone";
@@ -38,6 +43,7 @@ pub(crate) struct Server {
     started: SystemTime,
     /// Why the node is not ready yet.
     reason: watch::Receiver<String>,
+    pub(crate) obstacle: Mutex<Obstacle>,
     api: OnceLock<Api>,
 }
 
@@ -54,6 +60,7 @@ impl Server {
             peer_address,
             started: SystemTime::now(),
             reason,
+            obstacle: Mutex::new(JOINING),
             api: OnceLock::new(),
         }
     }
@@ -77,13 +84,14 @@ impl Server {
     }
 
     fn status(&self, reason: String) -> Status {
+        let (code, hint) = *self.obstacle.lock();
         Status {
             verdict: Verdict::Down,
             problems: vec![HealthProblem {
-                code: "joining".into(),
+                code: code.into(),
                 text: reason,
                 since: Some(monitoring::rfc3339(self.started)),
-                hint: Some(HINT.into()),
+                hint: Some(hint.into()),
             }],
             as_seen_by: self.name.to_string(),
             epoch: 0,
@@ -108,7 +116,8 @@ impl Handler for Server {
             "/readyz" => (unavailable, "[-]cluster failed\nnot ready\n").into_response(),
             "/v1/status" => Json(self.status(reason)).into_response(),
             _ => {
-                let problem = Problem::new(unavailable, reason).code("LOADING").hint(HINT);
+                let (_, hint) = *self.obstacle.lock();
+                let problem = Problem::new(unavailable, reason).code("LOADING").hint(hint);
                 ([(PEER_HEADER, self.peer_address.clone())], problem).into_response()
             }
         }

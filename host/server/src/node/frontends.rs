@@ -19,7 +19,7 @@ use super::listener::accept;
 use super::{Addresses, NodeError, Shared, system};
 use crate::about::About;
 use crate::certificates::ListenerTls;
-use crate::http::loading::Server;
+use crate::http::loading::{JOINING, Obstacle, Server};
 
 /// The startup stage of a node, which decides how its listeners answer.
 #[derive(Clone)]
@@ -73,6 +73,12 @@ impl Frontends {
     /// Starts answering requests with a `LOADING` error. The caller sets the reason shown in that
     /// error through the returned channel.
     pub(super) fn answer_loading(&self) -> watch::Sender<String> {
+        self.answer_loading_for(JOINING)
+    }
+
+    /// Like [`Self::answer_loading`], for any obstacle.
+    pub(super) fn answer_loading_for(&self, obstacle: Obstacle) -> watch::Sender<String> {
+        *self.http.obstacle.lock() = obstacle;
         self.stage.send_replace(Stage::Loading);
         self.reason.clone()
     }

@@ -21,7 +21,7 @@ use vnode_config::{Config, Origin};
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
 
-use self::seeds::Seeds;
+pub(super) use self::seeds::Seeds;
 use super::{Addresses, NodeError, Shared, membership, system};
 
 /// The pause between two rounds of probing other nodes, and between two attempts to join.

@@ -41,6 +41,7 @@ pub(super) struct Membership {
 }
 
 /// The details of this node that are needed to load or create its cluster state.
+#[derive(Clone)]
 pub(super) struct LocalNode {
     /// The directory that holds the node's cluster state.
     pub(super) path: PathBuf,

@@ -17,13 +17,16 @@ use vnode_runtime::peer::net::TcpListener;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
 use vnode_runtime::scheduler::executor::Executor;
 use vnode_runtime::scheduler::vnodes;
+use vnode_store::damage::{Damage, Partitions};
 use vnode_store::{Engine, Simulated};
 use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
 
 use super::listener::accept;
-use super::membership::{self, LocalNode};
+use super::membership::{self, LocalNode, Membership};
 use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, tasks, threads};
+use crate::damage::verdict::Outcome;
+use crate::damage::{copies, repair};
 
 /// The injected dependencies of a simulated node.
 pub struct Setup {
@@ -57,13 +60,25 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
 ///
 /// # Errors
 /// As for [`run`].
+pub async fn run_with(
+    setup: Setup,
+    deployable: Vec<Arc<Guest>>,
+    ready: impl FnOnce(&Arc<Shared>),
+) -> Result<(), NodeError> {
+    run_damaged(setup, deployable, (Partitions::new(), || {}), ready).await
+}
+
+/// Like [`run_with`], on a disk that has unreadable rows in the partitions `lost`. The node calls
+/// `salvage` to remove those rows durably, if other members can replace them.
+#[doc(hidden)]
 #[allow(
     clippy::disallowed_methods,
     reason = "this function uses the real clock only to display the node's uptime"
 )]
-pub async fn run_with(
+pub async fn run_damaged(
     setup: Setup,
     deployable: Vec<Arc<Guest>>,
+    (lost, salvage): (Partitions, impl FnOnce()),
     ready: impl FnOnce(&Arc<Shared>),
 ) -> Result<(), NodeError> {
     let Setup {
@@ -98,6 +113,9 @@ pub async fn run_with(
     let opening = SmallRng::from_rng(&mut rng);
     let membership = membership::open(&config, local, &guests, opening).await?;
     let engine = Arc::new(Engine::simulated_in(storage, path));
+    if !lost.is_empty() && mark_if_replaceable(&membership, &engine, lost).await? {
+        salvage();
+    }
     let services = services::at_start(
         &config,
         &membership.first_view(),
@@ -162,6 +180,22 @@ pub async fn run_with(
     tasks::start_adoption(&shared).await;
     shared.drain.notified().await;
     Ok(())
+}
+
+/// Marks the partitions as incomplete if other members have whole copies. Returns whether they do.
+async fn mark_if_replaceable(
+    membership: &Membership,
+    engine: &Engine,
+    lost: Partitions,
+) -> Result<bool, NodeError> {
+    let (view, mut damage) = (membership.first_view(), Damage::total(String::new()));
+    damage.partitions = Some(lost.clone());
+    let verdict = copies::await_verdict((membership.cluster(), &view), &damage, |_| false).await;
+    let is_replaceable = verdict.outcome == Outcome::Repair;
+    if is_replaceable {
+        repair::mark_incomplete(engine, &lost, view.map())?;
+    }
+    Ok(is_replaceable)
 }
 
 /// Binds the wildcard address, because the simulator does not allow binding a host's own IP.

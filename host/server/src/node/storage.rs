@@ -12,11 +12,15 @@ const WRITE_BUFFER_BYTES_MIN: u64 = 8 << 20;
 
 pub(super) fn open_store(config: &Config, data_dir: &DataDir) -> Result<Engine, StoreError> {
     let limits = memory_limits(config, cgroup::memory_limit());
-    let budget = limits.map(|limits| limits.commands);
     match config.storage {
         StorageKind::Memory => Ok(Engine::memory_within(limits)),
-        StorageKind::Disk => Engine::disk(&data_dir.store_path(), disk_settings(config, budget)),
+        StorageKind::Disk => Engine::disk(&data_dir.store_path(), settings_on_disk(config)),
     }
+}
+
+pub(super) fn settings_on_disk(config: &Config) -> DiskSettings {
+    let limits = memory_limits(config, cgroup::memory_limit());
+    disk_settings(config, limits.map(|limits| limits.commands))
 }
 
 /// The memory store's limit as the `maxmemory` entry that Redis tools read with `CONFIG GET`.

@@ -62,21 +62,7 @@ impl Blocks {
         io: Io,
     ) -> lsm_tree::Result<Block> {
         let file = self.file(table, io)?;
-        let mut bytes = vec![0; handle.size() as usize];
-        match io {
-            Io::Blocking => file.read_exact_at(&mut bytes, *handle.offset())?,
-            Io::NonBlocking => read_cached_at(&file, &mut bytes, *handle.offset())?,
-        }
-        let compression = match kind {
-            BlockType::Data => table.metadata.data_block_compression,
-            BlockType::Index => table.metadata.index_block_compression,
-            _ => CompressionType::None,
-        };
-        let block = Block::from_reader(&mut bytes.as_slice(), compression)?;
-        match block.header.block_type == kind {
-            true => Ok(block),
-            false => Err(lsm_tree::Error::InvalidHeader("Block")),
-        }
+        read_block(&file, table, (handle, kind), io)
     }
 
     fn file(&self, table: &Table, io: Io) -> io::Result<Arc<File>> {
@@ -96,6 +82,30 @@ impl Blocks {
 
     fn id(&self, table: &Table) -> GlobalTableId {
         (self.tree, table.id()).into()
+    }
+}
+
+/// Reads and verifies a block of a table's file.
+pub(super) fn read_block(
+    file: &File,
+    table: &Table,
+    (handle, kind): (BlockHandle, BlockType),
+    io: Io,
+) -> lsm_tree::Result<Block> {
+    let mut bytes = vec![0; handle.size() as usize];
+    match io {
+        Io::Blocking => file.read_exact_at(&mut bytes, *handle.offset())?,
+        Io::NonBlocking => read_cached_at(file, &mut bytes, *handle.offset())?,
+    }
+    let compression = match kind {
+        BlockType::Data => table.metadata.data_block_compression,
+        BlockType::Index => table.metadata.index_block_compression,
+        _ => CompressionType::None,
+    };
+    let block = Block::from_reader(&mut bytes.as_slice(), compression)?;
+    match block.header.block_type == kind {
+        true => Ok(block),
+        false => Err(lsm_tree::Error::InvalidHeader("Block")),
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) fn prefix(place: PartitionKey) -> [u8; 4] {
 
 /// The exclusive upper bound of a partition's keys. The addition cannot overflow, because the
 /// highest service number is never assigned.
-fn after(place: PartitionKey) -> [u8; 4] {
+pub(super) fn after(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition))
         .saturating_add(1)
         .to_be_bytes()

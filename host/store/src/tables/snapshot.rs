@@ -18,10 +18,16 @@ use lsm_tree::{AbstractTree, AnyTree, BoxedIterator, InternalValue, Result, SeqN
 use super::blocks::{Blocks, Io};
 
 /// The keys from `start` up to, but not including, `end`.
-#[derive(Clone)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Span {
     pub(super) start: Slice,
     pub(super) end: Slice,
+}
+
+impl Span {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        (&*self.start..&*self.end).contains(&key)
+    }
 }
 
 /// A point-in-time view of the tables. Their files are not deleted while the snapshot exists.
@@ -90,7 +96,12 @@ impl Snapshot {
         Ok(None)
     }
 
-    fn may_contain(&self, table: &Table, (key, hash): (&[u8], u64), io: Io) -> Result<bool> {
+    pub(super) fn may_contain(
+        &self,
+        table: &Table,
+        (key, hash): (&[u8], u64),
+        io: Io,
+    ) -> Result<bool> {
         let filter = match table.regions.filter_tli {
             Some(partitions) => self.first_block(table, partitions, key, io)?,
             None => table.regions.filter,
@@ -215,7 +226,7 @@ impl Snapshot {
 }
 
 /// The lowest key that is greater than `key`.
-fn key_after(key: &[u8]) -> Slice {
+pub(super) fn key_after(key: &[u8]) -> Slice {
     [key, &[0]].concat().into()
 }
 
@@ -226,7 +237,7 @@ fn tables_from<'r>(run: &'r [Table], key: &[u8]) -> &'r [Table] {
 }
 
 /// Whether the top-level index lists further indexes instead of data blocks.
-fn is_partitioned(table: &Table) -> bool {
+pub(super) fn is_partitioned(table: &Table) -> bool {
     table.regions.index.is_some()
 }
 

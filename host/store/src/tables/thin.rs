@@ -21,7 +21,7 @@ use crate::error::io_error;
 use crate::{StoreError, sealed};
 
 /// The subdirectory of the tables' directory in which the rewritten copies of tables are created.
-const DIRECTORY: &str = "thinning";
+pub(super) const DIRECTORY: &str = "thinning";
 /// The number of rows that are sampled in each table to estimate its garbage.
 const SAMPLES: u64 = 32;
 /// The garbage threshold for rewriting a table: at least 1/N of its bytes, where N is this value.
@@ -170,11 +170,7 @@ fn copy_table(
     if size - garbage > room {
         return Ok(Attempt::TooLarge);
     }
-    let mut writer = Writer::new(path.to_path_buf(), id, 0)?
-        .use_partitioned_index()
-        .use_partitioned_filter()
-        .use_data_block_compression(table.metadata.data_block_compression)
-        .use_index_block_compression(table.metadata.index_block_compression);
+    let mut writer = writer_like(table, path)?;
     let mut unchecked = 0;
     for entry in current_entries(snapshot, run, table)? {
         let mut entry = entry?;
@@ -196,6 +192,15 @@ fn copy_table(
         bytes: fs::metadata(path)?.len(),
         original: table.path.to_path_buf(),
     })
+}
+
+/// Starts a file at `path` that can replace the file of `table`.
+pub(super) fn writer_like(table: &Table, path: &Path) -> lsm_tree::Result<Writer> {
+    Ok(Writer::new(path.to_path_buf(), table.id(), 0)?
+        .use_partitioned_index()
+        .use_partitioned_filter()
+        .use_data_block_compression(table.metadata.data_block_compression)
+        .use_index_block_compression(table.metadata.index_block_compression))
 }
 
 /// Estimates how many bytes of a table belong to rows that newer sorted runs have overwritten or

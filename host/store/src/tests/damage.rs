@@ -79,7 +79,7 @@ fn image_of_the_rest(path: &Path, closed: (Engine, Box<dyn Store>), mut model: M
     model
 }
 
-fn copy_all(from: &Path, to: &Path) {
+pub(super) fn copy_all(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -92,7 +92,7 @@ fn copy_all(from: &Path, to: &Path) {
     }
 }
 
-fn files(path: &Path) -> Vec<PathBuf> {
+pub(super) fn files(path: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path).unwrap() {
         let path = entry.unwrap().path();
@@ -224,6 +224,8 @@ fn torn_journal_tail_loses_only_whole_write_batches_at_the_end() {
             torn.resize(cut + 500, 0);
         }
         fs::write(&segment, torn).unwrap();
+        // A crash cannot tear what the watermark covers.
+        fs::remove_file(bad.join("journal.synced")).unwrap();
         let whole = ends.iter().filter(|end| **end <= cut).count();
         for _ in 0..2 {
             let engine = Engine::disk(&bad, tiny(Durability::Never)).unwrap();
@@ -275,6 +277,7 @@ fn recovery_ignores_a_forged_journal_record_inside_a_value() {
     // Simulate a crash that lost the end of the journal record that contains the fake record.
     let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
     file.set_len((torn + RECORD_HEAD + 10) as u64).unwrap();
+    fs::remove_file(crashed.join("journal.synced")).unwrap();
     let engine = Engine::disk(&crashed, tiny(Durability::Always)).unwrap();
     let rows = read_all(&mut *engine.open("kv", 5).unwrap(), 10).unwrap();
     assert_eq!(rows.len(), 1);

@@ -7,6 +7,7 @@ mod disk;
 mod golden;
 mod model;
 mod reclaim;
+mod repair;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

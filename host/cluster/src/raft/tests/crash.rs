@@ -68,6 +68,8 @@ fn truncated_raft_log_file_keeps_every_complete_record() {
     let whole = fs::read(&path).unwrap();
     for len in 0..=whole.len() {
         for tail in [&[][..], &[0; 7], &[0; 40], b"\xf5FRM\xff\0\0\0"] {
+            // A crash cannot tear what the watermark covers.
+            fs::write(path.with_extension("synced"), []).unwrap();
             let bytes = [&whole[..len], tail].concat();
             fs::write(&path, &bytes).unwrap();
             // Recompute the length of the intact prefix, because the appended garbage may happen to

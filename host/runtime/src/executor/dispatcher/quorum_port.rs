@@ -120,7 +120,7 @@ impl Port for Dispatcher {
     }
 
     fn is_store_read_only(&self) -> bool {
-        self.runtime.peer_health.is_read_only()
+        self.runtime.peer_health.hands_over()
     }
 
     fn durability(&self, commit: Commit, on_disk: bool) -> Verdict {

@@ -31,6 +31,13 @@ pub enum Extension {
     Subscriptions(Question),
     /// Asks for the [stages](vnode::spans::Stages) of those requests that were slow on the node.
     Stages(BTreeSet<u64>),
+    /// Asks which ranges the node has whole copies of.
+    WholeCopies,
+    /// Asks for the node's latest scrub.
+    Scrub {
+        /// Whether the node starts a new scrub first.
+        start: bool,
+    },
 }
 
 /// Which subscriptions a node is asked for. The order of the variants is wire format.
@@ -50,7 +57,8 @@ impl Extension {
         from_bytes(request.strip_prefix(&[TAG])?).ok()
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// Encodes the request.
+    pub fn encode(&self) -> Vec<u8> {
         to_bytes(&(TAG, self))
     }
 

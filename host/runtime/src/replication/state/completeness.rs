@@ -120,6 +120,17 @@ impl Completeness {
         }
     }
 
+    /// Marks the replicas of a partition as incomplete. For a partition of another ring, which
+    /// would inherit from this record, marks all replicas of the service.
+    pub(crate) fn clear_partition(&mut self, service: &str, partition: PartitionId) {
+        let is_of_other_ring = partition.generation() != self.ring.1;
+        for (number, complete) in (0..).zip(self.services.get_mut(service).into_iter().flatten()) {
+            if is_of_other_ring || number == partition.number() {
+                *complete = Positions::default();
+            }
+        }
+    }
+
     /// Marks every replica as incomplete.
     pub(crate) fn clear(&mut self) {
         for partitions in self.services.values_mut() {

@@ -39,6 +39,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/transfers", Cluster(Read)),
     ("GET", "/v1/vnodes", Cluster(Read)),
     ("GET", "/v1/log-level", Cluster(Read)),
+    ("GET", "/v1/scrub", Cluster(Read)),
     ("GET", "/v1/services", Cluster(Read)),
     ("GET", "/v1/services/{service}", Cluster(Read)),
     ("GET", "/v1/services/{service}/openapi.json", Cluster(Read)),

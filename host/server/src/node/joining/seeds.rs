@@ -17,7 +17,7 @@ const PROBES_MAX: usize = 16;
 
 /// The `--join` addresses of a node. Also holds the node's own addresses, so that the node can
 /// recognize itself in the list.
-pub(super) struct Seeds {
+pub(in crate::node) struct Seeds {
     names: Vec<String>,
     listeners: Addresses,
     advertised: String,
@@ -31,7 +31,7 @@ struct Visited {
 }
 
 impl Seeds {
-    pub(super) fn new(config: &Config, listeners: Addresses) -> Seeds {
+    pub(in crate::node) fn new(config: &Config, listeners: Addresses) -> Seeds {
         let names = config.join.iter().flat_map(|list| list.split(','));
         Seeds {
             names: names.map(|name| host_and_port(name).to_owned()).collect(),
@@ -41,7 +41,7 @@ impl Seeds {
     }
 
     /// The seed addresses, each as `HOST:PORT`.
-    pub(super) fn names(&self) -> &[String] {
+    pub(in crate::node) fn names(&self) -> &[String] {
         &self.names
     }
 

@@ -1,0 +1,191 @@
+//! Detects damage in the cluster directory, and repairs it from memory or from another member.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use futures_util::future::join_all;
+use vnode_ring::{ClusterMap, NodeName};
+
+use crate::cluster::{Cluster, ClusterError};
+use crate::features::FeatureStore;
+use crate::join::{MemberFile, RemoteNode};
+use crate::raft::frames::{FrameError, io_error, missing, sync_directory};
+use crate::raft::log::{LOG_FILE, LogError};
+use crate::raft::machine::{self, OpenError};
+use crate::raft::{ConsensusError, memory};
+use crate::rpc::{About, Answer, ControlRequest};
+use crate::standing::{self, Standing, StandingError, StandingFile};
+use crate::tls::Tls;
+
+/// How long [`Cluster::ask_members`] waits for each member.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// Whether a failed read shows that the file is damaged. A lack of permissions, memory or file
+/// descriptors says nothing about the file.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    // `ENFILE` and `EMFILE`, which have no `ErrorKind`.
+    const TOO_MANY_FILES: [Option<i32>; 2] = [Some(23), Some(24)];
+    use io::ErrorKind as Kind;
+    !TOO_MANY_FILES.contains(&error.raw_os_error())
+        && !matches!(
+            error.kind(),
+            Kind::PermissionDenied
+                | Kind::OutOfMemory
+                | Kind::StorageFull
+                | Kind::QuotaExceeded
+                | Kind::FileTooLarge
+                | Kind::ReadOnlyFilesystem
+                | Kind::Interrupted
+                | Kind::WouldBlock
+        )
+}
+
+/// Whether [`Cluster::open`] has failed because a file is damaged or missing.
+pub fn is_damage(error: &ClusterError) -> bool {
+    use ClusterError::{Consensus, Standing};
+    match error {
+        Standing(StandingError::Frames(error))
+        | Consensus(ConsensusError::Open(OpenError::Log(LogError::Frames(error)))) => match error {
+            FrameError::Io { action, source, .. } => *action == "read" && is_unreadable(source),
+            _ => true,
+        },
+        Consensus(ConsensusError::Open(error)) => matches!(
+            error,
+            OpenError::Snapshots(_) | OpenError::LogMissing { .. }
+        ),
+        _ => false,
+    }
+}
+
+/// Fails if the membership state or the Raft log is missing, although other files show that it
+/// existed. The node would otherwise found a new cluster. `has_served` is such evidence from
+/// outside the cluster directory.
+pub fn require_files(directory: &Path, has_served: bool) -> Result<(), ClusterError> {
+    let lost = match StandingFile::read_in(directory)? {
+        // The membership state is written before any log.
+        None => (has_served || log_owners(directory).next().is_some())
+            .then(|| directory.join(standing::FILE)),
+        // The log is created before the first incarnation, and before a join ends.
+        Some(now) => Some(now.log_in(directory).join(LOG_FILE)).filter(|log| {
+            now.incarnation > 0 && now.contacts.is_empty() && matches!(log.try_exists(), Ok(false))
+        }),
+    };
+    lost.map_or(Ok(()), |path| {
+        Err(StandingError::from(missing(&path)).into())
+    })
+}
+
+/// The member numbers that have a Raft directory.
+fn log_owners(directory: &Path) -> impl Iterator<Item = u64> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| u64::from_str_radix(entry.file_name().to_str()?.get(..16)?, 16).ok())
+}
+
+/// Replaces the damaged files of a member's cluster directory, so that the node starts as a
+/// restored voter and receives the log from the leader. Returns false, and changes nothing, unless
+/// a node in the member file or in `seeds` confirms the membership.
+pub async fn rebuild(
+    directory: &Path,
+    (name, tls): (&NodeName, Option<&Tls>),
+    seeds: &[String],
+) -> Result<bool, ClusterError> {
+    let known = directory.parent().map(MemberFile::addresses);
+    let ask = async |address: &String| {
+        let remote = RemoteNode::open(address, name, tls).await.ok()?;
+        let about = remote.about().await.ok()?;
+        confirmed_standing(directory, name, &about)
+    };
+    let answers = join_all(known.iter().flatten().chain(seeds).map(ask)).await;
+    let Some(standing) = answers.into_iter().flatten().max_by_key(|one| one.since) else {
+        return Ok(false);
+    };
+    replace_files(directory, &standing)?;
+    Ok(true)
+}
+
+/// The membership state with which the node catches up, if `about` lists this directory's member.
+fn confirmed_standing(directory: &Path, name: &NodeName, about: &About) -> Option<Standing> {
+    let map = &about.map;
+    let number = map.members().get(name)?.card.number;
+    let standing = match StandingFile::read_in(directory) {
+        Ok(Some(standing)) => standing,
+        // No other node knows which of the moving partitions this one had offered.
+        _ if !map.transfers().is_empty() => return None,
+        _ => {
+            let number = log_owners(directory).find(|owner| *owner == number)?;
+            Standing {
+                era: about.era,
+                log_era: about.era,
+                ..Standing::new(map.cluster(), number)
+            }
+        }
+    };
+    let contacts = about.addresses_except(name);
+    let is_member = (standing.cluster, standing.number) == (map.cluster(), number);
+    (is_member && !contacts.is_empty()).then(|| Standing {
+        since: map.epoch().max(standing.since),
+        contacts,
+        ..standing
+    })
+}
+
+fn replace_files(directory: &Path, standing: &Standing) -> Result<(), StandingError> {
+    // The node must know that it may have lost votes before it can start without them.
+    let mut record = memory::file::read(directory, standing.number);
+    record.note_restored();
+    memory::file::write(directory, &record)?;
+    FeatureStore::remove_if_damaged(directory)?;
+    StandingFile::replace_in(directory, standing)?;
+    let log = standing.log_in(directory);
+    if machine::open(&log).is_err() {
+        // Like the log of an earlier membership, it is removed once the new one has caught up.
+        let aside = log.with_extension(format!("damaged-{}", standing.since));
+        fs::rename(&log, aside).map_err(io_error("set aside", &log))?;
+    }
+    Ok(sync_directory(directory)?)
+}
+
+impl Cluster {
+    /// Verifies the membership state, the feature levels and the Raft log, and rewrites the damaged
+    /// ones from memory. Returns their paths. Blocks.
+    #[doc(hidden)]
+    pub fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, ClusterError> {
+        // A join or a recovery replaces the log.
+        let Ok(_same_log) = self.joining.try_read() else {
+            return Ok(Vec::new());
+        };
+        let standing = self.standing().rewrite_if_damaged()?;
+        let features = self.features.rewrite_if_damaged()?;
+        let log = self.consensus().rewrite_log_if_damaged()?;
+        Ok([standing, features, log].into_iter().flatten().collect())
+    }
+
+    /// Sends a request to the vnodes of all other members, and returns the answers that arrive,
+    /// each with its sender's map. It also works before this node accepts peers.
+    #[doc(hidden)]
+    pub async fn ask_members(&self, request: &[u8]) -> Vec<(NodeName, Arc<ClusterMap>, Vec<u8>)> {
+        let Some(map) = self.map() else {
+            return Vec::new();
+        };
+        let (request, cluster) = (&ControlRequest::Vnodes(request.to_vec()), map.cluster());
+        let mut calls = Vec::new();
+        for (node, member) in map.members().iter().filter(|(node, _)| **node != self.name) {
+            let address = self.relocations.address_of(node, member);
+            calls.push(tokio::time::timeout(ANSWER_WITHIN, async move {
+                let remote = RemoteNode::open(&address, &self.name, self.me.tls());
+                let remote = remote.await.ok().filter(|remote| remote.node() == node)?;
+                let theirs = remote.about().await.ok()?.map;
+                match remote.rpc(request, ANSWER_WITHIN).await.ok()? {
+                    Answer::Vnodes(answer) if theirs.cluster() == cluster => {
+                        Some((node.clone(), theirs, answer))
+                    }
+                    _ => None,
+                }
+            }));
+        }
+        let answers = join_all(calls).await;
+        answers.into_iter().flatten().flatten().collect()
+    }
+}

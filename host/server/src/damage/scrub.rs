@@ -1,0 +1,255 @@
+//! The task that verifies a running node's files, and restarts the node once it can be repaired.
+
+use std::error::Error;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
+use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::strong::control;
+use vnode_store::StoreError;
+use vnode_store::damage::Damage;
+use vnode_store::data_dir::DataDir;
+
+use super::copies::{self, ASK_EVERY};
+use super::repair::{Flag, SET_ASIDE};
+use super::verdict::Outcome;
+use crate::shared::Shared;
+
+/// When the first scrub begins, and the time from the end of one to the next.
+const FIRST_AFTER: Duration = Duration::from_secs(30);
+const EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+/// A scrub pauses after each step of this size.
+const STEP_BYTES: u64 = 1 << 20;
+/// The pauses that limit a background scrub to 8 MiB/s, and a requested one to 100 MiB/s.
+const BACKGROUND_PAUSE: Duration = Duration::from_millis(125);
+const REQUESTED_PAUSE: Duration = Duration::from_millis(10);
+/// How long failed reads start no scrub after a false alarm. It doubles with each one.
+const QUIET_MIN: Duration = Duration::from_secs(5);
+/// How long a node waits for a member that has restarted for a repair before it.
+const YIELD_FOR: Duration = Duration::from_secs(60);
+
+/// Why a scrub runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    Started,
+    Daily,
+    Requested,
+    Alarm,
+}
+
+struct Scrubber {
+    node: Arc<Shared>,
+    data_dir: Weak<Mutex<DataDir>>,
+    path: PathBuf,
+}
+
+/// Starts the scrub task. Needs a tokio runtime.
+pub(crate) fn start(node: &Arc<Shared>, data_dir: &Arc<Mutex<DataDir>>) {
+    let scrubber = Arc::new(Scrubber {
+        node: Arc::clone(node),
+        data_dir: Arc::downgrade(data_dir),
+        path: data_dir.lock().path().to_owned(),
+    });
+    scrubber.check_set_aside();
+    node.health()
+        .supervisor
+        .spawn("scrub", &scrubber, Scrubber::run);
+}
+
+impl Scrubber {
+    async fn run(self: Arc<Self>) {
+        let (findings, alarm) = (&self.node.health().damage, self.node.engine.alarm());
+        let mut next = (Instant::now() + FIRST_AFTER, Reason::Started);
+        let (mut quiet_for, mut quiet_until) = (QUIET_MIN, Instant::now());
+        let (mut damage, mut yields_until) = (None, Instant::now());
+        while !self.node.runtime().router.is_draining() && !findings.is_restarting() {
+            let alarmed = async {
+                sleep_until(quiet_until).await;
+                alarm.raised().await;
+            };
+            let polls = self.check_set_aside() || damage.is_some();
+            let reason = tokio::select! {
+                biased;
+                () = findings.requested.notified() => Some(Reason::Requested),
+                () = alarmed, if damage.is_none() => Some(Reason::Alarm),
+                () = sleep_until(next.0) => Some(next.1),
+                () = sleep(ASK_EVERY), if polls => None,
+            };
+            if let Some(reason) = reason {
+                let this = Arc::clone(&self);
+                if let Ok(Ok(found)) = run_blocking(move || this.scrub(reason)).await {
+                    damage = found;
+                }
+                next = (Instant::now() + EVERY, Reason::Daily);
+                if reason == Reason::Alarm && damage.is_none() {
+                    quiet_until = Instant::now() + quiet_for;
+                    quiet_for = EVERY.min(quiet_for * 2);
+                }
+            }
+            self.act_on(damage.as_ref(), &mut yields_until).await;
+        }
+    }
+
+    /// Notes and returns whether any store that was set aside still exists.
+    fn check_set_aside(&self) -> bool {
+        let path = self.path.join(SET_ASIDE);
+        let exists = path
+            .read_dir()
+            .is_ok_and(|mut stores| stores.next().is_some());
+        self.node.health().damage.state.lock().set_aside = exists.then_some(path);
+        exists
+    }
+
+    /// Verifies the files, and returns the damage in the store. Blocks.
+    fn scrub(&self, reason: Reason) -> Result<Option<Damage>, StoreError> {
+        let state = &self.node.health().damage.state;
+        // The start has just read the small files, and an alarm concerns only the tables.
+        let is_full = matches!(reason, Reason::Daily | Reason::Requested);
+        {
+            let mut state = state.lock();
+            (state.is_scrubbing, state.verified_bytes) = (true, 0);
+            state.is_requested &= reason != Reason::Requested;
+            if is_full {
+                (state.repaired, state.failures) = Default::default();
+            }
+        }
+        if self.node.engine.alarm().reset() {
+            self.suspect();
+        }
+        if is_full && let Err(error) = self.verify_small_files() {
+            self.fail(&*error);
+        }
+        match self.verify_tables(reason) {
+            Err(StoreError::Closed) => Err(StoreError::Closed),
+            found => found.inspect_err(|error| self.fail(error)),
+        }
+    }
+
+    fn fail(&self, error: &dyn Error) {
+        let why = super::with_causes(error);
+        tracing::error!(why, "the scrub has failed");
+        let failures = &mut self.node.health().damage.state.lock().failures;
+        if !failures.contains(&why) {
+            failures.push(why);
+        }
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
+    fn verify_tables(&self, reason: Reason) -> Result<Option<Damage>, StoreError> {
+        let (node, alarm) = (&self.node, self.node.engine.alarm());
+        let (state, mut unpaced) = (&node.health().damage.state, 0);
+        let found = node.engine.scrub(&mut |bytes| {
+            unpaced += bytes;
+            if unpaced < STEP_BYTES {
+                return ControlFlow::Continue(());
+            }
+            if alarm.is_raised() {
+                self.suspect();
+            }
+            let mut state = state.lock();
+            state.verified_bytes += std::mem::take(&mut unpaced);
+            let pause = match reason {
+                _ if node.runtime().router.is_draining() => return ControlFlow::Break(()),
+                _ if state.is_suspect => Duration::ZERO,
+                Reason::Requested => REQUESTED_PAUSE,
+                _ if state.is_requested => return ControlFlow::Break(()),
+                _ => BACKGROUND_PAUSE,
+            };
+            drop(state);
+            std::thread::sleep(pause);
+            ControlFlow::Continue(())
+        });
+        state.lock().verified_bytes += unpaced;
+        if matches!(found, Ok(Some(_))) {
+            self.suspect();
+        }
+        found
+    }
+
+    /// Hands over until the scrub has shown what is damaged, unless that is already known.
+    fn suspect(&self) {
+        let mut state = self.node.health().damage.state.lock();
+        if state.damage.is_none() {
+            state.is_suspect = true;
+            drop(state);
+            let runtime = self.node.runtime();
+            control::set_damaged(runtime, runtime.view().nodes().len() > 1);
+        }
+    }
+
+    /// Rewrites the damaged files whose contents are in memory, and verifies the components.
+    fn verify_small_files(&self) -> Result<(), Box<dyn Error>> {
+        let (node, data_dir) = (
+            &self.node,
+            self.data_dir.upgrade().ok_or(StoreError::Closed)?,
+        );
+        let note = |path: &PathBuf| {
+            let cause = format!("{} was rewritten from memory", path.display());
+            node.health().damage.note_repaired(cause);
+        };
+        data_dir.lock().rewrite_if_damaged()?.iter().for_each(note);
+        node.cluster.rewrite_damaged_files()?.iter().for_each(note);
+        node.engine.rewrite_damaged_files()?.iter().for_each(note);
+        let guests = data_dir.lock().guests_path();
+        Ok(self.verify_components(&guests)?)
+    }
+
+    fn verify_components(&self, guests: &Path) -> Result<(), String> {
+        let view = self.node.runtime().view();
+        for service in self.node.runtime().services() {
+            let Some(versions) = view.map().versions().get(service.name()) else {
+                continue;
+            };
+            let digest = &versions.current().digest;
+            let path = guests.join(format!("{digest}.wasm"));
+            let is_intact = |bytes: Vec<u8>| vnode_wasm::digest_of(&bytes) == *digest;
+            if service.guest_version(digest).is_some() && !std::fs::read(&path).is_ok_and(is_intact)
+            {
+                return Err(format!(
+                    "{}, the component of {}, is damaged; copy it from another member or from the \
+                     guest's build",
+                    path.display(),
+                    service.name()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Publishes the result of the last scrub. If the other members can replace the damaged rows,
+    /// drains the node for a repair.
+    async fn act_on(&self, damage: Option<&Damage>, yields_until: &mut Instant) {
+        let (node, view) = (&self.node, self.node.runtime().view());
+        let (mut judged, mut may_restart) = (None, false);
+        if let Some(damage) = damage {
+            let survey = copies::survey(&node.cluster, &view, damage).await;
+            if survey.must_yield {
+                *yields_until = Instant::now() + YIELD_FOR;
+            } else if survey.verdict.outcome == Outcome::Repair {
+                let flagged = Flag::NeedsRepair.set(&self.path, true);
+                may_restart = flagged.inspect_err(|error| self.fail(error)).is_ok()
+                    && (survey.are_all_ready || *yields_until <= Instant::now());
+            }
+            judged = Some((damage.clone(), survey.verdict));
+        }
+        let hands_over = judged
+            .as_ref()
+            .is_some_and(|(_, verdict)| verdict.has_stand_in);
+        control::set_damaged(node.runtime(), hands_over);
+        let mut state = node.health().damage.state.lock();
+        if let (None, Some((damage, verdict))) = (&state.damage, &judged) {
+            let what = verdict.describe(damage);
+            tracing::error!(what, "the store is damaged; see `host status`");
+        }
+        state.has_scrubbed |= std::mem::take(&mut state.is_scrubbing);
+        (state.damage, state.is_suspect) = (judged, false);
+        if may_restart && state.can_restart {
+            state.is_restarting = true;
+            node.drain.notify_one();
+        }
+    }
+}

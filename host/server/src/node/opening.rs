@@ -1,0 +1,218 @@
+//! Opens the store and the cluster state of a starting node. Damage is repaired if other members
+//! can replace what is lost. Otherwise the node refuses to start, and says what is lost.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+
+use vnode::strong::coordination::Identity;
+use vnode_cluster::{FeatureLevel, damage as cluster_files};
+use vnode_config::{Config, StorageKind};
+use vnode_replica::salvage;
+use vnode_ring::{ClusterMap, PartitionId, RingSize};
+use vnode_store::damage::Damage;
+use vnode_store::data_dir::DataDir;
+use vnode_store::{Engine, StoreError};
+use vnode_wasm::Guest;
+
+use super::frontends::Frontends;
+use super::membership::{self, LocalNode, Membership};
+use super::storage::{open_store, settings_on_disk};
+use super::{NodeError, joining, system};
+use crate::damage::copies::await_verdict;
+use crate::damage::repair::{self, Flag};
+use crate::damage::verdict::{Outcome, Verdict};
+use crate::damage::with_causes;
+
+const CLUSTER_REMEDY: &str = "in a cluster, start the other members and then this node, which \
+    repairs itself, or start it with --join on an empty directory; on a single node, put an intact \
+    copy of the file back, or run `host backup restore` against a node with an empty directory";
+
+/// A node's open data directory.
+pub(super) struct Opened {
+    pub(super) engine: Engine,
+    pub(super) membership: Membership,
+    /// The damage that was repaired.
+    pub(super) repaired: Vec<String>,
+}
+
+/// The state in which the store was found.
+enum Found {
+    Whole(Engine),
+    /// The engine is there if the store opens in spite of the damage.
+    Damaged(Damage, Option<Engine>),
+    /// The store's directory was deleted or emptied.
+    Gone,
+}
+
+pub(super) async fn open(
+    (config, data_dir): (&Config, &DataDir),
+    (local, guests): (LocalNode, &[Arc<Guest>]),
+    frontends: &Frontends,
+) -> Result<Opened, NodeError> {
+    let (found, data, (size, _)) = (inspect(config, data_dir)?, data_dir.path(), local.ring);
+    let has_served = data_dir.identity().format > FeatureLevel::V1.get().into()
+        || !matches!(&found, Found::Whole(engine) if engine.partitions().is_empty());
+    let (membership, rebuilt) = open_cluster(config, (local, guests), has_served).await?;
+    let (engine, salvaged) = settle(found, (config, data_dir), &membership, frontends).await?;
+    if let Some(service) = ahead_of_map(&engine, size, membership.first_view().map()) {
+        let log = data_dir.cluster_path();
+        return Err(cluster_refusal(&format!(
+            "the Raft log in {} is cut short: the rows of {service} are newer",
+            log.display()
+        )));
+    }
+    if config.storage == StorageKind::Disk {
+        Flag::HasStore.set(data, true)?;
+    }
+    Flag::NeedsRepair.set(data, false)?;
+    Flag::AcceptsLoss.set(data, false)?;
+    Ok(Opened {
+        engine,
+        membership,
+        repaired: rebuilt.into_iter().chain(salvaged).collect(),
+    })
+}
+
+/// Lets the next start of a stopped node give up the rows that it cannot read, even if no other
+/// member has them.
+#[doc(hidden)]
+pub fn accept_loss(data_dir: &DataDir) -> Result<(), StoreError> {
+    Flag::NeedsRepair.set(data_dir.path(), true)?;
+    Flag::AcceptsLoss.set(data_dir.path(), true)
+}
+
+fn inspect(config: &Config, data_dir: &DataDir) -> Result<Found, StoreError> {
+    let (data, store) = (data_dir.path(), data_dir.store_path());
+    if config.storage == StorageKind::Disk && is_gone(data, &store) {
+        return Ok(Found::Gone);
+    }
+    let engine = match open_store(config, data_dir) {
+        Ok(engine) if Flag::NeedsRepair.is_set(data) => engine,
+        Ok(engine) => return Ok(Found::Whole(engine)),
+        Err(error) => return Ok(Found::Damaged(Engine::assess(&store, error)?, None)),
+    };
+    Ok(match engine.scrub(&mut |_| ControlFlow::Continue(()))? {
+        Some(damage) => Found::Damaged(damage, Some(engine)),
+        None => Found::Whole(engine),
+    })
+}
+
+fn is_gone(data: &Path, store: &Path) -> bool {
+    match store.read_dir() {
+        Ok(mut files) => files.next().is_none() && Flag::HasStore.is_set(data),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
+/// Repairs the store if it needs that and may be repaired. Also returns what was repaired.
+async fn settle(
+    found: Found,
+    (config, data_dir): (&Config, &DataDir),
+    membership: &Membership,
+    frontends: &Frontends,
+) -> Result<(Engine, Option<String>), NodeError> {
+    let (view, accepts_loss) = (
+        membership.first_view(),
+        Flag::AcceptsLoss.is_set(data_dir.path()),
+    );
+    let (damage, engine) = match found {
+        Found::Whole(engine) => return Ok((engine, None)),
+        Found::Damaged(damage, engine) => (damage, engine),
+        // Nothing is left to give up, so a member starts at once, with incomplete replicas.
+        Found::Gone => {
+            let damage = Damage::total(format!("{} is missing", data_dir.store_path().display()));
+            let verdict = Verdict::new(&damage, (view.map(), view.me()), &[]);
+            if verdict.outcome == Outcome::OnlyCopy && !accepts_loss {
+                return Err(refusal(&verdict.describe(&damage), verdict.remedy()));
+            }
+            return Ok((open_store(config, data_dir)?, None));
+        }
+    };
+    let keeps_waiting = |verdict: &Verdict| {
+        let waits = engine.is_none() && !accepts_loss;
+        let (reason, obstacle) = (
+            verdict.describe(&damage),
+            ("storage_damaged", verdict.remedy()),
+        );
+        if waits
+            && frontends
+                .answer_loading_for(obstacle)
+                .send_replace(reason.clone())
+                != reason
+        {
+            tracing::error!(
+                reason,
+                "the store is damaged; waiting for the other members"
+            );
+        }
+        waits
+    };
+    let verdict = await_verdict((membership.cluster(), &view), &damage, keeps_waiting).await;
+    let what = verdict.describe(&damage);
+    if verdict.outcome != Outcome::Repair && !accepts_loss {
+        // A store that opens serves its intact rows, which other damaged members may need.
+        return Ok((
+            engine.ok_or_else(|| refusal(&what, verdict.remedy()))?,
+            None,
+        ));
+    }
+    drop(engine);
+    repair::give_up(&damage, (data_dir, settings_on_disk(config)), view.map())?;
+    Ok((open_store(config, data_dir)?, Some(what)))
+}
+
+/// Opens the cluster state, and rebuilds it with another member's help if it is damaged. Also
+/// returns what was repaired.
+async fn open_cluster(
+    config: &Config,
+    (local, guests): (LocalNode, &[Arc<Guest>]),
+    has_served: bool,
+) -> Result<(Membership, Option<String>), NodeError> {
+    let open = async || {
+        cluster_files::require_files(&local.path, has_served)?;
+        membership::open(config, local.clone(), guests, membership::rng()?).await
+    };
+    let error = match open().await {
+        Err(NodeError::Cluster(error)) if cluster_files::is_damage(&error) => error,
+        opened => return Ok((opened?, None)),
+    };
+    let cause = with_causes(&error);
+    let (me, seeds) = (
+        (&local.node, local.tls.as_deref()),
+        joining::Seeds::new(config, local.addresses),
+    );
+    match cluster_files::rebuild(&local.path, me, seeds.names()).await? {
+        true => Ok((open().await?, Some(cause))),
+        false => Err(cluster_refusal(&cause)),
+    }
+}
+
+/// Finds a service whose strong rows were written in a term that the map of a single node has not
+/// reached. That shows a shortened Raft log even if the log has no watermark.
+fn ahead_of_map(engine: &Engine, size: RingSize, map: &ClusterMap) -> Option<String> {
+    let mut stored = engine.partitions();
+    stored.retain(|(_, id)| size.contains(PartitionId::from_id(*id)));
+    if map.members().len() > 1 || stored.is_empty() {
+        return None;
+    }
+    let wanted = Vec::from_iter(stored.iter().map(|(service, id)| (service.as_str(), *id)));
+    let (stores, cluster) = (engine.open_all(&wanted).ok()?, Identity::cluster_of(map));
+    stored
+        .into_iter()
+        .zip(stores)
+        .find_map(|((service, id), store)| {
+            let position = salvage::position(store, (size, PartitionId::from_id(id)), cluster);
+            (position.ok()??.term > map.epoch()).then_some(service)
+        })
+}
+
+fn cluster_refusal(cause: &str) -> NodeError {
+    let what = format!("{cause}; the node does not know its members, services, settings and users");
+    refusal(&what, CLUSTER_REMEDY)
+}
+
+fn refusal(what: &str, remedy: &str) -> NodeError {
+    let why = std::io::Error::other(format!("{what}\n  next: {remedy}"));
+    system("start on a damaged data directory")(why)
+}

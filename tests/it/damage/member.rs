@@ -1,0 +1,90 @@
+//! A member repairs itself from the other members.
+
+use std::fs;
+
+use tests::{Cluster, eventually};
+
+use super::{Harm, KEYS, await_all_keys, await_status, largest_table, raft_log, write};
+
+/// A cluster whose keys are all in tables.
+fn filled(count: usize) -> Cluster {
+    let cluster = Cluster::of_redis(count, "sharded", &["--vnode", "kv", "--ring-size", "8"]);
+    cluster.seated();
+    write(cluster.node(1), 0..KEYS);
+    cluster.node(1).must(&["cluster", "wait"]);
+    cluster.node(1).must(&["scrub", "--wait"]);
+    cluster
+}
+
+#[test]
+fn a_scrub_repairs_two_members_whose_copies_then_replace_the_third() {
+    let mut cluster = filled(3);
+    Harm::WrongBytes.apply(&largest_table(&cluster.node(1).data));
+    Harm::Missing.apply(&largest_table(&cluster.node(2).data));
+    // Either node may have to wait for the other, which makes the command fail.
+    cluster.node(1).cli(&["scrub", "--wait"]);
+    for number in 1..=2 {
+        await_status(
+            cluster.node(3),
+            &format!("node{number}@test: the node has repaired"),
+        );
+    }
+    await_status(cluster.node(2), "a damaged store was moved");
+    fs::remove_dir_all(cluster.node(2).data.join("damaged")).unwrap();
+    cluster.node(3).must(&["cluster", "wait"]);
+    cluster.node(3).must(&["scrub", "--wait"]);
+    await_status(cluster.node(3), "no problems");
+    cluster.kill(3);
+    await_all_keys(cluster.node(1));
+}
+
+#[test]
+fn a_member_repairs_each_kind_of_file_when_it_starts() {
+    let mut cluster = filled(3);
+    let cases = [
+        ("table", Harm::WrongBytes),
+        ("store/catalog.toml", Harm::Unreadable),
+        ("log", Harm::CutShort),
+        ("cluster/standing", Harm::Missing),
+    ];
+    for ((file, harm), number) in cases.into_iter().zip([1, 2, 3, 1]) {
+        cluster.stop(number);
+        let data = &cluster.node(number).data;
+        harm.apply(&match file {
+            "table" => largest_table(data),
+            "log" => raft_log(data),
+            file => data.join(file),
+        });
+        cluster.restart(number);
+        let other = cluster.node(number % 3 + 1);
+        await_all_keys(other);
+        await_status(cluster.node(number), "has repaired damage");
+        other.must(&["cluster", "wait"]);
+    }
+    // The two members whose cluster state was rebuilt form a majority.
+    cluster.kill(2);
+    await_all_keys(cluster.node(1));
+}
+
+#[test]
+fn a_member_keeps_its_damaged_store_until_another_confirms_a_whole_copy() {
+    let mut cluster = filled(2);
+    let (data, port) = (cluster.node(2).data.clone(), cluster.node(2).resp.port());
+    (1..=2).for_each(|number| cluster.kill(number));
+    Harm::CutShort.apply(&largest_table(&data));
+    await_status(cluster.spawn(2, port, &[]), "no other whole copy");
+    assert!(
+        cluster
+            .node(2)
+            .client()
+            .run("kv.GET k0")
+            .is_error("LOADING")
+    );
+    assert!(!data.join("damaged").exists());
+    cluster.restart(1);
+    eventually("the store to be set aside", || {
+        data.join("damaged/store-1").exists().then_some(())
+    });
+    cluster.node_mut(2).await_ready();
+    await_all_keys(cluster.node(2));
+}
