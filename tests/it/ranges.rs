@@ -127,6 +127,25 @@ fn prefix_of_a_range_read_must_contain_a_hash_tag_that_the_command_may_access() 
     }
 }
 
+#[test]
+fn a_command_cannot_reach_another_tag_that_happens_to_share_its_partition() {
+    let node = Node::in_memory();
+    deploy(&node);
+    let mut client = node.client();
+    for mode in MODES {
+        for operation in ["get", "put", "delete", "list", "trim"] {
+            let mut reach =
+                |tag: &str| client.run(&format!("{mode}.REACH s {operation} {{{tag}}}k"));
+            eventually("the own tag", || (reach("s") == Reply::ok()).then_some(()));
+            let shares_partition = |n: u32| match reach(&n.to_string()) {
+                Reply::Error(why) => why.contains("belongs to another tag"),
+                reply => panic!("{mode} {operation} of tag {n}: {reply:?}"),
+            };
+            assert!((0..2000).any(shares_partition));
+        }
+    }
+}
+
 /// The range metrics of an operation: calls, result rows and examined rows.
 fn totals(node: &Node, service: &str, operation: &str) -> [Option<f64>; 3] {
     let labels = format!("{{service=\"{service}\",operation=\"{operation}\"}}");

@@ -57,7 +57,8 @@ impl<'a> Run<'a> {
     /// Whether every command failed the arguments check, so that the later checks have nothing to
     /// run.
     pub(super) fn all_commands_broken(&self) -> bool {
-        self.broken.borrow().len() == self.guest.descriptor().commands.len()
+        let broken = self.broken.borrow();
+        Commands::new(self.guest, &broken).iter().count() == 0
     }
 
     /// The commands that failed the arguments check. Later checks skip them.
@@ -109,11 +110,7 @@ impl<'a> Run<'a> {
     }
 
     fn try_arguments(&self) -> Checked {
-        let commands = Commands::new(
-            self.guest.descriptor(),
-            self.guest.limits(),
-            &self.none_left_out,
-        );
+        let commands = Commands::new(self.guest, &self.none_left_out);
         let mut broken: BTreeMap<u16, String> = BTreeMap::new();
         let (mut calls, mut refused, mut largest) = (0, 0, 0);
         // Run three scripts: each command with varied arguments, each command after each write
@@ -139,7 +136,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        let count = self.guest.descriptor().commands.len();
+        let count = commands.iter().count();
         let problems: Vec<&str> = broken.values().map(String::as_str).collect();
         let failed = problems.join("; ");
         *self.broken.borrow_mut() = broken.into_keys().collect();
@@ -448,7 +445,7 @@ impl<'a> Run<'a> {
     /// check.
     fn play(&self, plan: Plan, check: impl FnOnce(&Commands<'_>, &mut Rig) -> Checked) -> Checked {
         let broken = self.broken.borrow();
-        let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &broken);
+        let commands = Commands::new(self.guest, &broken);
         let mut rig = Rig::new(self.guest, plan)?;
         check(&commands, &mut rig)
     }

@@ -10,13 +10,13 @@ use vnode_wasm::Guest;
 use super::rig::{Plan, Rig};
 use super::script::{Commands, Step};
 
-/// A fragment of the error that the host returns when a command uses a key in another partition.
-const MISPLACED: &str = "belongs to partition";
+/// A fragment of the error that the host returns when a command uses a key of another tag.
+const MISPLACED: &str = "give the keys the same {tag}";
 
 /// Runs the guest's write commands, and returns one warning for each unsafe pattern found.
 pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
     let (descriptor, nothing) = (guest.descriptor(), BTreeSet::new());
-    let commands = Commands::new(descriptor, guest.limits(), &nothing);
+    let commands = Commands::new(guest, &nothing);
     let last_write_wins = descriptor.merge == MergePolicy::LastWrite && !guest.is_strong();
     let (mut reading, mut straying) = (BTreeSet::new(), BTreeSet::new());
     for (earlier, step) in commands.writes_of(1).iter().zip(&commands.writes_of(2)) {
@@ -46,8 +46,7 @@ pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
     let lost_update = "read-modify-write under last-write-wins loses updates when a node fails; \
                        make the service strong";
     let stray_key = "the command uses a key with a different {tag} than its own key, which fails \
-                     if the keys are in different partitions; give all keys of the command the \
-                     same tag";
+                     in a sharded service; give all keys of the command the same tag";
     let hazards = [(reading, lost_update), (straying, stray_key)].into_iter();
     hazards
         .filter(|(names, _)| !names.is_empty())

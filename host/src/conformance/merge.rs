@@ -32,7 +32,7 @@ fn samples(
     guest: &Arc<Guest>,
     left_out: &BTreeSet<u16>,
 ) -> Result<BTreeMap<Vec<u8>, Vec<Vec<u8>>>, String> {
-    let commands = Commands::new(guest.descriptor(), guest.limits(), left_out);
+    let commands = Commands::new(guest, left_out);
     let mut samples: BTreeMap<Vec<u8>, Vec<Vec<u8>>> = BTreeMap::new();
     for writer in 0..WRITERS {
         let plan = Plan {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor};
-use vnode_wasm::Limits;
+use vnode_wasm::{Guest, Limits};
 
 use super::rig::number;
 
@@ -59,18 +59,17 @@ const ALL_KINDS: [ArgKind; 6] = [
 pub(super) struct Commands<'a> {
     descriptor: &'a Descriptor,
     limits: &'a Limits,
+    /// The descriptor lists procedures too, but no vnode runs them.
+    procedures: &'a BTreeSet<String>,
     left_out: &'a BTreeSet<u16>,
 }
 
 impl<'a> Commands<'a> {
-    pub(super) fn new(
-        descriptor: &'a Descriptor,
-        limits: &'a Limits,
-        left_out: &'a BTreeSet<u16>,
-    ) -> Commands<'a> {
+    pub(super) fn new(guest: &'a Guest, left_out: &'a BTreeSet<u16>) -> Commands<'a> {
         Commands {
-            descriptor,
-            limits,
+            descriptor: guest.descriptor(),
+            limits: guest.limits(),
+            procedures: &guest.manifest().procedures,
             left_out,
         }
     }
@@ -78,8 +77,9 @@ impl<'a> Commands<'a> {
     /// Iterates over the guest's commands, each with its index in the descriptor.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &'a CommandSpec)> {
         let commands = self.descriptor.commands.iter().enumerate();
-        let left_out = self.left_out;
+        let (procedures, left_out) = (self.procedures, self.left_out);
         commands
+            .filter(move |(_, spec)| !procedures.contains(&spec.name))
             .map(|(position, spec)| (number(position), spec))
             .filter(move |(position, _)| !left_out.contains(position))
     }

@@ -1,5 +1,6 @@
 //! A command for the typed interface, and the guest exports that accept such a command.
 
+use vnode_protocol::descriptor::{CommandSpec, Descriptor};
 use wasmtime::Store;
 use wasmtime::component::{ComponentType, Lower, TypedFunc};
 
@@ -33,6 +34,21 @@ pub struct CommandRef<'a> {
     pub request_id: u64,
     pub fallback: bool,
     pub scope: Scope,
+}
+
+impl<'a> CommandRef<'a> {
+    /// The command's declaration.
+    pub(crate) fn spec<'d>(&self, descriptor: &'d Descriptor) -> Option<&'d CommandSpec> {
+        self.position
+            .and_then(|at| descriptor.commands.get(usize::from(at)))
+            .filter(|spec| spec.name == self.name)
+            .or_else(|| Some(descriptor.command(self.name)?.1))
+    }
+
+    /// The argument at `position`, where the name counts as position 0.
+    pub(crate) fn word(&self, position: usize) -> Option<&'a [u8]> {
+        self.args.get(position.checked_sub(1)?).copied()
+    }
 }
 
 impl TypedCommand {

@@ -351,10 +351,13 @@ impl Instance {
         {
             return workflows.serve((self.store.data_mut(), command), budget, out);
         }
+        self.state().confine(command);
         let command = Lowered::new(command, self.store.data(), &self.node);
-        let (answer,) = call(&mut self.store, budget, 1, |store| {
+        let called = call(&mut self.store, budget, 1, |store| {
             self.handlers.command.call(store, (command,))
-        })?;
+        });
+        self.state().lift_confinement();
+        let (answer,) = called?;
         let nodes = match answer {
             Ok(nodes) => nodes,
             Err(error) => return refused(error),

@@ -35,10 +35,10 @@ pub enum Refusal {
         /// The maximum number of bytes that a command may write.
         max: usize,
     },
-    /// The key is outside the range on which the command runs.
+    /// The key has another tag than the command's keys, or is outside the command's range.
     #[error(
-        "key {key:?} belongs to partition {there}, but this command runs on partition {here}; \
-         give the keys the same {{tag}} to store them together"
+        "key {key:?} belongs to {}; give the keys the same {{tag}} to store them together",
+        other_place(*here, *there)
     )]
     OtherPlace {
         /// The key.
@@ -137,6 +137,13 @@ pub enum Refusal {
     /// publish or block.
     #[error("{0}")]
     Effect(#[from] EffectError),
+}
+
+fn other_place(here: PartitionId, there: PartitionId) -> String {
+    match here == there {
+        true => "another tag than this command's key".into(),
+        false => format!("partition {there}, but this command runs on partition {here}"),
+    }
 }
 
 impl From<ReplicaError> for Refusal {

@@ -5,6 +5,7 @@
 //! in [`writes`], while the batch interface stages them directly in the replica.
 //!
 //! - [`transaction`] has the store operations of the typed interface.
+//! - [`confinement`] keeps a command to its own tags.
 //! - [`databases`] gives each numbered database its own keys.
 //! - [`dry_run`] lets a second guest run on the same rows without changing them.
 //! - [`expiry`] implements deadlines.
@@ -14,6 +15,7 @@
 //! - [`workflow_rows`] reads and writes the logs of workflows.
 //! - [`savepoint`] lets several commands share one commit.
 
+mod confinement;
 mod databases;
 pub(crate) mod deferred;
 mod dry_run;
@@ -45,6 +47,7 @@ use super::values::Values;
 pub(crate) use self::range::KeyRange;
 pub(crate) use self::writes::Write;
 
+use self::confinement::Confinement;
 use self::databases::Databases;
 use self::deferred::Deferrals;
 pub use self::deferred::EffectError;
@@ -146,6 +149,7 @@ pub struct VnodeState {
     /// `writes`, overwritten ones included.
     written_bytes: usize,
     last_tag: TagHash,
+    confinement: Confinement,
     deferrals: Deferrals,
     uncommitted: Uncommitted,
     pub(super) memory: MemoryLimiter,
@@ -186,6 +190,7 @@ impl VnodeState {
             sibling_bytes: 0,
             writes: Writes::default(),
             last_tag: TagHash::default(),
+            confinement: Confinement::default(),
             written_bytes: 0,
             deferrals: Deferrals::default(),
             uncommitted: Uncommitted::default(),
@@ -492,7 +497,7 @@ impl VnodeState {
 
     fn check_place(&self, hash: u64, key: &[u8]) -> Result<(), Refusal> {
         let there = self.ring_size().range_of(hash);
-        if there != self.scope.range {
+        if there != self.scope.range || !self.may_access_tag(hash) {
             return Err(Refusal::OtherPlace {
                 key: String::from_utf8_lossy(key).into_owned(),
                 here: self.scope.range,

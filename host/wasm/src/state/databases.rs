@@ -172,10 +172,15 @@ impl VnodeState {
     }
 
     pub(crate) fn range_prefix(&self) -> Vec<u8> {
-        vnode_ring::private_prefix(match self.placement.hash {
+        vnode_ring::private_prefix(self.range_hash())
+    }
+
+    /// The hash of the private rows that every command of the range can access.
+    pub(super) fn range_hash(&self) -> u64 {
+        match self.placement.hash {
             HashId::Single => self.placement.hash_of(b""),
             _ => self.ring_size().hash_range(self.scope.range).0,
-        })
+        }
     }
 
     /// The size of the committed rows, without the history: evicting keys would only add to that.

@@ -165,16 +165,11 @@ impl VnodeState {
         self.deferrals.owner = None;
         self.deferrals.awaitable.clear();
         let guest = self.values.guest();
-        let descriptor = guest.descriptor();
-        let likely = command
-            .position
-            .and_then(|at| descriptor.commands.get(usize::from(at)));
-        let likely = likely.filter(|spec| spec.name == command.name);
-        let Some(spec) = likely.or_else(|| Some(descriptor.command(command.name)?.1)) else {
+        let Some(spec) = command.spec(guest.descriptor()) else {
             return;
         };
         let words = command.args.len() + 1;
-        let word = |position: usize| command.args.get(position.checked_sub(1)?).copied();
+        let word = |position| command.word(position);
         let keys = || guest.syntax(&spec.name).keys(spec, words, word);
         let mut hash = |key| self.last_tag.of(&self.placement, key);
         let is_write = spec.kind == CommandKind::Write;

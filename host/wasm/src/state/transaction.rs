@@ -143,6 +143,8 @@ impl VnodeState {
         (database, values): (Option<u8>, bool),
         visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<Vec<u8>>, Refusal> {
+        // The command may go on to use the keys that it finds.
+        self.lift_confinement();
         let (first, last) = self.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
         // Clamp the cursor to the command's range, because a guest may pass any cursor.
@@ -196,7 +198,7 @@ impl VnodeState {
         }
     }
 
-    /// The row of `key`, which must lie in the command's range.
+    /// The row of `key`, which the command must be allowed to access.
     pub(super) fn row<'a>(&mut self, key: &'a [u8]) -> Result<RowKey<'a>, Refusal> {
         let hash = self.last_tag.of(&self.placement, key);
         self.check_place(hash, key)?;

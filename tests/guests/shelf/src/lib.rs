@@ -65,6 +65,19 @@ guest_sdk::commands! {
             values(Range::prefix(prefix))
         }
 
+        /// Apply a store operation to any key
+        #[write]
+        fn reach(&mut self, _shelf: Key, operation: &str, key: &[u8]) -> Result<Reply> {
+            match operation {
+                "get" => store::get(key).map(drop),
+                "put" => store::put(key, "1"),
+                "delete" => store::delete(key).map(drop),
+                "list" => Range::prefix(key).rows().map(drop),
+                _ => Range::prefix(key).delete().map(drop),
+            }?;
+            Ok(Reply::ok())
+        }
+
         /// A command with the same name as one of the kv guest's commands
         #[read]
         fn ttl(&mut self, _shelf: Key) -> Result<&'static str> {
