@@ -5,12 +5,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Generic, Literal, NoReturn, Self, TypeAlias, TypeVar
 
-from . import _resp, effects
+from . import _resp, _unused, effects
 from ._codecs import Codec
 from ._runtime import Call, Context
 from ._signature import decode_reply
 from ._tasks import Scope, Signal, Slot, Task, current
 
+C = TypeVar("C", bound=Call)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
@@ -48,6 +49,10 @@ class Deferred(Generic[T_co]):
     def __bool__(self) -> NoReturn:
         raise TypeError("this call has no value yet; await it")
 
+    def discard(self) -> None:
+        """Drops it on purpose. Code that ends with an unused call that may write fails."""
+        _unused.mark_used(self)
+
 
 class Pending(Deferred[T_co]):
     """A call that a procedure makes by awaiting it."""
@@ -58,6 +63,7 @@ class Pending(Deferred[T_co]):
     def __await__(self) -> Generator[Signal, None, T_co]:
         why = "only a procedure or a route can await a call; a workflow passes it to workflow.step"
         running = yield from current(_Round, why)
+        _unused.mark_used(self)
         slot = Slot()
         running.calls.append(self.request)
         running.slots.append(slot)
@@ -83,11 +89,17 @@ class Invocation(Pending[T_co], Call):
 
     def on(self, service: str) -> Self:
         """The same call, addressed to another service."""
-        return type(self)(self.name, self.args, self.decode, str(service))
+        moved = type(self)(self.name, self.args, self.decode, str(service))
+        return must_use(moved) if _unused.mark_used(self) else moved
 
     def send(self) -> None:
         """Sends the call as a message when the running command commits."""
         effects.send(self)
+
+
+def must_use(call: C) -> C:
+    """Makes the running code fail if it ends without having used this call."""
+    return _unused.expect_use(call, call.name)
 
 
 def typed(codec: Codec) -> Callable[[Any], Any]:

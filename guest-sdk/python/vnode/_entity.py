@@ -16,7 +16,7 @@ from typing import (
     overload,
 )
 
-from ._calls import Invocation, typed
+from ._calls import Invocation, must_use, typed
 from ._codecs import Codec, Mismatch
 from ._command import Command, Keys, Kind
 from ._hints import codec_of
@@ -92,7 +92,8 @@ class Method(Generic[P, T]):
 
         def invoke(entity: Entity[Any], /, *args: object, **kwargs: object) -> Invocation[T]:
             words = [entity.key, *signature.encode_arguments(args, kwargs)]
-            return Invocation(signature.name, words, decode)
+            call: Invocation[T] = Invocation(signature.name, words, decode)
+            return must_use(call) if kind == "write" else call
 
         self._invoke = update_wrapper(invoke, function)
 

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import Any, Generic, ParamSpec
 
-from ._calls import Invocation, typed
+from ._calls import Invocation, must_use, typed
 from ._hints import codec_of
 from ._signature import Signature
 from ._values import Reply, milliseconds
@@ -47,4 +47,4 @@ class Workflow(Procedure, Generic[P]):
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Invocation[bool]:
         words = self.signature.encode_arguments(args, kwargs)
-        return Invocation(self.signature.name, words, typed(codec_of(bool)))
+        return must_use(Invocation(self.signature.name, words, typed(codec_of(bool))))

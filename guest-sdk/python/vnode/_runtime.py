@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias
 
+from ._unused import mark_used
 from ._values import Data, encode
 
 Lifetime: TypeAlias = int | Literal["unchanged"] | None
@@ -157,6 +158,7 @@ def caller() -> str | None:
 def checked_call(run: Call) -> Call:
     if not isinstance(run, Call):
         raise TypeError(f"expected Call(command, *args), not {type(run).__name__}")
+    mark_used(run)
     return run
 
 

@@ -149,7 +149,10 @@ def decode_reply(codec: Codec, reply: Any) -> Any:
 def to_json(reply: Any) -> Any:
     """A received reply as a JSON value."""
     if isinstance(reply, bytes):
-        return reply.decode(errors="replace")
+        try:
+            return reply.decode()
+        except UnicodeDecodeError:
+            return list(reply)
     if isinstance(reply, list):
         return [to_json(item) for item in reply]
     if isinstance(reply, dict):

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, TypeAlias
 
-from . import _resp
+from . import _resp, _unused
 from ._calls import CommandCall, Deferred, T_co
 from ._runtime import Context, HttpRequest
 from ._tasks import Scope, Signal, Slot, Task, current
@@ -93,9 +93,12 @@ class Step(Deferred[T_co]):
         timeout_ms = None if timeout is None else milliseconds("timeout", timeout)
         self._begun = Begun(name, action, retry, timeout_ms, bool(shielded))
         self.decode = decode
+        if isinstance(action, CommandCall | HttpRequest):
+            _unused.expect_use(self, f"step {name!r}")
 
     def __await__(self) -> Generator[Signal, None, T_co]:
         replay = (yield from current(Progress, "only a workflow can await a step")).replay
+        _unused.mark_used(self)
         number, slot = len(replay.slots), Slot()
         replay.slots.append(slot)
         replay.progress.begun.append(self._begun)

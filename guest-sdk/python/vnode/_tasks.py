@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
-from . import _ambient, _runtime
+from . import _ambient, _runtime, _unused
 from ._runtime import IDLE, Context
 from ._values import Error
 
@@ -49,7 +49,7 @@ class Scope:
     def run(self, task: "Task[Any]") -> None:
         outside, _runtime.transaction = _runtime.transaction, self
         try:
-            task.advance()
+            _unused.track(task.unused, task.advance)
         finally:
             _runtime.transaction = outside
 
@@ -108,6 +108,7 @@ class Task(Generic[T]):
         self._wake = wake
         self._value: T
         self.error: BaseException | None = None
+        self.unused: _unused.Calls = {}
 
     @property
     def done(self) -> bool:
@@ -130,6 +131,8 @@ class Task(Generic[T]):
             signal.wake = self._wake
         except StopIteration as stop:
             self._steps, self._value = None, stop.value
+            if self.unused:
+                self.error = _unused.error(self.unused)
         except BaseException as error:
             self._steps, self.error = None, error
 
@@ -145,7 +148,7 @@ class Task(Generic[T]):
         _runtime.transaction, _exits_left = IDLE, _EXITS_MAX
         with _ambient.entropy(bytes):
             with suppress(BaseException):
-                self._steps.close()
+                _unused.track({}, self._steps.close)
             self._steps = None
         _runtime.transaction, _exits_left = outside
 

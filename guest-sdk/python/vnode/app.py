@@ -25,8 +25,9 @@ from functools import partial
 from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
 
 from . import _runtime
-from ._calls import Invocation
+from ._calls import Invocation, must_use
 from ._codecs import Within
+from ._command import Command
 from ._entity import Entity, EntityCommand, Method, Singleton, read, write
 from ._procedure import Procedure, Workflow
 from ._route import Route
@@ -34,6 +35,7 @@ from ._runtime import Call, command_name
 from ._service import Consistency, Service
 from ._signature import Policy, Signature, Visibility
 from ._tasks import gather, race
+from ._unused import run_command
 from ._values import Data, Error
 from .web import Request, Response
 
@@ -252,6 +254,10 @@ class App(Service):
                 raise
             return self._error_page(error, self.statuses[error.code])
 
+    def _add(self, command: Command) -> None:
+        command.function = partial(run_command, command.function)
+        super()._add(command)
+
     def _describe(self, signature: Signature, policy: Policy) -> None:
         self.signatures[signature.name], self.policies[signature.name] = signature, policy
 
@@ -262,7 +268,7 @@ def call(command: Callable[..., object] | str, *args: Data) -> Invocation[Any]:
     `call("GET", key).on("kv")` reaches another service.
     """
     plain = Call(command, *args)
-    return Invocation(plain.name, plain.args, lambda reply: reply)
+    return must_use(Invocation(plain.name, plain.args, lambda reply: reply))
 
 
 def random64() -> int:

@@ -22,8 +22,8 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Generic, Literal, NoReturn, TypedDict, TypeVar, Unpack, overload
 
-from . import _json
-from ._calls import CommandCall, Invocation, typed
+from . import _json, _unused
+from ._calls import CommandCall, Invocation, must_use, typed
 from ._hints import codec_of
 from ._runtime import Headers, http_request
 from ._signature import decode_argument, encode_argument
@@ -83,6 +83,7 @@ def step(name: str, call: Invocation[T], **options: Unpack[StepOptions]) -> Step
     """
     if not isinstance(call, Invocation):
         raise TypeError(f"a step needs the call of a command, not {type(call).__name__}")
+    _unused.mark_used(call)
     return Step(name, CommandCall(call.service, call.name, call.args), call.decode, **options)
 
 
@@ -152,12 +153,12 @@ async def continue_as_new(call: Invocation[bool]) -> NoReturn:
 def signal(id: str, event: str, payload: object = None) -> Invocation[bool]:
     """Sends an event, which the workflow keeps until it asks for it. False if it has finished."""
     word = encode_argument("payload", codec_of(type(payload)), payload)
-    return Invocation("WORKFLOW.SIGNAL", [encode(id), encode(event), word], bool)
+    return must_use(Invocation("WORKFLOW.SIGNAL", [encode(id), encode(event), word], bool))
 
 
 def cancel(id: str) -> Invocation[bool]:
     """Raises `Cancelled` in a workflow, so that it can compensate. False if it has finished."""
-    return Invocation("WORKFLOW.CANCEL", [encode(id)], bool)
+    return must_use(Invocation("WORKFLOW.CANCEL", [encode(id)], bool))
 
 
 @dataclass(frozen=True)

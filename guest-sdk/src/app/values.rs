@@ -118,6 +118,8 @@ pub(crate) fn to_json(reply: &Reply) -> Value {
         Reply::BigNumber(digits) => digits
             .parse::<u64>()
             .map_or_else(|_| text(reply).into(), Value::from),
+        // As serde writes a `Vec<u8>`. Decoding these bytes as a string then fails.
+        Reply::Bulk(bytes) if str::from_utf8(bytes).is_err() => bytes.iter().copied().collect(),
         Reply::Simple(_) | Reply::Bulk(_) | Reply::Verbatim(..) => text(reply).into(),
         Reply::Array(items) | Reply::Set(items) => items.iter().map(to_json).collect(),
         Reply::Map(pairs) => pairs
@@ -214,6 +216,13 @@ mod tests {
         );
         travels(BTreeMap::from([(1, "a:b".to_owned())]), r#"{"1":"a:b"}"#);
         travels((), "null");
+    }
+
+    #[test]
+    fn a_reply_that_is_not_utf8_never_becomes_text() {
+        let reply = b"$3\r\n\xff\x00\x80\r\n";
+        assert_eq!(decode_reply(reply), Ok(vec![0xff_u8, 0, 0x80]));
+        assert!(decode_reply::<String>(reply).is_err());
     }
 
     #[test]

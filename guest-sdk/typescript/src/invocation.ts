@@ -2,6 +2,7 @@
 
 import { fromData, wellFormed, type Data } from './binary.ts';
 import type { HttpRequest as HostRequest, Invocation } from './host.ts';
+import { markUsed } from './unused.ts';
 
 /** A command's name and its arguments, such as `['EXPIRE', key, 10]`, or a call of an entity. */
 export type Call =
@@ -28,7 +29,7 @@ export function toWord(arg: Data | number) {
 }
 
 export function invocation(call: Call): Invocation {
-  if ('invocation' in call) return call.invocation;
+  if ('invocation' in call) return markUsed(call.invocation);
   const [command, ...args] = call;
   return { command, args: args.map(toWord) };
 }

@@ -232,7 +232,6 @@ class MemoryTransaction:
             raise Error("this command was declared as one that does not write")
 
     def _check_tag(self, key: bytes) -> None:
-        # A host accepts another tag that happens to be in the same partition. Tests must not.
         if tag_of(key) != self.tag:
             raise Error(f"key {key!r} does not have the {{tag}} of the command's key")
 

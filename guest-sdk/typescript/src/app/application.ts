@@ -3,6 +3,8 @@
 import type { Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { service, type Declaration, type Service } from '../service.ts';
+import type { Spec } from '../spec.ts';
+import { runCommand } from '../unused.ts';
 import { COMMANDS, type EntityType } from './entity.ts';
 import type { Procedure } from './procedure.ts';
 import type { Response } from './response.ts';
@@ -44,6 +46,10 @@ export interface Application {
 
 function byName<T extends { signature: { name: string } }>(items: T[]): Map<string, T> {
   return new Map(items.map((item) => [item.signature.name, item]));
+}
+
+function failingOnUnusedCalls(spec: Spec): Spec {
+  return { ...spec, run: (words) => runCommand(() => spec.run(words)) };
 }
 
 function withErrorPage(
@@ -90,7 +96,7 @@ export function app(declaration: AppDeclaration): Service {
 
   return {
     ...base,
-    specs: [...base.specs, ...typed.map(({ spec }) => spec)],
+    specs: [...base.specs, ...typed.map(({ spec }) => spec)].map(failingOnUnusedCalls),
     app: {
       procedures: byName(procedures),
       workflows: byName(workflows),

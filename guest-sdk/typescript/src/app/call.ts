@@ -1,8 +1,10 @@
 // Calls of commands, which procedures await, commands send, and workflows take as steps.
 
+import { toBytes } from '../binary.ts';
 import { send } from '../effects.ts';
 import type { Invocation } from '../host.ts';
 import { invocation, type Call } from '../invocation.ts';
+import { expectUse, markUsed } from '../unused.ts';
 import { ProcedureRun } from './procedure-run.ts';
 import { fromResp, type Decode } from './results.ts';
 
@@ -24,11 +26,16 @@ export class PendingCall<T> implements PromiseLike<T> {
     send(this);
   }
 
+  /** Drops the call on purpose. Code that ends with an unused call that may write fails. */
+  discard(): void {
+    markUsed(this.invocation);
+  }
+
   then<A = T, B = never>(
     onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
     onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    const val = { service: this.service, ...this.invocation };
+    const val = { service: this.service, ...markUsed(this.invocation) };
     const result = ProcedureRun.request({ tag: 'command', val }, this.decode, this);
     return result.then(onFulfilled, onRejected);
   }
@@ -38,7 +45,17 @@ export class PendingCall<T> implements PromiseLike<T> {
   }
 }
 
-/** A call of any command by its name. Bulk strings in the reply become text, and maps objects. */
-export function call(...words: Extract<Call, readonly unknown[]>): PendingCall<unknown> {
-  return new PendingCall(invocation(words), fromResp);
+type Words = Extract<Call, readonly unknown[]>;
+
+/**
+ * A call of any command by its name. Maps in the reply become objects. Bulk strings become text if
+ * they are UTF-8, and a `Uint8Array` otherwise.
+ */
+export function call(...words: Words): PendingCall<unknown> {
+  return new PendingCall(expectUse(invocation(words)), fromResp);
+}
+
+/** Like `call`, but every bulk string in the reply is a `Uint8Array`. */
+export function callForBytes(...words: Words): PendingCall<unknown> {
+  return new PendingCall(expectUse(invocation(words)), (result) => fromResp(result, toBytes));
 }

@@ -3,6 +3,7 @@
 import { fromText, toText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Spec } from '../spec.ts';
+import { expectUse } from '../unused.ts';
 import { PendingCall } from './call.ts';
 import { commandName, decodeArgs, encodeArgs, signatureOf } from './signature.ts';
 import type { Args, CallArgs, Declared, NoParams, Params } from './signature.ts';
@@ -90,7 +91,8 @@ function define<C extends Commands>(prefix: string, commands: C, example: string
     const decode = (result: Binary) => decodeReply(signature.returns, result);
     methods[method] = function (this: { [KEY]: Binary }, args?: Record<string, unknown>) {
       const words = [this[KEY], ...encodeArgs(signature, args)];
-      return new PendingCall({ command: signature.name, args: words }, decode);
+      const call = { command: signature.name, args: words };
+      return new PendingCall(command.kind === 'write' ? expectUse(call) : call, decode);
     };
     return { prefix, signature, spec: specOf(signature, command, example, locate) };
   });

@@ -1,6 +1,7 @@
 // Declares an event, which is sent to a workflow and awaited there with `step.event`.
 
 import { fromText } from '../binary.ts';
+import { expectUse } from '../unused.ts';
 import { PendingCall } from './call.ts';
 import { fromResp } from './results.ts';
 import type { Input, Schema } from './schema.ts';
@@ -20,7 +21,7 @@ export function event<S extends Schema>(name: string, payload: S): WorkflowEvent
     signal(id, value) {
       const args = [fromText(id), fromText(name), encodeArgument('payload', payload, value)];
       const decode = (result: string) => fromResp(result) === true;
-      return new PendingCall({ command: 'WORKFLOW.SIGNAL', args }, decode);
+      return new PendingCall(expectUse({ command: 'WORKFLOW.SIGNAL', args }), decode);
     },
   };
 }

@@ -1,6 +1,6 @@
 // Reads the RESP3 values that are the results of calls and steps.
 
-import { toTextLossy, type Binary } from '../binary.ts';
+import { toBytes, toText, toTextLossy, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 
 /** Turns a result that is not an error into a value. */
@@ -15,8 +15,16 @@ export function fromError({ code, message }: { code: string; message: string }):
   return `-${code} ${message}\r\n`;
 }
 
+const textOrBytes = (bulk: Binary) => toText(bulk) ?? toBytes(bulk);
+
+function fieldName(bulk: Binary): string {
+  const name = toText(bulk);
+  if (name === undefined) throw new CommandError('a reply has a field whose name is not UTF-8');
+  return name;
+}
+
 /** Maps become objects, and `bulk` converts the bulk strings that are not the names of fields. */
-export function fromResp(resp: Binary, bulk: Decode<unknown> = toTextLossy): unknown {
+export function fromResp(resp: Binary, bulk: Decode<unknown> = textOrBytes): unknown {
   let at = 0;
   const take = (length: number) => resp.slice(at, (at += length + 2) - 2);
 
@@ -46,7 +54,7 @@ export function fromResp(resp: Binary, bulk: Decode<unknown> = toTextLossy): unk
         return Array.from({ length: +line }, () => next(bulk));
       case '%':
         return Object.fromEntries(
-          Array.from({ length: +line }, () => [String(next(toTextLossy)), next(bulk)]),
+          Array.from({ length: +line }, () => [String(next(fieldName)), next(bulk)]),
         );
       default:
         throw new TypeError('a result is not valid RESP3');

@@ -3,7 +3,7 @@
 
 import { toBytes, wellFormed, type Binary } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
-import { httpRequest, type HttpRequest } from '../invocation.ts';
+import { httpRequest, invocation, type HttpRequest } from '../invocation.ts';
 import type { PendingCall } from './call.ts';
 import type { WorkflowEvent } from './event.ts';
 import { abandon } from './promise.ts';
@@ -46,7 +46,7 @@ function begin<T>(name: string, action: Action, options: RetryOptions, decode: D
  * applies exactly once, and a step that fails has not been applied.
  */
 export function call<T>(name: string, call: PendingCall<T>, options: RetryOptions = {}) {
-  const val = { service: call.service, ...call.invocation };
+  const val = { service: call.service, ...invocation(call) };
   return begin(name, { tag: 'call', val }, options, call.decode);
 }
 

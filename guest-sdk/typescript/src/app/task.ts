@@ -2,6 +2,7 @@
 
 import type { Binary } from '../binary.ts';
 import { enter, running, type Host } from '../host.ts';
+import { track, unusedCallError, type UnusedCalls } from '../unused.ts';
 import { runToRest } from './promise.ts';
 import { toError, type Decode } from './results.ts';
 
@@ -44,6 +45,7 @@ export function withoutRows(surroundings: Surroundings): Host {
 
 export abstract class Task<T> {
   protected outcome: Outcome<T> | undefined;
+  private readonly unused: UnusedCalls = {};
 
   constructor(
     private readonly host: Host,
@@ -53,7 +55,10 @@ export abstract class Task<T> {
   protected begin(): void {
     this.advance(() => {
       new Promise<T>((resolve) => resolve(this.body())).then(
-        (value) => (this.outcome = { value }),
+        (value) => {
+          const thrown = unusedCallError(this.unused);
+          this.outcome = thrown ? { thrown } : { value };
+        },
         (thrown: unknown) => (this.outcome = { thrown }),
       );
     });
@@ -64,7 +69,7 @@ export abstract class Task<T> {
     activate(this);
     enter(this.host);
     try {
-      runToRest(action);
+      track(this.unused, () => runToRest(action));
     } finally {
       activate(undefined);
       enter(outer);

@@ -3,6 +3,7 @@
 import { fromText, toTextLossy, type Binary } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import type { Reply } from '../reply.ts';
+import { expectUse } from '../unused.ts';
 import { PendingCall } from './call.ts';
 import { fromResp } from './results.ts';
 import { check } from './schema.ts';
@@ -59,7 +60,7 @@ export function workflow<P extends Params = NoParams, R extends Returns = undefi
     throw new Error(`workflow ${signature.name}: \`id\` is its own id; rename the parameter`);
   }
   const ask = (command: string, ...args: Binary[]) =>
-    new PendingCall({ command, args }, (result) => fromResp(result) === true);
+    new PendingCall(expectUse({ command, args }), (result) => fromResp(result) === true);
   const decodeStatus = (result: Binary) => {
     const status = fromResp(result) as WorkflowStatus<unknown>;
     if (returns && status.state === 'completed') {

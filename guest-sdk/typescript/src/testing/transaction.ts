@@ -166,7 +166,6 @@ export class MemoryTransaction implements Host {
     }
   }
 
-  /** On a real ring, a key of another tag is found only if it happens to share the partition. */
   private checkTag(key: Binary): void {
     if (tagOf(key) !== this.scope.tag) {
       throw new CommandError(`'${key}' is not stored with the command's key; use store.rowKey`);
