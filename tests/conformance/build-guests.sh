@@ -51,33 +51,27 @@ rust() {
   local last=clerk-migrates-slow
   if fresh "$last" "$(rustc --version)" wit guest-sdk/Cargo.toml guest-sdk/src tests/guests; then return; fi
   echo "== guests in Rust that only tests use"
-  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-    --manifest-path tests/guests/Cargo.toml
+  cargo_build ''
   for name in badge clerk courier desk dice hostile liar shelf steps traveller vault; do
     made "$name" "$name"
   done
   made polyglot polyglot-rust
   made parity parity-rust
-  # The variants of the clerk guest that rollout tests use.
-  for make in two trap-key trap-all trap-init loop refuse hoard slow slower wrong stray rare silent schema \
-    less quirks migrates-wrong \
-    migrates migrates-one-way migrates-trap migrates-lossy migrates-loop migrates-slow; do
-    CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-      --manifest-path tests/guests/Cargo.toml -p clerk --features "$make"
-    made clerk "clerk-$make"
-  done
-  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-    --manifest-path tests/guests/Cargo.toml -p vault --features stray
-  made vault vault-stray
-  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-    --manifest-path tests/guests/Cargo.toml -p parity --features old
-  made parity parity-old
-  for name in courier desk; do
-    CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
-      --manifest-path tests/guests/Cargo.toml -p "$name" --features other
-    made "$name" "$name-other"
+  local others=(vault/stray parity/old {courier,desk}/other)
+  for variant in "${others[@]}" \
+    clerk/{two,trap-key,trap-all,trap-init,loop,refuse,hoard,slow,slower,wrong,stray,rare,silent} \
+    clerk/{schema,less,quirks} clerk/migrates{,-wrong,-one-way,-trap,-lossy,-loop,-slow}; do
+    cargo_build "${others[*]} $variant"
+    made "${variant%/*}" "${variant/\//-}"
   done
   echo "$sum" >"$out/.$last.sum"
+}
+
+# cargo_build FEATURES: selects the whole workspace, so that the SDK and its macros always have the
+# same features and compile once.
+cargo_build() {
+  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release \
+    --target wasm32-wasip2 --manifest-path tests/guests/Cargo.toml --workspace --features "$1"
 }
 
 # made NAME AS: installs Cargo's output as AS, unless it is already installed.

@@ -122,6 +122,7 @@ fn project(template: &str, folder: &Path) -> PathBuf {
         .args(["build", "--quiet", "--release", "--target", "wasm32-wasip2"])
         .current_dir(&project)
         .env("CARGO_TARGET_DIR", &target)
+        .envs(tests::GUEST_PROFILE)
         .status()
         .expect("cargo runs");
     assert!(status.success(), "{template} does not build");

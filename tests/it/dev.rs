@@ -31,6 +31,7 @@ impl Dev {
             .args(args)
             .env("TMPDIR", temporary.path())
             .env("CARGO_TARGET_DIR", target())
+            .envs(tests::GUEST_PROFILE)
             // Long timeouts keep the result independent of machine load.
             .env("VNODE_REQUEST_TIMEOUT", "20s")
             .env("VNODE_COMMAND_BUDGET", "10s")

@@ -38,8 +38,9 @@ fn shell_in(folder: &Path) -> Shell {
 /// dependencies need not be compiled again.
 fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
-    shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
-    shell.run("export CARGO_PROFILE_RELEASE_LTO=false");
+    for (name, value) in tests::GUEST_PROFILE {
+        shell.run(&format!("export {name}={value}"));
+    }
     let project = PathBuf::from(shell.run("pwd").trim_end());
     let lock = repository().join("tests/guests/Cargo.lock");
     fs::copy(lock, project.join("Cargo.lock")).expect("the lock file can be copied");

@@ -49,6 +49,16 @@ pub use web::{Answer, Events, Pending};
 
 /// The timeout for every wait. A busy machine takes a minute to compile a Python guest.
 pub const PATIENCE: Duration = Duration::from_secs(180);
+/// The bounds of the pause between two polls, which grows with the time waited.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(100);
+
+/// Gives a guest project the profile of tests/guests, so that they share compiled dependencies.
+pub const GUEST_PROFILE: [(&str, &str); 3] = [
+    ("CARGO_PROFILE_RELEASE_STRIP", "true"),
+    ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1"),
+    ("CARGO_PROFILE_RELEASE_LTO", "false"),
+];
 
 /// The repository's root directory.
 pub fn root() -> PathBuf {
@@ -118,7 +128,8 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
             return answer;
         }
         assert!(start.elapsed() < patience, "waited too long for {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        // Polls often start a process or make a request, and would take the nodes' CPU time.
+        std::thread::sleep((start.elapsed() / 10).clamp(POLL_MIN, POLL_MAX));
     }
 }
 
