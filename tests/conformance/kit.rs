@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::guests::{TempGuest, liar};
+use crate::guests::{TempGuest, foreign, liar};
 use tests::{arg, root};
 
 /// Runs `host check`, and returns its output and whether it succeeded.
@@ -80,6 +80,11 @@ fn host_check_reports_each_guest_contract_violation_under_the_matching_check() {
             "{promise}: {name} did not fail: {text}"
         );
     }
+}
+
+#[test]
+fn a_python_guest_with_procedures_and_workflows_passes_host_check() {
+    foreign("python", "parity-python").inspect(|file| passes(file));
 }
 
 #[test]

@@ -58,6 +58,7 @@ test('a dropped call that may write fails the code that created it', () => {
 test('a sent call and an unused read pass', () => {
   const host = running(() => [Counter('b').total(), Counter('b').add().on('calls').send()]);
   host.call('METHOD', 'e:a');
+  host.advance(0);
   assert.equal(host.call('TOTAL', 'n:b'), 1);
 });
 
