@@ -33,10 +33,10 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
   -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
 .PHONY: run build guests host faults test test-all slow compile lint check-pure unit simulate conformance-guests
-.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
+.PHONY: plain-guests app-guests sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
 .PHONY: scale bench measure costs costs-baseline pgo dist dist-check install-check clean
 
-run: guests
+run: plain-guests
 	@echo "== target/debug/host, a quick build; for production and benchmarks use \`make build\`"
 	@$(CARGO) build $(TESTED) --bin host
 	@echo "== starting a node with kv, ping and counter (Ctrl-C stops it)"
@@ -45,12 +45,15 @@ run: guests
 build: guests host
 	@echo "== built target/release/host and $(OUT)/*.wasm"
 
-guests: target/.wasm-targets
-	@echo "== guests: $(GUESTS) $(APPS)"
-	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS))
-	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(APPS))
+guests: plain-guests app-guests
+
+plain-guests: PACKAGES = $(GUESTS)
+app-guests: PACKAGES = $(APPS)
+plain-guests app-guests: target/.wasm-targets
+	@echo "== guests: $(PACKAGES)"
+	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(PACKAGES))
 	@mkdir -p $(OUT)
-	@for guest in $(GUESTS) $(APPS); do \
+	@for guest in $(PACKAGES); do \
 	  built=target/built-in-guests/$(WASM)/guest/$$(echo $$guest | tr - _).wasm; \
 	  named=$(OUT)/$${guest%-guest}.wasm; \
 	  cmp -s $$built $$named || cp $$built $$named || exit; \
@@ -66,12 +69,12 @@ test:
 	@mkdir -p target && rm -f target/times.txt
 	@$(STEP) timed-guests
 	@$(STEP) -j2 timed-compile timed-tools timed-conformance-guests timed-sdks
-	@$(STEP) -j2 timed-lint timed-unit timed-simulate timed-check-pure timed-docs SKIP='$(SKIP)'
+	@$(STEP) -j2 timed-lint timed-unit timed-simulate timed-check-pure SKIP='$(SKIP)'
 	@$(STEP) timed-integration SKIP='$(SKIP)'
 	@echo "== all good" && cat target/times.txt
 
 test-all: test
-	@$(STEP) timed-slow
+	@$(STEP) timed-docs timed-slow
 
 slow: nodes conformance-guests tools
 	@echo "== the tests in tests/slow.txt"
@@ -98,7 +101,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS)) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
+	@shellcheck $(wildcard .ci/* tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -161,7 +164,7 @@ release-check: build tools
 # Rolls a cluster of each release to this tree. It builds the releases from the git history.
 upgrade-test: nodes conformance-guests
 	@echo "== rolling upgrades from each release"
-	@for version in 0.1.0 0.1.1; do tests/upgrade/released-host.sh $$version || exit; done
+	@for version in 0.1.0 0.1.1 0.1.2; do tests/upgrade/released-host.sh $$version || exit; done
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
 # BullMQ, RQ, Celery, Django and others against the redis guest, while a node is killed, and
