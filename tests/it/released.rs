@@ -8,6 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::resp::{Client, Reply};
+use tests::site::Site;
 use tests::{Node, Starter, arg, eventually, root};
 
 /// Starts a node on a data directory that a released host wrote. The node runs the guest components
@@ -143,9 +144,9 @@ fn assert_services(node: &Node) {
     );
 }
 
-#[test]
-fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
-    let (folder, recorded) = unpack("0.1.1");
+/// Opens a data directory with services and a user, checks them, and removes the user.
+fn open_with_services(version: &str) -> (TempDir, Node) {
+    let (folder, recorded) = unpack(version);
     let node = start(&folder.path().join("data"), &recorded);
     assert!(node.client().run("DBSIZE").is_error("NOAUTH"));
     let mut remove = Command::new(tests::host());
@@ -163,7 +164,12 @@ fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
     let repeated = crate::strong::retry(&node, "VNODE.WITH ID order-1 -- store.INCR orders");
     assert_eq!(repeated.int(), 1);
     assert_services(&node);
+    (folder, node)
+}
 
+#[test]
+fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
+    let (_folder, node) = open_with_services("0.1.1");
     // The redis guest of that release gives way to today's, which has no way back.
     let upgrade = [
         "guest",
@@ -187,7 +193,11 @@ fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
 
 #[test]
 fn a_backup_and_an_export_written_by_release_0_1_1_can_be_loaded() {
-    let (folder, _) = unpack("0.1.1");
+    load_backup_and_export("0.1.1");
+}
+
+fn load_backup_and_export(version: &str) -> Node {
+    let (folder, _) = unpack(version);
     let node = Starter::new(&["--vnode", "kv", "--ring-size", "8"]).start();
     node.must(&["import", arg(&folder.path().join("export.jsonl"))]);
     assert_eq!(node.client().run("GET table:10").text(), "overwritten");
@@ -202,4 +212,45 @@ fn a_backup_and_an_export_written_by_release_0_1_1_can_be_loaded() {
     assert_eq!(node.client().run("DBSIZE").int(), 81);
     assert_eq!(node.client().run("COUNT hits").int(), 42);
     assert_services(&node);
+    node
+}
+
+/// Checks the table and the workflow that `write_application` in the recording script created.
+fn assert_application(node: &Node) {
+    let run = |command| format!("{:?}", crate::strong::retry(node, command));
+    assert!(run("BOOKS shelf:a Austen null").contains("1815"));
+    let same_title = r#"{"isbn":8,"title":"Emma","author":"A","year":1,"series":null}"#;
+    let added = node.client().call(&["ADD_BOOK", "shelf:a", same_title]);
+    assert!(added.is_error("CONFLICT"), "{added:?}");
+
+    run("WORKFLOW.SIGNAL waiting go now");
+    eventually("the workflow to complete", || {
+        (node.json("/v1/services/parity/workflows/waiting")["result"] == "now true").then_some(())
+    });
+    let counted = node.client().run("ADJUST stock:waiting 0");
+    assert_eq!(counted.int(), 1, "a logged step ran again");
+}
+
+#[test]
+fn a_data_directory_written_by_release_0_1_2_opens_with_all_its_data() {
+    /// The HMAC of `paid` with the recorded secret.
+    const SIGNATURE: &str = "acedb8a7b7f142376272c28358751395199c34fcd66bdc5602f219150c6522f6";
+    let (_folder, node) = open_with_services("0.1.2");
+    let history = node.must(&["entity", "history", "parity", "shelf:a"]);
+    assert!(history.contains("ADD_BOOK"), "{history}");
+    assert_application(&node);
+
+    let origin = "https://app.example";
+    let site = Site::of(&node).with("origin", origin);
+    assert_eq!(site.get("/shop/").text, "<h1>Parity</h1>");
+    let hook = site
+        .with("x-signature", SIGNATURE)
+        .send("POST /shop/hooks/waiting", "paid");
+    assert_eq!(hook.status, 200, "{hook:?}");
+    assert_eq!(hook.header("access-control-allow-origin"), origin);
+}
+
+#[test]
+fn a_backup_and_an_export_written_by_release_0_1_2_can_be_loaded() {
+    assert_application(&load_backup_and_export("0.1.2"));
 }

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Records a data directory for tests/it/released.rs:
-#   record-data.sh HOST_BINARY OUTPUT.tar.gz [COURIER.wasm]
-# Run it once for each release. It needs redis-cli and the ports 7379 to 7384. From 0.1.1 on, give
+#   record-data.sh HOST_BINARY OUTPUT.tar.gz [COURIER.wasm [PARITY.wasm]]
+# Run it once for each release. It needs redis-cli and the ports 7379 to 7386. From 0.1.1 on, give
 # it that release's courier test guest: it then also records services, a backup, an export and a user.
+# From 0.1.2 on, its parity test guest adds a web application.
 set -euo pipefail
 
 host=$(realpath "$1")
 output=$(realpath "$2")
 courier=${3:+$(realpath "$3")}
+parity=${4:+$(realpath "$4")}
 work=$(mktemp -d)
 trap 'jobs -pr | xargs -r kill; rm -r "$work"' EXIT
 cd "$work"
@@ -39,6 +41,17 @@ write() {
   redis INCRBY hits 21
 }
 
+# A table with indexes, a waiting workflow, a history, a secret and web settings.
+write_application() {
+  "$host" service deploy "$parity" --mount /shop
+  "$host" service set parity --history 3650d
+  "$host" service set parity --cors https://app.example
+  printf 'released secret' | "$host" secret set parity HOOK
+  redis ADD_BOOK shelf:a '{"isbn":7,"title":"Emma","author":"Austen","year":1815,"series":null}'
+  redis EVOLVE waiting
+  until "$host" workflow show parity waiting | grep -qw go; do sleep 0.1; done
+}
+
 # Strong services with collections, a deadline, a token's reply and pending timers.
 write_services() {
   "$host" service deploy "$courier"
@@ -61,7 +74,7 @@ start a 7379
 node=$!
 # Enough changes for a Raft snapshot. The join and the leave are then replayed from the log.
 for n in $(seq 510); do "$host" transfers limit $((n % 2 + 2)); done
-start b 7382 --join 127.0.0.1:7381
+start b 7383 --join 127.0.0.1:7381
 commit
 write table
 "$host" cluster leave b@test
@@ -76,6 +89,7 @@ write journal
 redis SET table:10 overwritten
 redis DEL table:11
 redis VGET table:siblings | sed -n 1p >context
+if [ -n "$parity" ]; then write_application; fi
 if [ -n "$courier" ]; then write_services; fi
 "$host" cluster status --format json >cluster.json
 kill -KILL $!

@@ -50,6 +50,10 @@ impl Release {
     fn second() -> Release {
         Release::new("0.1.1", 2)
     }
+
+    fn third() -> Release {
+        Release::new("0.1.2", 3)
+    }
 }
 
 fn current_version() -> String {
@@ -168,6 +172,12 @@ fn three_node_cluster_upgrades_from_release_0_1_1_under_load() {
     upgrade_one_by_one(&Release::second());
 }
 
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn three_node_cluster_upgrades_from_release_0_1_2_under_load() {
+    upgrade_one_by_one(&Release::third());
+}
+
 fn upgrade_one_by_one(release: &Release) {
     let mut cluster = released_cluster(release, 3);
     let vaults = (release.level >= 2).then(|| crate::strong::load_vaults(&cluster));
@@ -268,6 +278,13 @@ fn nodes_join_under_load_in_a_cluster_that_mixes_the_first_release_and_this_buil
     let refusal = "expiry and effects are unavailable until the service is recorded in the cluster \
                    map, which needs host 0.1.1 on every member";
     assert!(format!("{replies:?}").contains(refusal), "{replies:?}");
+}
+
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn nodes_join_under_load_in_a_cluster_that_mixes_release_0_1_2_and_this_build() {
+    let cluster = mixed_cluster(&Release::third());
+    assert_eq!(cluster.node(3).client().run("SET k v EX 100"), Reply::ok());
 }
 
 /// Runs a scan that alternates between two nodes, so that each must accept the other's cursors.
