@@ -28,6 +28,7 @@
 //! # Ok::<(), guest_sdk::Error>(())
 //! ```
 
+mod duplicates;
 mod index;
 mod key;
 mod layout;

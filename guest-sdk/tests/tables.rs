@@ -111,10 +111,7 @@ fn assert_agrees(table: &Table<New>, model: &BTreeMap<i64, New>, group: &str) {
     );
 
     let mut expected = Vec::from_iter(model.values().filter(|row| row.group == group).cloned());
-    let count = match table.count_of(&BY_GROUP, &group.into()) {
-        Err(error) => return assert!(error.code() == "INDEXING" && model.len() > 200, "{error}"),
-        Ok(count) => count,
-    };
+    let count = table.count_of(&BY_GROUP, &group.into()).unwrap();
     assert_eq!(count, expected.len() as u64);
     let (mut found, mut cursor) = (Vec::new(), None);
     loop {
@@ -165,7 +162,6 @@ fn queries_agree_with_a_model_and_never_use_a_stale_index() {
                     Ok(replaced) => {
                         assert!(!is_taken && replaced == model.insert(id, row(id, group, code)))
                     }
-                    Err(error) if error.code() == "INDEXING" => assert!(model.len() > 200),
                     Err(error) => assert!(is_taken && error.code() == "CONFLICT", "{error}"),
                 },
             }
@@ -184,26 +180,41 @@ fn queries_agree_with_a_model_and_never_use_a_stale_index() {
 }
 
 #[test]
-fn a_large_table_is_indexed_in_steps_that_stop_at_a_duplicate() {
+fn a_duplicate_is_named_and_stops_neither_the_filling_nor_other_writes() {
+    let (old, new) = tables("duplicates");
+    for id in 0..900_u32 {
+        old.insert(&row(id.into(), "g", Some(id % 899))).unwrap();
+    }
+    let insert = |id, code| new.insert(&row(id, "g", Some(code))).map_err(|error| error.code().to_owned());
+    assert_eq!(new.find(&BY_CODE, &Some(800)).unwrap().unwrap().id, 800);
+    for taken in [1, 800] {
+        assert_eq!(insert(1000, taken), Err("CONFLICT".into()));
+    }
+    assert_eq!(insert(1000, 1000), Ok(()));
+    assert_eq!([new.fill_indexes(), new.fill_indexes()], [Ok(false), Ok(false)]);
+    let named = "two records of t have the same code: 0 and 899; change or delete one";
+    assert_eq!(new.fill_indexes().unwrap_err().message(), named);
+    assert_eq!([insert(1001, 0), insert(1001, 1001)], [Err("CONFLICT".into()), Ok(())]);
+    assert_eq!(new.by(&BY_CODE).equal(0).rows().unwrap().len(), 2);
+    new.delete(&899).unwrap();
+    assert_eq!(new.fill_indexes(), Ok(true));
+    assert_eq!(new.count_of(&BY_GROUP, &"g".into()), Ok(901));
+    assert_eq!(insert(1, 2000), Err("CONFLICT".into()));
+    for id in 0..=1001 {
+        new.delete(&id).unwrap();
+    }
+    assert_eq!(stored("duplicates"), []);
+}
+
+#[test]
+fn a_table_that_is_too_large_to_scan_needs_its_index() {
     let (old, new) = tables("large");
-    for id in 0..500 {
-        old.insert(&row(id, "g", Some(u32::try_from(id).unwrap() % 499)))
-            .unwrap();
+    for id in 0..=20_000 {
+        old.insert(&row(id, "g", None)).unwrap();
     }
     assert_eq!(new.find(&BY_CODE, &Some(1)).unwrap_err().code(), "INDEXING");
-    assert_eq!(
-        [new.fill_indexes(), new.fill_indexes()],
-        [Ok(false), Ok(false)]
-    );
-    assert_eq!(new.find(&BY_CODE, &Some(1)).unwrap_err().code(), "INDEXING");
-    assert_eq!(new.fill_indexes().unwrap_err().code(), "CONFLICT");
-    new.delete(&499).unwrap();
-    assert_eq!(new.fill_indexes(), Ok(true));
-    assert_eq!(new.count_of(&BY_GROUP, &"g".into()), Ok(499));
-    assert_eq!(
-        new.insert(&row(1, "g", None)).unwrap_err().code(),
-        "CONFLICT"
-    );
+    old.delete(&0).unwrap();
+    assert_eq!(new.find(&BY_CODE, &Some(1)), Ok(None));
 }
 
 #[test]

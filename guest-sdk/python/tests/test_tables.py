@@ -90,7 +90,7 @@ def test_queries_agree_with_a_model(command: MemoryTransaction, ids: int, writes
             assert_agrees(new, model, row.group)
         except Error as error:
             failure = error.code
-        assert failure in (None, is_taken and "CONFLICT", len(model) > 200 and "INDEXING")
+        assert failure in (None, is_taken and "CONFLICT")
     while not new.fill_indexes():
         pass
     for row in model.values():
@@ -99,20 +99,35 @@ def test_queries_agree_with_a_model(command: MemoryTransaction, ids: int, writes
     assert command.state.rows == {}
 
 
-def test_a_large_table_is_indexed_in_steps_that_stop_at_a_duplicate() -> None:
+def test_a_duplicate_is_named_and_stops_neither_the_filling_nor_other_writes() -> None:
     old, new = OLD.of("e"), NEW.of("e")
-    for id in range(500):
-        old.insert(Row(id, "g", id % 499))
+    for id in range(900):
+        old.insert(Row(id, "g", id % 899))
+    assert new.find(BY_CODE, 800) == Row(800, "g", 800)
+    for taken in (1, 800):
+        with pytest.raises(Conflict, match="already taken"):
+            new.insert(Row(1000, "g", taken))
+    new.insert(Row(1000, "g", 1000))
     assert [new.fill_indexes(), new.fill_indexes()] == [False, False]
-    with pytest.raises(Error, match="INDEXING"):
-        new.find(BY_CODE, 1)
-    with pytest.raises(Conflict, match="two records of t have the same code"):
+    with pytest.raises(Conflict, match="two records of t have the same code: 0 and 899"):
         new.fill_indexes()
-    new.delete(499)
+    new.insert(Row(1001, "g", 1001))
+    assert [row.id for row in new.by(BY_CODE).equal(0).rows()] == [0, 899]
+    new.delete(899)
     assert new.fill_indexes()
-    assert (new.count_of(BY_GROUP, "g"), 1 in new, 499 in new) == (499, True, False)
+    assert (new.count_of(BY_GROUP, "g"), 1 in new, 899 in new) == (901, True, False)
     with pytest.raises(Conflict, match="t already has this key"):
         new.insert(Row(1, "g", None))
+
+
+def test_a_table_that_is_too_large_to_scan_needs_its_index() -> None:
+    old, new = OLD.of("e"), NEW.of("e")
+    for id in range(2001):
+        old.insert(Row(id, "g", None))
+    with pytest.raises(Error, match="INDEXING"):
+        new.find(BY_CODE, 1)
+    old.delete(0)
+    assert new.find(BY_CODE, 1) is None
 
 
 def test_a_cursor_cannot_leave_its_query() -> None:

@@ -29,6 +29,47 @@ pub(super) fn is_none(encoded: &[u8]) -> bool {
     encoded.first() == Some(&NONE)
 }
 
+/// An encoded key as text, for a message.
+pub(super) fn describe(mut encoded: &[u8]) -> String {
+    let parts = Vec::from_iter(std::iter::from_fn(|| describe_part(&mut encoded)));
+    match &parts[..] {
+        [part] => part.clone(),
+        _ => format!("({})", parts.join(", ")),
+    }
+}
+
+fn describe_part(encoded: &mut &[u8]) -> Option<String> {
+    let code = *encoded.split_off_first()?;
+    let mut number = |length: u8, flipped: u8| {
+        let digits = encoded.split_off(..usize::from(length))?.iter();
+        Some(digits.fold(0, |all, digit| all << 8 | u64::from(digit ^ flipped)))
+    };
+    Some(match code {
+        NONE => "None".into(),
+        BYTES | TEXT => {
+            let mut bytes = Vec::new();
+            loop {
+                match (*encoded.split_off_first()?, encoded.strip_prefix(&[ESCAPE])) {
+                    (0, None) => break format!("\"{}\"", bytes.escape_ascii()),
+                    (0, Some(rest)) => {
+                        bytes.push(0);
+                        *encoded = rest;
+                    }
+                    (byte, _) => bytes.push(byte),
+                }
+            }
+        }
+        FLOAT => {
+            let bits = number(8, 0)?;
+            let flipped = if bits >> 63 == 1 { 1 << 63 } else { u64::MAX };
+            f64::from_bits(bits ^ flipped).to_string()
+        }
+        FALSE.. => (code != FALSE).to_string(),
+        _ if code < ZERO => format!("-{}", number(ZERO - code, u8::MAX)?),
+        _ => number(code - ZERO, 0)?.to_string(),
+    })
+}
+
 fn string(code: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(code);
     for part in bytes.split_inclusive(|byte| *byte == 0) {
@@ -102,6 +143,14 @@ tuples!(() (A 0) (A 0, B 1) (A 0, B 1, C 2) (A 0, B 1, C 2, D 3));
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_described_by_its_parts() {
+        assert_eq!(describe(&encode(&50_613)), "50613");
+        let key = (("a\0\n", -256, 0), (-1.5, true, None::<u8>));
+        let described = r#"("a\x00\n", -256, 0, -1.5, true, None)"#;
+        assert_eq!(describe(&encode(&key)), described);
+    }
 
     #[test]
     fn encodings_sort_like_their_values() {

@@ -7,6 +7,7 @@
 //! | 1, primary key | the record, as JSON |
 //! | 2, index id, 0, value, primary key | the primary key |
 //! | 2, index id, 1, value | the number of records with this value, in decimal |
+//! | 2, index id, 2, value | the value, if several records have it although the index is unique |
 
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +95,10 @@ impl Layout {
 
     pub(super) fn counter(&self, id: u32, value: &[u8]) -> Vec<u8> {
         self.key((2, id, 1), value)
+    }
+
+    pub(super) fn duplicate(&self, id: u32, value: &[u8]) -> Vec<u8> {
+        self.key((2, id, 2), value)
     }
 
     pub(super) fn read_header(&self) -> Result<Header> {

@@ -3,42 +3,42 @@
 //! A write drops from the header each index that its guest version does not declare. An index that
 //! a rolled-back version has not maintained is therefore filled anew, and never used as it was.
 
-use super::key::{ESCAPE, is_none};
+use super::key::is_none;
 use super::layout::{Header, StoredIndex};
 use super::{AnyIndex, Record, Table};
 use crate::store::{self, Range};
-use crate::{Error, Result, hex, json};
+use crate::{Error, Result, hex, json, log};
 
-/// The rows that one step reads or deletes for each index. A table of this size is indexed by its
-/// first write, and scanned by queries until then.
+/// The rows that one step reads or deletes for each index.
 pub(super) const STEP_ROWS: u32 = 200;
+/// The largest table that is scanned in place of an incomplete index.
+const SCAN_ROWS_MAX: u64 = 20_000;
 
 impl<R: Record> Table<R> {
-    /// Takes one step towards complete indexes, and returns whether they are complete now. Call it
+    /// Takes one step towards complete indexes, and returns whether nothing is left to do. Call it
     /// from a write command that sends itself a message until it returns true.
     ///
-    /// Only a table of over 200 records needs it, when a new version adds an index. Fails with
-    /// `CONFLICT` if the index is unique and two records have the same value.
+    /// Every write takes such a step too. If records share a value of a new unique index, the index
+    /// is completed all the same, and the next call fails with a `CONFLICT` that names them.
     pub fn fill_indexes(&self) -> Result<bool> {
-        let mut header = self.layout.read_header()?;
-        let blocked = self.maintain(&mut header)?;
-        // The header must match the entries even if the command ignores the error.
+        let stored = self.layout.read_header()?;
+        let mut header = stored.clone();
+        self.maintain(&mut header)?;
         self.layout.write_header(&header)?;
-        if let Some(name) = blocked {
-            let why = format!(
-                "two records of {} have the same {name}; delete one",
-                R::TABLE
-            );
-            return Err(Error::conflict(why));
+        if !header.dropped.is_empty() || header.indexes.iter().any(|one| one.lacks_from.is_some()) {
+            return Ok(false);
         }
-        Ok(header.dropped.is_empty() && header.indexes.iter().all(|one| one.lacks_from.is_none()))
+        match self.first_duplicate(&header)? {
+            // An error rolls its command back, so it waits until the last step is committed.
+            Some(duplicate) if header == stored => Err(Error::conflict(duplicate)),
+            duplicate => Ok(duplicate.is_none()),
+        }
     }
 
     /// Replaces `old`, the stored record with this primary key, by `new`.
     pub(super) fn change(&self, key: &[u8], old: Option<&R>, new: Option<&R>) -> Result<()> {
         let stored = self.layout.read_header()?;
         let mut header = stored.clone();
-        // A duplicate only stops the filling, because this write may be the one that removes it.
         self.maintain(&mut header)?;
         if header != stored && header.count > 0 {
             self.layout.write_header(&header)?;
@@ -87,19 +87,13 @@ impl<R: Record> Table<R> {
         index: &dyn AnyIndex<R>,
         value: &[u8],
     ) -> Result<bool> {
-        match stored.lacks_from {
-            None => self.has_entry(stored, value),
-            Some(_) => Ok(self
-                .scan_for(index)?
-                .iter()
-                .any(|(_, record)| index.value_of(record) == value)),
+        let mut is_taken = !self.holders(stored, value, 1)?.is_empty();
+        if !is_taken && let Some(from) = &stored.lacks_from {
+            self.scan_for(index, hex::decode(from).unwrap_or_default(), |_, record| {
+                is_taken |= index.value_of(&record) == value;
+            })?;
         }
-    }
-
-    fn has_entry(&self, index: &StoredIndex, value: &[u8]) -> Result<bool> {
-        let prefix = self.layout.entry(index.id, value);
-        let entries = Range::prefix(&prefix).below([&prefix[..], &[ESCAPE]].concat());
-        Ok(!entries.limit(1).keys()?.is_empty())
+        Ok(is_taken)
     }
 
     fn set_entry(&self, index: &StoredIndex, value: &[u8], key: &[u8], exists: bool) -> Result<()> {
@@ -107,6 +101,9 @@ impl<R: Record> Table<R> {
         match exists {
             true => store::put(entry, key)?,
             false => drop(store::delete(entry)?),
+        }
+        if index.unique && !exists {
+            self.unmark_if_resolved(index, value)?;
         }
         if !index.counted {
             return Ok(());
@@ -118,15 +115,14 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Makes the header list the declared indexes in their order, and takes one step. Returns the
-    /// name of a unique index that cannot be filled because of a duplicate.
-    fn maintain(&self, header: &mut Header) -> Result<Option<&'static str>> {
+    /// Makes the header list the declared indexes in their order, and takes one step.
+    fn maintain(&self, header: &mut Header) -> Result<()> {
         let mut others = std::mem::take(&mut header.indexes);
         let ids = others
             .iter()
             .map(|index| index.id)
             .chain(header.dropped.iter().copied());
-        let (mut next_id, mut blocked) = (ids.max().map_or(0, |id| id + 1), None);
+        let mut next_id = ids.max().map_or(0, |id| id + 1);
         for index in R::INDEXES {
             let definition = index.definition();
             let found = others.iter().position(|stored| stored.is(&definition));
@@ -141,9 +137,7 @@ impl<R: Record> Table<R> {
                 }
             });
             stored.unique = definition.is_unique;
-            if !self.fill(&mut stored, *index)? {
-                blocked = Some(definition.name);
-            }
+            self.fill(&mut stored, *index)?;
             header.indexes.push(stored);
         }
         header.dropped.extend(others.iter().map(|index| index.id));
@@ -155,52 +149,73 @@ impl<R: Record> Table<R> {
         {
             header.dropped.pop();
         }
-        Ok(blocked)
+        Ok(())
     }
 
-    /// Adds the next records to an incomplete index. Returns false if it stops at a duplicate.
-    fn fill(&self, stored: &mut StoredIndex, index: &dyn AnyIndex<R>) -> Result<bool> {
-        let Some(from) = stored.lacks_from.take() else {
-            return Ok(true);
+    /// Adds the next records to an incomplete index.
+    fn fill(&self, stored: &mut StoredIndex, index: &dyn AnyIndex<R>) -> Result<()> {
+        let Some(from) = &stored.lacks_from else {
+            return Ok(());
         };
-        let prefix = self.layout.record(&[]);
-        let from = self.layout.record(&hex::decode(&from).unwrap_or_default());
-        let rows = Range::prefix(&prefix)
-            .at_least(from)
-            .limit(STEP_ROWS + 1)
-            .rows()?;
-        for (nth, row) in (0..).zip(&rows) {
-            let key = row.key.get(prefix.len()..).unwrap_or_default();
-            let value = index.value_of(&Table::decode(&row.value)?);
-            if nth == STEP_ROWS
-                || stored.unique && !is_none(&value) && self.has_entry(stored, &value)?
-            {
-                stored.lacks_from = Some(hex::encode(key));
-                return Ok(nth == STEP_ROWS);
-            }
+        let mut duplicate = None;
+        let next = self.step(&hex::decode(from).unwrap_or_default(), |key, record| {
+            let value = index.value_of(&record);
             self.set_entry(stored, &value, key, true)?;
+            if stored.unique
+                && !is_none(&value)
+                && let Some(found) = self.duplicate(stored, &value)?
+            {
+                store::put(self.layout.duplicate(stored.id, &value), &value)?;
+                duplicate.get_or_insert(found);
+            }
+            Ok(())
+        })?;
+        if let Some(duplicate) = duplicate {
+            log::warn!("{duplicate}");
         }
-        Ok(true)
+        stored.lacks_from = next.map(|key| hex::encode(&key));
+        Ok(())
     }
 
-    /// All records with their positions in an index that is not complete. Fails unless the table is
-    /// small.
-    pub(super) fn scan_for(&self, index: &dyn AnyIndex<R>) -> Result<Vec<(Vec<u8>, R)>> {
-        let prefix = self.layout.record(&[]);
-        let rows = Range::prefix(&prefix).limit(STEP_ROWS + 1).rows()?;
-        if rows.len() > STEP_ROWS as usize {
+    /// Visits the records from a primary key on, in place of an index that is not complete. Fails
+    /// if the table is too large for that.
+    pub(super) fn scan_for(
+        &self,
+        index: &dyn AnyIndex<R>,
+        from: Vec<u8>,
+        mut visit: impl FnMut(&[u8], R),
+    ) -> Result<()> {
+        if self.count()? > SCAN_ROWS_MAX {
             let (table, name) = (R::TABLE, index.definition().name);
             let why =
                 format!("the index {name} of {table} is not complete; see `Table::fill_indexes`");
             return Err(Error::new("INDEXING", why));
         }
-        let positioned = rows.iter().map(|row| {
-            let (record, key) = (Table::decode(&row.value)?, row.key.get(prefix.len()..));
-            Ok((
-                [&index.value_of(&record), key.unwrap_or_default()].concat(),
-                record,
-            ))
-        });
-        positioned.collect()
+        let mut next = Some(from);
+        while let Some(from) = next {
+            next = self.step(&from, |key, record| {
+                visit(key, record);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Visits the records of one step with their primary keys, and returns the next key.
+    fn step(
+        &self,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8], R) -> Result<()>,
+    ) -> Result<Option<Vec<u8>>> {
+        let prefix = self.layout.record(&[]);
+        let rows = Range::prefix(&prefix).at_least(self.layout.record(from));
+        for (nth, row) in (0..).zip(rows.limit(STEP_ROWS + 1).rows()?) {
+            let key = row.key.get(prefix.len()..).unwrap_or_default();
+            if nth == STEP_ROWS {
+                return Ok(Some(key.to_vec()));
+            }
+            visit(key, Table::decode(&row.value)?)?;
+        }
+        Ok(None)
     }
 }

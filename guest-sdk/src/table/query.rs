@@ -1,5 +1,7 @@
 //! Ordered and paged reads of a table.
 
+use std::collections::BTreeMap;
+
 use super::key::{ESCAPE, SortKey, encode};
 use super::{AnyIndex, Record, Table};
 use crate::store::Range;
@@ -168,7 +170,7 @@ impl<'a, R: Record> Query<'a, R> {
                     .read(key)?
                     .ok_or_else(|| "an index names a record that does not exist".into())
             }),
-            None => Ok(self.select(table.scan_for(index)?)),
+            None => self.scan(index),
         }
     }
 
@@ -209,14 +211,27 @@ impl<'a, R: Record> Query<'a, R> {
         })
     }
 
-    /// Applies the query to records in memory.
-    fn select(&self, mut all: Vec<(Vec<u8>, R)>) -> Vec<(Vec<u8>, R)> {
-        all.retain(|(position, _)| (&self.start..&self.end).contains(&position));
-        all.sort_by(|(a, _), (b, _)| if self.is_reversed { b.cmp(a) } else { a.cmp(b) });
-        all.into_iter()
-            .skip(self.offset as usize)
-            .take(self.limit as usize)
-            .collect()
+    /// Answers the query without its index, keeping no more records in memory than it needs.
+    fn scan(&self, index: &dyn AnyIndex<R>) -> Result<Vec<(Vec<u8>, R)>> {
+        let (mut found, needed) = (BTreeMap::new(), self.offset.saturating_add(self.limit));
+        self.table.scan_for(index, Vec::new(), |key, record| {
+            let mut position = index.value_of(&record);
+            position.extend_from_slice(key);
+            if (&self.start..&self.end).contains(&&position) {
+                found.insert(position, record);
+            }
+            if found.len() > needed as usize {
+                match self.is_reversed {
+                    true => found.pop_first(),
+                    false => found.pop_last(),
+                };
+            }
+        })?;
+        let (found, offset) = (found.into_iter(), self.offset as usize);
+        Ok(match self.is_reversed {
+            true => found.rev().skip(offset).collect(),
+            false => found.skip(offset).collect(),
+        })
     }
 }
 

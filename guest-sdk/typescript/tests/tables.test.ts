@@ -125,16 +125,29 @@ inCommand('queries agree with a model while versions with and without indexes ta
   assert.deepEqual(stored(), []);
 });
 
-inCommand('a large table is indexed in steps that stop at a duplicate', () => {
+inCommand('a duplicate is named, and stops neither the filling nor other writes', () => {
   const rows = New.of(entity);
-  for (let id = 0; id < 500; id++) Old.of(entity).insert({ id, group: 'g', code: id % 499 });
+  for (let id = 0; id < 900; id++) Old.of(entity).insert({ id, group: 'g', code: id % 899 });
+  assert.equal(rows.find('code', 800)?.id, 800);
+  for (const code of [1, 800]) {
+    assert.throws(() => rows.insert({ id: 1000, group: 'g', code }), hasCode('CONFLICT'));
+  }
+  rows.insert({ id: 1000, group: 'g', code: 1000 });
   assert.deepEqual([rows.fillIndexes(), rows.fillIndexes()], [false, false]);
-  assert.throws(() => rows.find('code', 1), hasCode('INDEXING'));
-  assert.throws(() => rows.fillIndexes(), hasCode('CONFLICT'));
-  rows.delete(499);
-  assert.deepEqual([rows.fillIndexes(), rows.countOf('group', 'g')], [true, 499]);
-  assert.equal(rows.find('code', 1)?.id, 1);
+  assert.throws(() => rows.fillIndexes(), /two records of t have the same code: 0 and 899/);
+  rows.insert({ id: 1001, group: 'g', code: 1001 });
+  assert.equal(rows.by('code').equal(0).rows().length, 2);
+  rows.delete(899);
+  assert.deepEqual([rows.fillIndexes(), rows.countOf('group', 'g')], [true, 901]);
   assert.throws(() => rows.insert({ id: 1, group: 'g', code: null }), /t already has this key/);
+});
+
+inCommand('a table that is too large to scan needs its index', () => {
+  const [old, rows] = [Old.of(entity), New.of(entity)];
+  for (let id = 0; id <= 2000; id++) old.insert({ id, group: 'g', code: null });
+  assert.throws(() => rows.find('code', 1), hasCode('INDEXING'));
+  old.delete(0);
+  assert.equal(rows.find('code', 1), undefined);
 });
 
 inCommand('a cursor cannot leave its query', () => {

@@ -126,10 +126,10 @@ class Records(Generic[R, K]):
         return store.get_int(self._layout.counter(id, encode_key(value)))
 
     def fill_indexes(self) -> bool:
-        """Takes one step towards complete indexes, and returns whether they are complete now.
+        """Takes one step towards complete indexes, and returns whether nothing is left to do.
 
-        Only a table of over 200 records needs it, when a new version adds an index. Call it from a
-        write command that sends itself a message until it returns true. Raises `Conflict` if the
-        index is unique and two records have the same value.
+        Call it from a write command that sends itself a message until it returns true. Every write
+        takes such a step too. If records share a value of a new unique index, the index is
+        completed all the same, and the next call raises a `Conflict` that names them.
         """
         return self._storage.fill_indexes()

@@ -7,6 +7,7 @@ table's name. guest-sdk/tests/tables.txt pins the bytes.
 | 1, primary key | the record, as JSON |
 | 2, index id, 0, value, primary key | the primary key |
 | 2, index id, 1, value | the number of records with this value, in decimal |
+| 2, index id, 2, value | the value, if several records have it although the index is unique |
 """
 
 from dataclasses import dataclass, field
@@ -74,6 +75,9 @@ class Layout:
 
     def counter(self, id: int, value: bytes) -> bytes:
         return self._prefix + encode_key((2, id, 1)) + value
+
+    def duplicates(self, id: int) -> bytes:
+        return self._prefix + encode_key((2, id, 2))
 
     def read_header(self) -> Header:
         data = store.get(self._header)

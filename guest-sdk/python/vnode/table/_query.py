@@ -105,7 +105,7 @@ class Query(Generic[R]):
             return [(position, storage.table.decode(data)) for position, data in rows]
         id = layout.read_header().complete(self._index)
         if id is None:
-            return query._select(storage.scan_for(self._index))[:limit]
+            return query._scan(self._index)[:limit]
         return [(at, self._indexed(key)) for at, key in query._rows(layout.entries(id), limit)]
 
     def _indexed(self, key: bytes) -> R:
@@ -126,8 +126,10 @@ class Query(Generic[R]):
         limit = limit if start < end else 0
         return store.Range(prefix, start=start, end=end, reverse=self._is_reversed, limit=limit)
 
-    def _select(self, everything: list[tuple[bytes, R]]) -> list[tuple[bytes, R]]:
-        """Applies the query to records in memory."""
+    def _scan(self, index: Index[R, Any]) -> list[tuple[bytes, R]]:
+        """Answers the query without its index."""
+        records = self._storage.scan_for(index)
+        everything = ((index.value_of(record) + key, record) for key, record in records)
         found = [one for one in everything if self._start <= one[0] < self._end]
         return sorted(found, key=lambda one: one[0], reverse=self._is_reversed)[self._offset :]
 

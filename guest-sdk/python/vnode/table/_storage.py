@@ -4,18 +4,21 @@ A write drops from the header each index that its guest version does not declare
 rolled-back version has not maintained is therefore filled anew, and never used as it was.
 """
 
+from collections.abc import Iterator
 from itertools import count
 from typing import Any, Generic
 
-from .. import store
+from .. import log, store
 from .._values import Conflict, Error
 from ._definition import Definition, Index, R
 from ._key import ESCAPE, NONE
 from ._layout import Header, Layout, StoredIndex
 
 STEP_ROWS = 200
-"""The rows that one step reads or deletes for each index. A table of this size is indexed by its
-first write, and scanned by queries until then."""
+"""The rows that one step reads or deletes for each index."""
+
+SCAN_ROWS_MAX = 2000
+"""The largest table that is scanned in place of an incomplete index."""
 
 
 class Storage(Generic[R]):
@@ -33,7 +36,6 @@ class Storage(Generic[R]):
         """Replaces `old`, the stored record with this primary key, by `new`, which is `data`."""
         header = self.layout.read_header()
         before = header.to_json()
-        # A duplicate only stops the filling, because this write may be the one that removes it.
         self._maintain(header)
         if header.count and header.to_json() != before:
             self.layout.write_header(header)
@@ -59,37 +61,70 @@ class Storage(Generic[R]):
 
     def fill_indexes(self) -> bool:
         header = self.layout.read_header()
-        blocked = self._maintain(header)
-        # The header must match the entries even if the command ignores the error.
+        before = header.to_json()
+        self._maintain(header)
         self.layout.write_header(header)
-        if blocked is not None:
-            raise Conflict(f"two records of {self.table.name} have the same {blocked}; delete one")
-        return not header.dropped and all(one.lacks_from is None for one in header.indexes)
+        if header.dropped or any(one.lacks_from is not None for one in header.indexes):
+            return False
+        duplicate = self._first_duplicate(header)
+        # An error rolls its command back, so it waits until the last step is committed.
+        if duplicate is not None and header.to_json() == before:
+            raise Conflict(duplicate)
+        return duplicate is None
 
-    def scan_for(self, index: Index[R, Any]) -> list[tuple[bytes, R]]:
-        """All records of a small table, with their positions in an index that is not complete."""
-        rows = self._records(b"")
-        if len(rows) > STEP_ROWS:
+    def scan_for(self, index: Index[R, Any], start: bytes = b"") -> Iterator[tuple[bytes, R]]:
+        """The records from a primary key on, in place of an index that is not complete."""
+        if self.layout.read_header().count > SCAN_ROWS_MAX:
             why = f"the index {index.name} of {self.table.name} is not complete; see fill_indexes"
             raise Error(why, "INDEXING")
-        return [(index.value_of(record) + key, record) for key, record in rows]
+        following: bytes | None = start
+        while following is not None:
+            records, following = self._step(following)
+            yield from records
 
-    def _records(self, start: bytes) -> list[tuple[bytes, R]]:
-        """The records of one step from a primary key on, and one more."""
+    def _step(self, start: bytes) -> tuple[list[tuple[bytes, R]], bytes | None]:
+        """The records of one step with their primary keys, and the next key."""
         prefix = self.layout.records
         rows = store.Range(prefix, start=prefix + start, limit=STEP_ROWS + 1).rows()
-        return [(row.key[len(prefix) :], self.table.decode(row.value)) for row in rows]
+        following = rows.pop().key[len(prefix) :] if len(rows) > STEP_ROWS else None
+        return [(row.key[len(prefix) :], self.table.decode(row.value)) for row in rows], following
 
     def _is_taken(self, stored: StoredIndex, index: Index[R, Any], value: bytes) -> bool:
-        if stored.lacks_from is None or not _must_be_unique(stored, value):
-            return self._has_duplicate(stored, value)
-        return any(index.value_of(record) == value for _, record in self.scan_for(index))
-
-    def _has_duplicate(self, stored: StoredIndex, value: bytes) -> bool:
         if not _must_be_unique(stored, value):
             return False
+        if self._holders(stored, value, 1):
+            return True
+        if stored.lacks_from is None:
+            return False
+        unindexed = self.scan_for(index, bytes.fromhex(stored.lacks_from))
+        return any(index.value_of(record) == value for _, record in unindexed)
+
+    def _holders(self, stored: StoredIndex, value: bytes, limit: int) -> list[bytes]:
+        """The primary keys of the first entries with this value."""
         prefix = self.layout.entries(stored.id) + value
-        return bool(store.Range(prefix, end=prefix + ESCAPE, limit=1).keys())
+        return [row.value for row in store.Range(prefix, end=prefix + ESCAPE, limit=limit).rows()]
+
+    def _duplicate(self, stored: StoredIndex, value: bytes) -> str | None:
+        """Names two records that have this value, if there are two."""
+        holders = self._holders(stored, value, 2)
+        if not holders[1:]:
+            return None
+        keys = [repr(self.table.key(one)) for one in map(self.read, holders) if one is not None]
+        which = f"two records of {self.table.name} have the same {stored.name}"
+        return f"{which}: {' and '.join(keys)}; change or delete one"
+
+    def _first_duplicate(self, header: Header) -> str | None:
+        for stored in (one for one in header.indexes if one.unique):
+            # A version in which the index is not unique leaves marks behind.
+            for mark in store.Range(self.layout.duplicates(stored.id), limit=STEP_ROWS).rows():
+                if duplicate := self._duplicate(stored, mark.value):
+                    return duplicate
+        return None
+
+    def _unmark_if_resolved(self, stored: StoredIndex, value: bytes) -> None:
+        mark = self.layout.duplicates(stored.id) + value
+        if store.get(mark) is not None and self._duplicate(stored, value) is None:
+            store.delete(mark)
 
     def _set_entry(self, stored: StoredIndex, value: bytes, key: bytes, exists: bool) -> None:
         entry = self.layout.entries(stored.id) + value + key
@@ -97,6 +132,8 @@ class Storage(Generic[R]):
             store.put(entry, key)
         else:
             store.delete(entry)
+            if stored.unique:
+                self._unmark_if_resolved(stored, value)
         if stored.counted:
             counter = self.layout.counter(stored.id, value)
             if total := store.get_int(counter) + (1 if exists else -1):
@@ -104,12 +141,9 @@ class Storage(Generic[R]):
             else:
                 store.delete(counter)
 
-    def _maintain(self, header: Header) -> str | None:
-        """Makes the header list the declared indexes in their order, and takes one step.
-
-        Returns the name of a unique index that cannot be filled because of a duplicate.
-        """
-        others, header.indexes, blocked = header.indexes, [], None
+    def _maintain(self, header: Header) -> None:
+        """Makes the header list the declared indexes in their order, and takes one step."""
+        others, header.indexes = header.indexes, []
         ids = count(max([one.id for one in others] + header.dropped, default=-1) + 1)
         for index in self.table.indexes:
             stored = next((one for one in others if one.is_of(index)), None)
@@ -119,28 +153,29 @@ class Storage(Generic[R]):
             else:
                 others.remove(stored)
             stored.unique = index.unique
-            if not self._fill(stored, index):
-                blocked = index.name
+            self._fill(stored, index)
             header.indexes.append(stored)
         header.dropped += [one.id for one in others]
         if header.dropped:
             rows = store.Range(self.layout.index(header.dropped[-1]), limit=STEP_ROWS)
             if rows.delete() < STEP_ROWS:
                 header.dropped.pop()
-        return blocked
 
-    def _fill(self, stored: StoredIndex, index: Index[R, Any]) -> bool:
-        """Adds the next records to an incomplete index. Returns false at a duplicate."""
+    def _fill(self, stored: StoredIndex, index: Index[R, Any]) -> None:
+        """Adds the next records to an incomplete index."""
         if stored.lacks_from is None:
-            return True
-        for nth, (key, record) in enumerate(self._records(bytes.fromhex(stored.lacks_from))):
+            return
+        records, following = self._step(bytes.fromhex(stored.lacks_from))
+        duplicate: str | None = None
+        for key, record in records:
             value = index.value_of(record)
-            if nth == STEP_ROWS or self._has_duplicate(stored, value):
-                stored.lacks_from = key.hex()
-                return nth == STEP_ROWS
             self._set_entry(stored, value, key, True)
-        stored.lacks_from = None
-        return True
+            if _must_be_unique(stored, value) and (found := self._duplicate(stored, value)):
+                store.put(self.layout.duplicates(stored.id) + value, value)
+                duplicate = duplicate or found
+        if duplicate is not None:
+            log.warn(duplicate)
+        stored.lacks_from = None if following is None else following.hex()
 
 
 def _must_be_unique(stored: StoredIndex, value: bytes) -> bool:

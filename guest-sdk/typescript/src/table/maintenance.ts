@@ -5,28 +5,31 @@
 
 import { fromHex, fromText, toHex, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
-import { ESCAPE, isNone } from './key.ts';
+import { warn } from '../log.ts';
+import { duplicate, firstDuplicate, holders, unmarkIfResolved } from './duplicates.ts';
+import { isNone } from './key.ts';
 import { isSame, printHeader, STEP_ROWS } from './rows.ts';
 import type { Header, Index, Rows, StoredIndex } from './rows.ts';
 
-/** Takes one step towards complete indexes, and returns whether they are complete now. */
+/** Takes one step towards complete indexes, and returns whether nothing is left to do. */
 export function fillIndexes<R>(rows: Rows<R>): boolean {
   const header = rows.readHeader();
-  const blocked = maintain(rows, header);
-  // The header must match the entries even if the command catches the error.
+  const unmaintained = printHeader(header);
+  maintain(rows, header);
   rows.writeHeader(header);
-  if (blocked !== undefined) {
-    const why = `two records of ${rows.definition.name} have the same ${blocked}; delete one`;
-    throw new CommandError(why, 'CONFLICT');
+  if (header.dropped.length > 0 || header.indexes.some((one) => 'lacks_from' in one)) return false;
+  const found = firstDuplicate(rows, header);
+  // An error rolls its command back, so it waits until the last step is committed.
+  if (found !== undefined && printHeader(header) === unmaintained) {
+    throw new CommandError(found, 'CONFLICT');
   }
-  return header.dropped.length === 0 && header.indexes.every((one) => !('lacks_from' in one));
+  return found === undefined;
 }
 
 /** Replaces `before`, the stored record with this primary key, by `after`. */
 export function change<R>(rows: Rows<R>, key: Binary, before?: R, after?: R): void {
   const header = rows.readHeader();
   const unmaintained = printHeader(header);
-  // A duplicate only stops the filling, because this write may be the one that removes it.
   maintain(rows, header);
   if (header.count > 0 && printHeader(header) !== unmaintained) rows.writeHeader(header);
 
@@ -53,30 +56,27 @@ export function change<R>(rows: Rows<R>, key: Binary, before?: R, after?: R): vo
 }
 
 function isTaken<R>(rows: Rows<R>, stored: StoredIndex, index: Index<R>, value: Binary): boolean {
-  if (stored.lacks_from === undefined) return hasEntry(rows, stored, value);
-  return rows.scanFor(index).some(([, record]) => index.valueFor(record) === value);
-}
-
-function hasEntry<R>(rows: Rows<R>, { id }: StoredIndex, value: Binary): boolean {
-  return rows.range(rows.entries(id), { start: value, end: value + ESCAPE }, 1, 'keys').length > 0;
+  if (holders(rows, stored, value, 1).length > 0) return true;
+  if (stored.lacks_from === undefined) return false;
+  for (const [, record] of rows.scanFor(index, fromHex(stored.lacks_from))) {
+    if (index.valueFor(record) === value) return true;
+  }
+  return false;
 }
 
 function setEntry<R>(rows: Rows<R>, index: StoredIndex, value: Binary, key: Binary, has: boolean) {
   rows.set(rows.entries(index.id) + value + key, has ? key : undefined);
+  if (index.unique && !has) unmarkIfResolved(rows, index, value);
   if (!index.counted) return;
   const counter = rows.counter(index.id, value);
   const count = Number(rows.host.get(counter) ?? 0) + (has ? 1 : -1);
   rows.set(counter, count === 0 ? undefined : `${count}`);
 }
 
-/**
- * Makes the header list the declared indexes in their order, and takes one step. Returns the name
- * of a unique index that cannot be filled because of a duplicate.
- */
-function maintain<R>(rows: Rows<R>, header: Header): string | undefined {
+/** Makes the header list the declared indexes in their order, and takes one step. */
+function maintain<R>(rows: Rows<R>, header: Header): void {
   const others = header.indexes;
   let nextId = Math.max(-1, ...others.map(({ id }) => id), ...header.dropped) + 1;
-  let blocked: string | undefined;
   header.indexes = rows.definition.indexes.map((index) => {
     const { name, unique, counted } = index;
     const at = others.findIndex((other) => isSame(other, index));
@@ -84,7 +84,7 @@ function maintain<R>(rows: Rows<R>, header: Header): string | undefined {
       at >= 0
         ? { ...others.splice(at, 1)[0]!, unique }
         : { id: nextId++, name, unique, counted, ...(header.count > 0 && { lacks_from: '' }) };
-    if (!fill(rows, stored, index)) blocked = name;
+    fill(rows, stored, index);
     return stored;
   });
   header.dropped.push(...others.map(({ id }) => id));
@@ -93,21 +93,21 @@ function maintain<R>(rows: Rows<R>, header: Header): string | undefined {
     const range = { prefix: rows.index(last), start: undefined, end: undefined, reverse: false };
     if (rows.host.deleteRange(range, STEP_ROWS) < STEP_ROWS) header.dropped.pop();
   }
-  return blocked;
 }
 
-/** Adds the next records to an incomplete index. Returns false if it stops at a duplicate. */
-function fill<R>(rows: Rows<R>, stored: StoredIndex, index: Index<R>): boolean {
-  if (stored.lacks_from === undefined) return true;
-  const records = rows.range(rows.records, { start: fromHex(stored.lacks_from) }, STEP_ROWS + 1);
-  delete stored.lacks_from;
-  for (const [nth, [key, record]] of records.entries()) {
-    const value = index.valueFor(rows.decode(record));
-    if (nth === STEP_ROWS || (stored.unique && !isNone(value) && hasEntry(rows, stored, value))) {
-      stored.lacks_from = toHex(key);
-      return nth === STEP_ROWS;
-    }
+/** Adds the next records to an incomplete index. */
+function fill<R>(rows: Rows<R>, stored: StoredIndex, index: Index<R>): void {
+  if (stored.lacks_from === undefined) return;
+  const { records, next } = rows.step(fromHex(stored.lacks_from));
+  let first: string | undefined;
+  for (const [key, record] of records) {
+    const value = index.valueFor(record);
     setEntry(rows, stored, value, key, true);
+    const found = stored.unique && !isNone(value) ? duplicate(rows, stored, value) : undefined;
+    if (found !== undefined) rows.set(rows.duplicates(stored.id) + value, value);
+    first ??= found;
   }
-  return true;
+  if (first !== undefined) warn(first);
+  if (next === undefined) delete stored.lacks_from;
+  else stored.lacks_from = toHex(next);
 }

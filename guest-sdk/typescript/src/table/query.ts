@@ -126,7 +126,7 @@ export class Query<R, K> {
       selection = beyond(selection, position);
     }
     const id = index && table.completeId(index);
-    if (index && id === undefined) return select(table.scanFor(index), selection);
+    if (index && id === undefined) return scan(table, index, selection);
 
     const prefix = id === undefined ? table.records : table.entries(id);
     const skipped = table.range(prefix, selection, selection.offset, 'keys').at(-1);
@@ -139,11 +139,13 @@ export class Query<R, K> {
   }
 }
 
-/** Applies a selection to records in memory. */
-function select<R>(all: [Binary, R][], selection: Selection): [Binary, R][] {
+/** Answers a query without its index. */
+function scan<R>(table: Rows<R>, index: Index<R>, selection: Selection): [Binary, R][] {
   const { start, end, reverse, offset, limit } = selection;
-  return all
-    .filter(([position]) => position >= start && position < end)
-    .sort(([a], [b]) => (a < b === reverse ? 1 : -1))
-    .slice(offset, offset + limit);
+  const found: [Binary, R][] = [];
+  for (const [key, record] of table.scanFor(index)) {
+    const position = index.valueFor(record) + key;
+    if (position >= start && position < end) found.push([position, record]);
+  }
+  return found.sort(([a], [b]) => (a < b === reverse ? 1 : -1)).slice(offset, offset + limit);
 }

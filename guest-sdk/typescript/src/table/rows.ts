@@ -6,18 +6,18 @@
 // | 1, primary key                     | the record, as JSON                    |
 // | 2, index id, 0, value, primary key | the primary key                        |
 // | 2, index id, 1, value              | the number of records with this value  |
+// | 2, index id, 2, value              | the value, if it is unique but shared  |
 
 import { check, type Schema } from '../app/schema.ts';
 import { fromText, toJson, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { running, type Entry, type Host } from '../host.ts';
-import { encode, ESCAPE } from './key.ts';
+import { encode, ESCAPE, type SortKey } from './key.ts';
 
-/**
- * The rows that one step reads or deletes for each index. A table of this size is indexed by its
- * first write, and scanned by queries until then.
- */
+/** The rows that one step reads or deletes for each index. */
 export const STEP_ROWS = 200;
+/** The largest table that is scanned in place of an incomplete index. */
+const SCAN_ROWS_MAX = 2000;
 
 export interface Index<R> {
   name: string;
@@ -30,7 +30,7 @@ export interface Index<R> {
 export interface Definition<R> {
   name: string;
   schema: Schema<unknown, R>;
-  keyOf: (record: R) => Binary;
+  keyOf: (record: R) => SortKey;
   indexes: Index<R>[];
 }
 
@@ -102,6 +102,10 @@ export class Rows<R> {
     return this.index(id) + encode(1) + value;
   }
 
+  duplicates(id: number): Binary {
+    return this.index(id) + encode(2);
+  }
+
   /** Stores a value, or deletes the row if there is none. */
   set(key: Binary, value: Binary | undefined): void {
     if (value === undefined) this.host.delete(key);
@@ -143,16 +147,22 @@ export class Rows<R> {
     return check(schema, toJson(value), `a record of ${name} cannot be read`, 'ERR');
   }
 
-  /** All records with their positions in an index that is not complete, if the table is small. */
-  scanFor(index: Index<R>): [position: Binary, record: R][] {
-    const rows = this.range(this.records, {}, STEP_ROWS + 1);
-    if (rows.length > STEP_ROWS) {
+  /** The records of one step with their primary keys, and the next key. */
+  step(start: Binary = ''): { records: [key: Binary, record: R][]; next: Binary | undefined } {
+    const rows = this.range(this.records, { start }, STEP_ROWS + 1);
+    const next = rows.splice(STEP_ROWS)[0]?.[0];
+    return { records: rows.map(([key, value]) => [key, this.decode(value)]), next };
+  }
+
+  /** The records from a primary key on, in place of an index that is not complete. */
+  *scanFor(index: Index<R>, start: Binary = ''): Generator<[key: Binary, record: R]> {
+    if (this.readHeader().count > SCAN_ROWS_MAX) {
       const which = `the index ${index.name} of ${this.definition.name}`;
       throw new CommandError(`${which} is not complete; see \`fillIndexes\``, 'INDEXING');
     }
-    return rows.map(([key, value]) => {
-      const record = this.decode(value);
-      return [index.valueFor(record) + key, record];
-    });
+    for (let step = this.step(start); ; step = this.step(step.next)) {
+      yield* step.records;
+      if (step.next === undefined) return;
+    }
   }
 }

@@ -97,9 +97,10 @@ export class Table<S extends Schema, K, I> {
   }
 
   /**
-   * Takes one step towards complete indexes, and returns whether they are complete now. Only a
-   * table of over 200 records needs it, when a new version adds an index. Call it from a write
-   * command that sends itself a message until it returns true.
+   * Takes one step towards complete indexes, and returns whether nothing is left to do. Call it
+   * from a write command that sends itself a message until it returns true. Every write takes such
+   * a step too. If records share a value of a new unique index, the index is completed all the
+   * same, and the next call throws a `CONFLICT` that names them.
    */
   fillIndexes(): boolean {
     return fillIndexes(this.rows);
@@ -109,7 +110,7 @@ export class Table<S extends Schema, K, I> {
   private prepare(record: Input<S>) {
     const { name, schema, keyOf } = this.rows.definition;
     const checked = check(schema, record, `a record of ${name} is invalid`);
-    return [keyOf(checked), checked] as const;
+    return [encode(keyOf(checked)), checked] as const;
   }
 
   private index(name: string): Index<Output<S>> {
@@ -133,7 +134,7 @@ export function table<S extends Schema, K extends Key, I extends Record<keyof I,
   const definition: Definition<Output<S>> = {
     name,
     schema,
-    keyOf: (record) => encode(key(record)),
+    keyOf: key,
     indexes: declared.map(([index, { value, unique = false, counted = false }]) => ({
       name: index,
       unique,

@@ -1,0 +1,41 @@
+// Finds the records that shared a value before a unique index was added. The index has all of them,
+// and marks the value until at most one is left.
+
+import type { Binary } from '../binary.ts';
+import { ESCAPE } from './key.ts';
+import { STEP_ROWS, type Header, type Rows, type StoredIndex } from './rows.ts';
+
+/** The primary keys of the first entries with this value. */
+export function holders<R>(rows: Rows<R>, { id }: StoredIndex, value: Binary, limit: number) {
+  const entries = rows.range(rows.entries(id), { start: value, end: value + ESCAPE }, limit);
+  return entries.map(([, key]) => key);
+}
+
+/** Names two records that have this value, if there are two. */
+export function duplicate<R>(rows: Rows<R>, index: StoredIndex, value: Binary): string | undefined {
+  const keys = holders(rows, index, value, 2);
+  if (keys.length < 2) return undefined;
+  const { name, keyOf } = rows.definition;
+  const plain = (_: string, part: unknown) => (typeof part === 'bigint' ? `${part}` : part);
+  const both = keys.map((key) => JSON.stringify(keyOf(rows.read(key)!), plain)).join(' and ');
+  return `two records of ${name} have the same ${index.name}: ${both}; change or delete one`;
+}
+
+/** Names the first duplicate in any unique index. */
+export function firstDuplicate<R>(rows: Rows<R>, header: Header): string | undefined {
+  for (const index of header.indexes.filter(({ unique }) => unique)) {
+    // A version in which the index is not unique leaves marks behind.
+    for (const [value] of rows.range(rows.duplicates(index.id), {}, STEP_ROWS, 'keys')) {
+      const found = duplicate(rows, index, value);
+      if (found !== undefined) return found;
+    }
+  }
+  return undefined;
+}
+
+export function unmarkIfResolved<R>(rows: Rows<R>, index: StoredIndex, value: Binary): void {
+  const mark = rows.duplicates(index.id) + value;
+  if (rows.host.get(mark) !== undefined && duplicate(rows, index, value) === undefined) {
+    rows.set(mark, undefined);
+  }
+}
