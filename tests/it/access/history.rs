@@ -1,7 +1,11 @@
 //! Who may read and use the history of a service, and what it never holds.
 
 use tests::resp::Reply;
-use tests::text;
+use tests::{Node, text};
+use vnode_replica::cursor;
+use vnode_replica::history::{BucketSpan, OlderPage, OlderQuery};
+use vnode_ring::strong::{decode, encode};
+use vnode_runtime::history::past::{Outline, PastRequest};
 
 use super::User;
 use crate::strong::{deploy, in_memory, retry};
@@ -117,4 +121,68 @@ fn a_user_with_key_prefixes_does_not_see_the_text_of_a_script() {
     );
     let seen = ann.must(node, "--format json changes redis");
     assert!(seen.contains("EVAL") && !seen.contains("of-bob"), "{seen}");
+}
+
+#[test]
+fn raw_reads_have_the_hosts_own_rows_only_for_an_admin() {
+    let cluster = cluster_of(1, "desk", &in_memory());
+    let node = cluster.node(1);
+    deploy(node, "steps", &[]);
+    for service in ["desk", "steps"] {
+        host(node, &format!("service set {service} --history 1h"));
+    }
+    for command in ["UNLOCK a hunter2", "desk.ADD a 4711", "NAP n"] {
+        assert!(!retry(node, command).is_error(""));
+    }
+    let root = User::first(node);
+    let deployer = root.add(node, "deployer", "--role deploy");
+    for (user, is_admin) in [(&root, true), (&deployer, false)] {
+        let [rows, records] = read_raw(node, user, "desk");
+        assert!(rows.contains("4711") && records.contains("4711"));
+        assert_eq!(rows.contains("hunter2"), is_admin);
+        // The head of a workflow has its seed.
+        let has_head = read_raw(node, user, "steps").map(|raw| raw.contains("host:flow:"));
+        assert_eq!(has_head, [is_admin; 2]);
+        for service in ["desk", "steps"] {
+            let replay = format!("guest replay {}", tests::arg(&tests::guest(service)));
+            assert_has(&user.must(node, &replay), "differs in 0 of");
+        }
+    }
+}
+
+/// All answers with the rows of a service, and all with its records.
+fn read_raw(node: &Node, user: &User, service: &str) -> [String; 2] {
+    let step = |request: PastRequest| {
+        let url = format!("http://{}/v1/services/{service}/history/read", node.http);
+        let agent = ureq::Agent::config_builder()
+            .proxy(None)
+            .build()
+            .new_agent();
+        let post = agent
+            .post(url)
+            .header("authorization", format!("Bearer {}", user.token));
+        post.send(&encode(&request)[..])
+            .unwrap()
+            .body_mut()
+            .read_to_vec()
+            .unwrap()
+    };
+    let outline: Outline = decode(&step(PastRequest::Begin)).unwrap();
+    let (mut rows, mut records) = (Vec::new(), Vec::new());
+    for span in BucketSpan::ALL.split(outline.ring_size) {
+        let (first, last) = span.hashes();
+        rows.extend(step(PastRequest::Rows(cursor::encode(first, b""), last)));
+        let mut next = Some(OlderQuery {
+            span,
+            before: None,
+            after_ms: 0,
+            entity: None,
+        });
+        while let Some(query) = next {
+            let answer = step(PastRequest::Records(outline.era, query));
+            next = decode::<OlderPage>(&answer).unwrap().next;
+            records.extend(answer);
+        }
+    }
+    [rows, records].map(|raw| String::from_utf8_lossy(&raw).into_owned())
 }

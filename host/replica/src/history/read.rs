@@ -3,7 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 
 use bincode::{Decode, Encode};
-use vnode_ring::strong::decode;
+use vnode_ring::strong::{decode, encode};
 use vnode_store::{Page, RowKey, Scan, StoreError};
 
 use super::buckets::{Buckets, record_in};
@@ -27,6 +27,11 @@ impl Entry {
     /// Decodes the record.
     pub fn record(&self) -> Option<Record> {
         decode(&self.bytes)
+    }
+
+    /// Replaces the record.
+    pub fn set_record(&mut self, record: &Record) {
+        self.bytes = encode(record);
     }
 
     /// The size of the encoded record.

@@ -1,9 +1,10 @@
 //! The history of a service: its limits, its change feed, and the raw reads of the CLI.
 //!
 //! `entity` has the routes for one entity. `viewer` decides what a user may see of rows and
-//! records, and `rows` decodes rows for display.
+//! records, `raw` applies that to raw reads, and `rows` decodes rows for display.
 
 pub(super) mod entity;
+mod raw;
 mod rows;
 mod viewer;
 
@@ -18,6 +19,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_access::{Resource, Role};
 use vnode_api::backup::Binary;
 use vnode_api::history::{Feed, FeedQuery, HistoryChange, HistoryStatus, LATEST};
 use vnode_api::time;
@@ -154,6 +156,7 @@ pub(super) async fn read_changes(
 /// Read raw rows and records
 ///
 /// This route is for `host service restore` and `host guest replay`, and its format is internal.
+/// An admin gets all that a backup would have, and other users what the change feed shows them.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/history/read",
@@ -172,6 +175,7 @@ pub(super) async fn read_changes(
 pub(super) async fn read_past(
     State(node): Node,
     Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Vec<u8>, Problem> {
     let service = find(&node, &name)?;
@@ -182,9 +186,17 @@ pub(super) async fn read_past(
         )
         .hint("use `host service restore` or `host guest replay` of the node's version")
     })?;
-    Ok(History::of(node.runtime(), &service)?
-        .serve(request)
-        .await?)
+    let viewer = Viewer::new(node.runtime(), &service, &identity)?;
+    let (history, filter) = (
+        History::of(node.runtime(), &service)?,
+        raw::filter_of(&request),
+    );
+    let answer = history.serve(request).await?;
+    identity.check_current()?;
+    if identity.may(Role::Admin, Resource::Cluster) {
+        return Ok(answer);
+    }
+    filter(&viewer, &answer).ok_or_else(|| failed(Failure::Usage("a record is damaged".into())))
 }
 
 fn parameters<T>(query: Result<Query<T>, QueryRejection>, names: &str) -> Result<T, Problem> {

@@ -161,16 +161,27 @@ impl<'a> Viewer<'a> {
         Some(placement.hash.tag(&key).to_vec())
     }
 
+    /// Whether an effect is free of sensitive arguments, and of channels that are not the user's.
+    pub(super) fn sees_effect(&self, effect: &Deferred) -> bool {
+        match effect {
+            Deferred::Add(_, action) => !self.withhold(&mut action.clone()),
+            Deferred::Publish(one) => {
+                (self.identity).may(Role::Read, Resource::Channel(&one.channel))
+            }
+            Deferred::Cancel(_) => true,
+        }
+    }
+
+    fn withhold(&self, action: &mut Action) -> bool {
+        action.withhold(|service, command| {
+            tasks::is_sensitive(self.runtime, self.service, service, command)
+        })
+    }
+
     pub(super) fn effect(&self, effect: &Deferred) -> String {
         match effect {
             Deferred::Add(_, action) => self.action(action),
-            Deferred::Publish(one)
-                if !self
-                    .identity
-                    .may(Role::Read, Resource::Channel(&one.channel)) =>
-            {
-                "a publication".into()
-            }
+            Deferred::Publish(_) if !self.sees_effect(effect) => "a publication".into(),
             _ => effect.to_string().chars().take(ACTION_CHARS_MAX).collect(),
         }
     }
@@ -179,9 +190,7 @@ impl<'a> Viewer<'a> {
     /// configuration, so it needs the role that may read that.
     pub(super) fn action(&self, action: &Action) -> String {
         let mut action = action.clone();
-        action.withhold(|service, command| {
-            tasks::is_sensitive(self.runtime, self.service, service, command)
-        });
+        self.withhold(&mut action);
         if let Action::Http { request, .. } = &mut action
             && !self.may_deploy()
         {
