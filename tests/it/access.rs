@@ -5,6 +5,7 @@ mod history;
 mod limits;
 mod logins;
 mod roles;
+mod workflows;
 
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::net::TcpStream;

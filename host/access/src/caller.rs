@@ -22,6 +22,21 @@ impl Caller {
         }
     }
 
+    /// A user with rights that it once had, for work that was accepted then. It is no valid login.
+    #[doc(hidden)]
+    pub fn former(name: &str, grant: Grant) -> Caller {
+        let (password, tokens) = (SecretHash(String::new()), Vec::new());
+        Caller::new(
+            name,
+            &Arc::new(User {
+                grant,
+                password,
+                tokens,
+            }),
+            None,
+        )
+    }
+
     /// The user's name.
     #[inline]
     pub fn name(&self) -> &Arc<str> {

@@ -12,9 +12,13 @@ pub mod change;
 mod dead;
 mod effects;
 mod encoding;
+#[doc(hidden)]
+pub mod erasures;
 mod error;
 #[doc(hidden)]
 pub mod extension;
+#[doc(hidden)]
+pub mod former_grants;
 #[doc(hidden)]
 pub mod history;
 mod id;

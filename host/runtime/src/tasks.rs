@@ -23,6 +23,7 @@ pub mod dead_letters;
 mod fair_queue;
 mod http;
 mod node_state;
+mod rights;
 mod slots;
 mod step;
 #[doc(hidden)]
@@ -143,10 +144,10 @@ fn led_ranges(view: &View, service: &Service) -> BTreeSet<PartitionId> {
         .collect()
 }
 
-/// Whether this node runs the commands of a range.
+/// Whether this node runs the commands of a range. The tasks of a removed service are only counted.
 fn leads(view: &View, service: &Service, range: PartitionId) -> bool {
-    let is_served = !service.is_retired() && !view.map().services().is_removed(service.name());
-    is_served
+    !service.is_retired()
+        && !service.is_staged()
         && match service.mode() {
             Mode::Strong => view.map().in_sync(service.name(), range).next() == Some(view.me()),
             Mode::Converting => false,

@@ -5,7 +5,10 @@ use std::path::Path;
 use serde_json::Value;
 use vnode_api::history::HistoryChange;
 use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
+use vnode_api::text::count;
+use vnode_api::workflows::Workflows;
 
+use super::client::Client;
 use super::output::{Session, warn};
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
@@ -163,10 +166,30 @@ fn set(
     Ok(Exit::Ok)
 }
 
+/// Counts the unfinished workflows of a service for a warning, if it has any.
+fn unfinished_workflows(client: &Client, name: &str) -> Option<String> {
+    let path = format!("/v1/services/{name}/workflows?limit=1&within_ms=10000");
+    let all: Workflows = client.fetch(&path).ok()?;
+    let found: u64 = ["running", "stuck"]
+        .iter()
+        .filter_map(|state| all.counts.get(*state))
+        .sum();
+    let least = if all.complete { "" } else { "at least " };
+    (found > 0).then(|| format!("{least}{}", count(found, "unfinished workflow")))
+}
+
 fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
     let pending = effects::pending(&client, name);
+    let workflows = unfinished_workflows(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
+    match (workflows, purge) {
+        (Some(some), true) => warn(&format!("deleted {some}, without compensation")),
+        (Some(some), false) => warn(&format!(
+            "{some} will continue when {name} is deployed again"
+        )),
+        (None, _) => {}
+    }
     match (pending, purge) {
         (Some(pending), true) => warn(&format!(
             "the service's pending effects were deleted: {pending}"

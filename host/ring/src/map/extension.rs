@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::app_settings::AppSettings;
 use super::apps::{AppEvent, Apps};
 use super::effects::PausedEffects;
+use super::erasures::Erasure;
+use super::former_grants::FormerGrants;
 use super::history::{RetentionChange, Retentions};
 use super::late_rollbacks::Acknowledged;
 use super::leases::{LeaseEvent, Leases, Switch};
@@ -20,6 +22,7 @@ use super::secrets_key::{KeyId, SecretsKey};
 use super::web::{Sites, WebEvent};
 use super::{ClusterMap, MapError, MapEvent};
 use crate::NodeName;
+use crate::access::Grant;
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
 
@@ -54,6 +57,10 @@ pub enum Extension {
     KeyAnnounced(NodeName, Option<KeyId>),
     /// A restore has loaded all its rows, and its services get these settings.
     Restored(Switch, BTreeMap<String, AppSettings>),
+    /// An entity of a service has been erased at this time.
+    Erased(String, u64),
+    /// The workflows that a user has started before this time keep these rights.
+    GrantKept(String, Grant, u64),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -86,6 +93,10 @@ pub(super) struct Level4 {
     pub(super) apps: Apps,
     /// See [`ClusterMap::secrets_key`].
     pub(super) secrets_key: SecretsKey,
+    /// See [`ClusterMap::erasures`].
+    pub(super) erasures: BTreeMap<String, Erasure>,
+    /// See [`ClusterMap::former_grants`].
+    pub(super) former_grants: FormerGrants,
 }
 
 impl ClusterMap {
@@ -106,6 +117,13 @@ impl ClusterMap {
             Extension::App(service, event) => self.apply_app_event(&service, event)?,
             Extension::KeyAnnounced(node, key) => self.announce_key(node, key),
             Extension::Restored(switch, settings) => self.switch_with_settings(switch, settings)?,
+            Extension::Erased(service, at_ms) => self.note_erasure(service, at_ms),
+            Extension::GrantKept(user, grant, until_ms) => {
+                self.extended
+                    .level4
+                    .former_grants
+                    .keep(user, grant, until_ms);
+            }
         }
         Ok(())
     }

@@ -98,7 +98,7 @@ pub(crate) fn check_callable(
     )))
 }
 
-/// Refuses a call from a procedure or a workflow that the cluster's user behind it may not make.
+/// Refuses a call from a procedure that the cluster's user behind it may not make.
 pub(crate) fn check_nested(
     runtime: &Runtime,
     target: GuestCommand,
@@ -136,7 +136,7 @@ pub(crate) fn check_not_reserved(runtime: &Runtime, target: GuestCommand) -> Res
     }
 }
 
-fn not_permitted(message: String) -> Failure {
+pub(crate) fn not_permitted(message: String) -> Failure {
     let code = "NOPERM".into();
     Failure::Refused { code, message }
 }

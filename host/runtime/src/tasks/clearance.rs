@@ -1,11 +1,14 @@
 //! Checks a guest's HTTP request just before it is sent, and puts its secrets in, so that no row
-//! holds them. A request that lacks something which an operator can supply waits for it.
+//! holds them. A request that lacks something which an operator can supply waits for it, and so
+//! does the call of a workflow.
 
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
 use vnode_replica::tasks::HttpRequest;
 use vnode_wasm::app::SECRET_HEADER;
 
+use super::attempt::Failed;
+use super::is_own_name;
 use crate::Runtime;
 use crate::secrets::{self, Unusable};
 
@@ -51,6 +54,38 @@ pub(super) fn clear(
     Ok(request)
 }
 
+/// Makes a workflow's call wait for a service that is removed, but may return with its rows.
+pub(super) fn check_receiver(runtime: &Runtime, own: &Service, name: &str) -> Result<(), Failed> {
+    let Some(why) = removal(runtime, name).filter(|_| !is_own_name(own, name)) else {
+        return Ok(());
+    };
+    let obstacle = Obstacle::Service(name.into());
+    Err(Failed::Blocked(
+        why,
+        own.blocked.note(obstacle, runtime.clock.now_ms()),
+    ))
+}
+
+/// Makes a workflow's call wait for its user, who may be of the cluster that a backup came from.
+pub(super) fn await_user(runtime: &Runtime, own: &Service, name: &str) -> Failed {
+    let obstacle = Obstacle::User(name.into());
+    Failed::Blocked(
+        no_user(name),
+        own.blocked.note(obstacle, runtime.clock.now_ms()),
+    )
+}
+
+fn removal(runtime: &Runtime, name: &str) -> Option<String> {
+    let (view, name) = (runtime.view(), runtime.registry.service(name)?.name());
+    let services = view.map().services();
+    let may_return = services.is_removed(name) && services.get(name)?.is_hosted();
+    may_return.then(|| format!("the service {name} is removed"))
+}
+
+fn no_user(name: &str) -> String {
+    format!("there is no user {}", name.escape_debug())
+}
+
 /// What the requests that this node dispatches for a service are waiting for, with descriptions.
 pub fn obstacles(runtime: &Runtime, service: &Service) -> Vec<(Obstacle, String)> {
     let describe = |obstacle: Obstacle| {
@@ -64,6 +99,13 @@ pub fn obstacles(runtime: &Runtime, service: &Service) -> Vec<(Obstacle, String)
             Obstacle::Endpoint(prefix) => {
                 suspended_prefix(runtime, service, prefix)? + " is no longer an allowed URL"
             }
+            Obstacle::Service(name) => removal(runtime, name)?,
+            Obstacle::User(name)
+                if !runtime.access.is_on() || runtime.access.caller(name).is_some() =>
+            {
+                return None;
+            }
+            Obstacle::User(name) => no_user(name),
         };
         Some((obstacle, why))
     };

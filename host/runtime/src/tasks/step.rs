@@ -15,8 +15,8 @@ use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Call, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
-use super::clearance::Unanswered;
-use super::{http, stream_of, workflows};
+use super::clearance::{Unanswered, check_receiver};
+use super::{http, rights, stream_of, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
@@ -27,7 +27,7 @@ pub(super) async fn run(
     service: &Service,
     taken: &Taken,
     is_repeat: bool,
-) -> Result<Option<Invocation>, Failure> {
+) -> Result<Option<Invocation>, Failed> {
     let action = &taken.stored.task.action;
     let Some(attempt) = Attempt::of(taken.stored.version.id.queue, action) else {
         return Ok(None);
@@ -46,10 +46,8 @@ pub(super) async fn run(
         }
         _ => match call(runtime, service, taken, attempt.call()).await {
             Ok(result) => (result, 0),
-            Err(Failed::Deferred(failure)) => return Err(failure),
-            Err(Failed::Rejected(why) | Failed::Postponed(why, _) | Failed::Blocked(why, _)) => {
-                (error("ERR", &why), 0)
-            }
+            Err(failed @ (Failed::Deferred(_) | Failed::Blocked(..))) => return Err(failed),
+            Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
         },
     };
     Ok(Some(attempt.ended(result, retry_after_ms)))
@@ -69,18 +67,20 @@ async fn call(
     }
     let (Call { service, run }, caller) =
         call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
-    let receiver = service.map_or(Ok(own), |name| receiver(runtime, own, &name))?;
+    let receiver = service.map_or(Ok(own), |name| {
+        check_receiver(runtime, own, &name)?;
+        receiver(runtime, own, &name)
+    })?;
     let (table, caller) = (runtime.registry.command_table(), caller.map(Arc::from));
     let plain = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
     let plain = plain.sent_by(caller.as_ref());
     let target = table.find(receiver.index.into(), &run.command);
     let found = target.and_then(|target| Some((target, table.spec(target)?)));
     let found = found.filter(|(_, spec)| spec.takes(plain.len()));
-    let permitted = permissions::check_callable(runtime, own, receiver).and_then(|()| {
-        found.map_or(Ok(()), |(target, _)| {
-            permissions::check_nested(runtime, target, &plain)
-        })
-    });
+    let permitted = match (permissions::check_callable(runtime, own, receiver), found) {
+        (Ok(()), Some((target, _))) => rights::check(runtime, (own, taken), target, &plain).await?,
+        (callable, _) => callable,
+    };
     if let Err(failure) = permitted {
         return Ok(error(failure.code(), &failure.to_string()));
     }

@@ -22,7 +22,7 @@ use vnode_workflow::{Fault, Head, Log};
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 use crate::router::options::RequestOptions;
-use crate::router::{call, coverage};
+use crate::router::{call, coverage, read};
 
 /// Whether the version that serves has workflows.
 pub fn has_workflows(runtime: &Runtime, service: &Service) -> bool {
@@ -65,6 +65,25 @@ pub async fn run(
 /// The log of a workflow.
 pub async fn show(runtime: &Arc<Runtime>, service: &Service, id: &[u8]) -> Result<Log, Failure> {
     unpack(run(runtime, service, Command::Show, &[id]).await?)
+}
+
+/// When a workflow was started.
+pub(super) async fn started_ms(
+    runtime: &Runtime,
+    service: &Service,
+    id: &[u8],
+) -> Result<u64, Failure> {
+    let words = CommandArgs::copy([Command::Show.name().as_bytes(), id]);
+    let reply = read::once(
+        runtime,
+        None,
+        (target(runtime, service, Command::Show)?, words),
+        None,
+    )
+    .await;
+    let log = parse(&reply).filter(|_| !reply.starts_with(b"-"));
+    let log: Log = unpack(log.ok_or_else(|| Failure::of_answer(&reply))?)?;
+    Ok(log.head.started_ms)
 }
 
 /// Visits the heads of all workflows, a page at a time.

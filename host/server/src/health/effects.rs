@@ -19,6 +19,10 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             continue;
         }
         let census = census::local(view, service);
+        if view.map().services().is_removed(name) {
+            problems.extend(halted(name, census.pending.iter().sum()));
+            continue;
+        }
         if let dead @ 1.. = census.dead {
             let text = format!("{} of {name} failed permanently", count(dead, "task"));
             let hint = format!(
@@ -44,6 +48,16 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// Reports the pending tasks of a removed service.
+fn halted(name: &str, pending: u64) -> Option<Problem> {
+    let text = format!("{name} is removed with {}", count(pending, "pending task"));
+    let hint = format!(
+        "deploy it again to let its timers, messages and workflows continue, or delete them with \
+         `host service remove {name} --purge`"
+    );
+    (pending > 0).then(|| Problem::new("effects_halted", text, hint).about(name))
 }
 
 /// Reports a problem for each service whose effects an operator has paused.

@@ -20,15 +20,23 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
             problems.push(Problem::new("secrets_missing", missing.join("; "), hint).about(name));
         }
         for (obstacle, why) in clearance::obstacles(runtime, service) {
-            let text = format!("HTTP requests of {name} are waiting, because {why}");
+            let (code, what) = match obstacle {
+                Obstacle::Secret(_) | Obstacle::Endpoint(_) => {
+                    ("requests_blocked", "HTTP requests")
+                }
+                Obstacle::Service(_) | Obstacle::User(_) => ("workflows_blocked", "workflows"),
+            };
+            let text = format!("{what} of {name} are waiting, because {why}");
             let hint = match obstacle {
                 Obstacle::Secret(_) => format!("they are sent after `host secret set {name} NAME`"),
                 Obstacle::Endpoint(_) => format!(
                     "they are sent after `host service set {name} --allow-http URL`; to let them \
                      fail instead, repeat the --deny-http"
                 ),
+                Obstacle::Service(_) => "deploy it again, or purge it to let the steps fail".into(),
+                Obstacle::User(_) => "add the user who started them with `host user add`".into(),
             };
-            problems.push(Problem::new("requests_blocked", text, hint).about(name));
+            problems.push(Problem::new(code, text, hint).about(name));
         }
     }
     problems

@@ -1,5 +1,7 @@
 //! Adding, changing and removing users and their tokens.
 
+mod accepted;
+
 use std::time::Duration;
 
 use axum::Json;
@@ -18,6 +20,7 @@ use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{Rpc, call_optional};
 
+use self::accepted::apply_keeping_grant;
 use super::Node;
 use super::body::JsonBody;
 use super::changes::propose_problem;
@@ -110,12 +113,12 @@ pub(super) async fn change_user(
         Some(password) => Some(hash(password).await?),
         None => None,
     };
-    apply(&node, &name, UserEvent::Changed(grant, password)).await
+    apply_keeping_grant(&node, &name, UserEvent::Changed(grant, password)).await
 }
 
 /// Remove a user
 ///
-/// The user's connections are closed.
+/// The user's connections are closed. The workflows that it has started continue.
 #[utoipa::path(
     delete,
     path = "/v1/users/{user}",
@@ -133,7 +136,7 @@ pub(super) async fn remove_user(
     Query(query): Query<RemoveUserQuery>,
 ) -> Result<Json<UserChanged>, Problem> {
     let may_be_last = query.disable_access_control;
-    apply(&node, &name, UserEvent::Removed { may_be_last }).await
+    apply_keeping_grant(&node, &name, UserEvent::Removed { may_be_last }).await
 }
 
 /// Issue a token

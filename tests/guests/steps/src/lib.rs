@@ -1,4 +1,4 @@
-//! The workflows that the benchmarks run.
+//! The workflows that the benchmarks run, and one that calls another service.
 
 use std::time::Duration;
 
@@ -33,6 +33,13 @@ workflows! {
             workflow::step(name, Counter(context::random() % 1000).add()).await?;
         }
         Ok(())
+    }
+
+    /// Deposit one in the wallet with its id
+    #[workflow]
+    async fn pay(id: String) -> Result<()> {
+        let deposit = guest_sdk::procedure::call(effects::Call::new("DEPOSIT").arg(id).arg("1"));
+        workflow::step("deposit", deposit.on("wallet")).await.map(drop)
     }
 
     /// Sleep for a day
