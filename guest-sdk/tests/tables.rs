@@ -185,16 +185,25 @@ fn a_duplicate_is_named_and_stops_neither_the_filling_nor_other_writes() {
     for id in 0..900_u32 {
         old.insert(&row(id.into(), "g", Some(id % 899))).unwrap();
     }
-    let insert = |id, code| new.insert(&row(id, "g", Some(code))).map_err(|error| error.code().to_owned());
+    let insert = |id, code| {
+        new.insert(&row(id, "g", Some(code)))
+            .map_err(|error| error.code().to_owned())
+    };
     assert_eq!(new.find(&BY_CODE, &Some(800)).unwrap().unwrap().id, 800);
     for taken in [1, 800] {
         assert_eq!(insert(1000, taken), Err("CONFLICT".into()));
     }
     assert_eq!(insert(1000, 1000), Ok(()));
-    assert_eq!([new.fill_indexes(), new.fill_indexes()], [Ok(false), Ok(false)]);
+    assert_eq!(
+        [new.fill_indexes(), new.fill_indexes()],
+        [Ok(false), Ok(false)]
+    );
     let named = "two records of t have the same code: 0 and 899; change or delete one";
     assert_eq!(new.fill_indexes().unwrap_err().message(), named);
-    assert_eq!([insert(1001, 0), insert(1001, 1001)], [Err("CONFLICT".into()), Ok(())]);
+    assert_eq!(
+        [insert(1001, 0), insert(1001, 1001)],
+        [Err("CONFLICT".into()), Ok(())]
+    );
     assert_eq!(new.by(&BY_CODE).equal(0).rows().unwrap().len(), 2);
     new.delete(&899).unwrap();
     assert_eq!(new.fill_indexes(), Ok(true));

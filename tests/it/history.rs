@@ -1,7 +1,9 @@
 //! The history of a service: its feed and limits, the inspector, undo and replay. `faults` has them
 //! through crashes and changes of the ring, and `access::history` has who may use them.
 
+mod erasure;
 mod faults;
+mod tables;
 
 use serde_json::{Value, json};
 use tests::resp::Reply;

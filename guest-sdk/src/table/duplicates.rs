@@ -10,7 +10,12 @@ use crate::store::{self, Range};
 
 impl<R: Record> Table<R> {
     /// The primary keys of the first entries with this value.
-    pub(super) fn holders(&self, index: &StoredIndex, value: &[u8], limit: u32) -> Result<Vec<Vec<u8>>> {
+    pub(super) fn holders(
+        &self,
+        index: &StoredIndex,
+        value: &[u8],
+        limit: u32,
+    ) -> Result<Vec<Vec<u8>>> {
         let prefix = self.layout.entry(index.id, value);
         let entries = Range::prefix(&prefix).below([&prefix[..], &[ESCAPE]].concat());
         let entries = entries.limit(limit).rows()?;

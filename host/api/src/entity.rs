@@ -1,5 +1,7 @@
 //! API types for inspecting, restoring and erasing one entity: the rows whose keys have one tag.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
@@ -135,4 +137,13 @@ pub struct SentEffect {
 pub struct Erasure {
     /// The entity's tag.
     pub tag: String,
+}
+
+/// The services of which an entity has been erased.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Erasures {
+    /// The time since the latest erasure, by service.
+    pub age_ms: BTreeMap<String, u64>,
 }

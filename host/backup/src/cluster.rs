@@ -7,6 +7,7 @@ use vnode_api::backup::{
     Catalog, ChangesQuery, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest,
 };
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
+use vnode_api::entity::Erasures;
 
 /// Why a request to the cluster failed, after any retries.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
@@ -47,6 +48,11 @@ pub trait Cluster: Sync {
     }
     /// Downloads the component of a service.
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError>;
+    /// How long ago entities were erased.
+    #[doc(hidden)]
+    fn erasures(&self) -> Result<Erasures, ClusterError> {
+        Ok(Erasures::default())
+    }
     /// Reads an encoded [`Page`](crate::format::Page). Returns `None` if the scan must restart.
     fn read(
         &self,

@@ -11,7 +11,7 @@ use crate::error::random_id;
 use crate::format::{Additions, Manifest};
 use crate::hold::while_held;
 use crate::pace::Pacer;
-use crate::{Cluster, Error, Progress, Repository};
+use crate::{Cluster, Error, Progress, Repository, erasures};
 
 /// Options for taking a backup.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub fn create(
     let mut shortfalls = check(&catalog, options)?;
     let earlier = match repository.find(None) {
         Err(Error::Absent { .. } | Error::Damaged { .. }) => Vec::new(),
-        found => found?.services,
+        found => erasures::reusable(found?, &cluster.erasures()?, SystemTime::now()),
     };
     repository.begin(&id)?;
 

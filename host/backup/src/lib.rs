@@ -13,6 +13,7 @@ mod changes;
 mod cluster;
 mod copy;
 mod create;
+mod erasures;
 mod error;
 pub mod format;
 #[cfg(any(test, feature = "fuzz"))]

@@ -26,6 +26,7 @@
 mod backup;
 mod changes;
 pub mod cursor;
+mod erased_replies;
 mod error;
 mod expiry;
 mod gaps;

@@ -46,7 +46,7 @@ pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
 pub(crate) use self::hold::{is_hold, keeps_delivered, stage_hold};
 pub use self::inbox::{Receipt, Ticket};
-pub(crate) use self::inbox::{earlier_receipt, stage_receipt};
+pub(crate) use self::inbox::{earlier_receipt, is_receipt, stage_receipt};
 pub use self::index::Listing;
 pub(crate) use self::index::TaskQueues;
 pub use self::queues::Backlog;
@@ -159,7 +159,7 @@ pub(crate) fn is_task(row: RowKey<'_>) -> bool {
 /// deliver it).
 pub(crate) fn are_changed_by(batch: &Batch) -> bool {
     let mut rows = batch.changes().map(|change| change.row);
-    rows.any(|row| is_task(row) || inbox::is_receipt(row.key))
+    rows.any(|row| is_task(row) || is_receipt(row.key))
 }
 
 /// Whether the store has any task or private row.

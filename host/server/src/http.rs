@@ -210,6 +210,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
             session::log_in,
             session::log_out
         ))
+        .routes(routes!(backups::erasures::list_erasures))
         .routes(routes!(backups::backup_catalog))
         .routes(routes!(backups::backup_component))
         .routes(routes!(backups::read_rows))

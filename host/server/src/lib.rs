@@ -8,6 +8,7 @@ mod certificates;
 pub mod compat;
 pub mod coordinator;
 mod damage;
+mod erasures;
 pub mod health;
 pub mod http;
 pub mod metrics;

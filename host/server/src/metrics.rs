@@ -204,6 +204,7 @@ impl Collector for NodeCollector {
         cluster::encode(&self.coordinator, &mut encoder)?;
         vnodes::encode(&self.coordinator.runtime, &mut encoder)?;
         disk::encode(&self.engine, &mut encoder)?;
+        disk::encode_purge(&self.coordinator.runtime, &mut encoder)?;
         self.clients(&mut encoder)?;
         self.node(&mut encoder)
     }

@@ -43,6 +43,7 @@ mod rollout;
 mod run_args;
 mod safety;
 mod scrub;
+mod sdk_tables;
 mod secret;
 mod service_args;
 mod services;

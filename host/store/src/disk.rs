@@ -26,6 +26,7 @@ use super::flush::{Flush, Slots};
 use super::journal::Journal;
 use super::layers;
 use super::overlay::Overlay;
+use super::purge::Purges;
 use super::space::Space;
 use super::tables::{Io, Tables, Totals};
 use super::{
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub(super) catalog: Mutex<Catalog>,
     pub(super) slots: Mutex<Slots>,
     pub(super) flush: Flush,
+    pub(super) purges: Purges,
     pub(super) space: Space,
     /// The memory, in bytes, used by written rows that are not yet being flushed, summed over all
     /// partitions.

@@ -22,6 +22,7 @@ use super::flush::{self, Flush, Slots};
 use super::journal::Journal;
 use super::memory::MemoryStore;
 use super::overlay::Overlay;
+use super::purge::Purges;
 use super::recovery::Recovered;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
@@ -342,6 +343,15 @@ impl Engine {
         }
     }
 
+    /// Takes requests to remove deleted rows from the files; `None` without a disk.
+    #[doc(hidden)]
+    pub fn purges(&self) -> Option<&Purges> {
+        match &self.backend {
+            Backend::Disk(disk) => Some(&disk.shared.purges),
+            _ => None,
+        }
+    }
+
     /// The durations of the journal's syncs; `None` without a disk.
     pub fn sync_times(&self) -> Option<super::Histogram> {
         match &self.backend {
@@ -423,6 +433,7 @@ impl Disk {
                 catalog: Mutex::new(catalog),
                 slots: Mutex::new(slots),
                 flush: Flush::default(),
+                purges: Purges::open(path),
                 space: Space::new(path, &settings),
                 dirty: AtomicU64::new(dirty),
                 open: AtomicUsize::new(0),

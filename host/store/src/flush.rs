@@ -15,7 +15,7 @@ use super::catalog::PartitionKey;
 use super::disk::{Shared, Slot};
 use super::journal::patience;
 use super::reclaim::Reclaimer;
-use super::{StoreError, recovery};
+use super::{StoreError, purge, recovery};
 
 /// The delay before a failed flush is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -260,6 +260,9 @@ pub(super) fn merge(shared: &Shared) {
         shared.measure_space();
         shared.space.fit_reserve(shared.disk_bytes());
         let relief = reclaimer.relieve(shared);
+        if !matches!(merged, Ok(true)) {
+            purge::serve(shared);
+        }
         let idle = match merged {
             Ok(true) => Duration::ZERO,
             Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),

@@ -32,6 +32,7 @@ mod memory;
 mod misses;
 mod overlay;
 pub mod prefetch;
+mod purge;
 mod reclaim;
 mod recovery;
 mod reserve;
@@ -55,6 +56,8 @@ pub use error::StoreError;
 pub use histogram::Histogram;
 pub use misses::{Load, Misses};
 pub use prefetch::prefetch;
+#[doc(hidden)]
+pub use purge::Purges;
 #[cfg(any(test, feature = "fuzz"))]
 pub use recovery::fuzz;
 #[cfg(feature = "sim")]

@@ -71,7 +71,7 @@ pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
 }
 
 /// Whether erasing an entity deletes this row. A message or request that has just been added is
-/// still sent, and receipts stay so that no message is applied twice.
+/// still sent, and receipts stay, without their replies, so that no message is applied twice.
 pub fn is_erased(row: RowKey<'_>, object: &[u8]) -> bool {
     match task_in(row, object) {
         Some((id, task)) => id.kind == Kind::Timer || task.due_ms.is_none(),
@@ -103,6 +103,9 @@ pub(crate) fn serve(
     ) {
         // Stop the guest instance, because it may have cached rows that are about to change.
         runner.rest();
+    }
+    if let HistoryRequest::Erase(hash, _) = operation {
+        runner.service().forbid_undo(hash);
     }
     runner.try_state()?.roll_back();
     let (replica, at) = (runner.try_replica()?, (era, request.now_ms));

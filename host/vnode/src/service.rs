@@ -453,6 +453,14 @@ impl Service {
         Arc::clone(slot.insert(guard.unwrap_or_else(|| Arc::new(new()))))
     }
 
+    /// Keeps a rollback from restoring the rows of a strong service that have this hash.
+    pub(crate) fn forbid_undo(&self, hash: u64) {
+        let guard = self.guard.lock().clone();
+        if let Some(guard) = guard {
+            guard.undo().finalize(self.placement.atomic_group(hash));
+        }
+    }
+
     /// Drops the rollout guard, once the rollout cannot be rolled back any more.
     pub fn drop_guard(&self) {
         *self.guard.lock() = None;

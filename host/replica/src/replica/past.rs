@@ -6,6 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use vnode_ring::strong::Position;
+use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, Commit, Page, RowKey, Scan, StoreError};
 
 use super::Replica;
@@ -14,7 +15,7 @@ use crate::history::{
     Timeline, prune,
 };
 use crate::rows::RowStore;
-use crate::{ReplicaError, internal};
+use crate::{ReplicaError, erased_replies, internal};
 
 /// The number of rows that one commit of an erasure removes.
 const ERASED_ROWS_MAX: usize = 64 * 1024;
@@ -222,8 +223,9 @@ impl Replica {
         self.rows.update_internal(row, value, now_ms)
     }
 
-    /// Deletes rows of the entity with this hash that `is_erased` selects, and records only `call`.
-    /// Returns whether more may be left, and the id of that record if history is on.
+    /// Deletes rows of the entity with this hash that `is_erased` selects, erases its stored
+    /// replies, and records only `call`. Returns whether more may be left, and the id of that
+    /// record if history is on.
     pub fn erase(
         &mut self,
         (hash, call): (u64, Call),
@@ -236,17 +238,33 @@ impl Replica {
             max_bytes: usize::MAX,
         };
         self.roll_back();
-        let mut removals = Batch::new();
+        let (mut removals, mut replies) = (Batch::new(), Vec::new());
         let page = self.scan(&scan, &mut |row, object| {
             if is_erased(row, object) {
                 drop(removals.remove(row, internal::is_live(row.key, object)));
+            } else if let Some(value) = erased_replies::replacement(row.key, object) {
+                replies.push((row.key.to_vec(), value));
             }
-            match removals.len() < ERASED_ROWS_MAX {
+            match removals.len() + replies.len() < ERASED_ROWS_MAX {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         })?;
+        // A new version, so that a copy that catches up sees the difference. A memo expires by the
+        // log position in its dot, and a receipt by its time.
+        let Position { term, number } = self.log.next_position().ok_or(StoreError::Closed)?;
+        let dot = Dot {
+            actor: Actor(term),
+            seq: number,
+        };
+        let version = (dot, Hlc::next(Hlc::default(), call.now_ms));
         *self.rows.staged_mut() = removals;
+        for (key, value) in &replies {
+            let staged = self
+                .rows
+                .stage_internal(RowKey { hash, key }, version, value);
+            staged.inspect_err(|_| self.rows.roll_back())?;
+        }
         let era = self.history.timeline.era();
         if era == 0 {
             return self.append_unrecorded().map(|_| (page == Page::More, None));

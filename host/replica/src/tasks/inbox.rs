@@ -15,7 +15,7 @@ use crate::rows::RowStore;
 
 const KEY_PREFIX: &[u8] = b"\xffhost:seen:";
 
-pub(super) fn is_receipt(key: &[u8]) -> bool {
+pub(crate) fn is_receipt(key: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX)
 }
 

@@ -199,5 +199,10 @@ pub async fn erase(
     while let Some(next) = query {
         query = history.call(span, HistoryRequest::Scrub(next)).await?;
     }
+    // A history that was turned off may not have been deleted yet.
+    let mut has_more = runtime.view().map().retention(service.name()).is_some();
+    while has_more {
+        has_more = history.call(span, HistoryRequest::Sweep).await?;
+    }
     Ok(())
 }

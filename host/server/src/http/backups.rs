@@ -2,6 +2,7 @@
 //! destination.
 
 pub(super) mod changes;
+pub(super) mod erasures;
 pub(super) mod leases;
 pub(super) mod restore;
 pub(super) mod settings;

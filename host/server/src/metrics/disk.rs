@@ -4,9 +4,11 @@ use std::fmt;
 
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use vnode_runtime::Runtime;
 use vnode_store::Engine;
 
 use super::family::{gauge, histogram, int};
+use crate::erasures;
 
 pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     if let Some(times) = engine.sync_times() {
@@ -23,4 +25,18 @@ pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fm
         gauge(encoder, "disk_size_bytes", help, bytes(disk.f_blocks))?;
     }
     Ok(())
+}
+
+pub(super) fn encode_purge(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    if runtime.engine.purges().is_none() {
+        return Ok(());
+    }
+    let is_pending = erasures::pending(runtime, &runtime.view()).is_some();
+    let help = "1 while the store's files may hold data of an erased entity";
+    gauge(
+        encoder,
+        "storage_erasure_pending",
+        help,
+        i64::from(is_pending),
+    )
 }

@@ -17,7 +17,7 @@ use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, secrets, strong, 
 
 use super::Shared;
 use crate::health::{clocks, gossip};
-use crate::{access, observe, stats};
+use crate::{access, erasures, observe, stats};
 
 /// How long startup waits for the node's services to be added to the cluster map.
 const ADOPT_WITHIN: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ pub(super) async fn start_adoption(node: &Shared) {
     supervisor.spawn("service adoption", node.rollouts(), adopt::run);
 }
 
-/// Starts the monitoring tasks, which simulated nodes leave out. Needs a tokio runtime.
+/// Starts the tasks for monitoring and files, which simulated nodes leave out. Needs a tokio runtime.
 pub(super) fn start_monitoring(node: &Arc<Shared>) {
     let (config, supervisor) = (&node.config, &node.health().supervisor);
     let log = &node.runtime().observations.slow_log;
@@ -102,6 +102,7 @@ pub(super) fn start_monitoring(node: &Arc<Shared>) {
         node.runtime(),
         tasks::workflows::stranded::watch,
     );
+    supervisor.spawn("file purge", node.runtime(), erasures::purge_files);
     supervisor.spawn("access warnings", node, access::warn_of_exposure);
 }
 

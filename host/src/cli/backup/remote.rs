@@ -10,6 +10,7 @@ use vnode_api::backup::{
 };
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest, Switched};
 use vnode_api::effects::AllEffects;
+use vnode_api::entity::Erasures;
 use vnode_backup::{Cluster, ClusterError};
 
 use crate::cli::client::{Client, ClientError};
@@ -190,6 +191,14 @@ impl Cluster for Remote {
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError> {
         let path = route(service, "component");
         Ok(self.retry(|| self.client.download(&path, &(), None))?)
+    }
+
+    fn erasures(&self) -> Result<Erasures, ClusterError> {
+        match self.retry(|| self.client.fetch("/v1/backups/erasures")) {
+            // An older node records none.
+            Err(ClientError::Refused { status: 404, .. }) => Ok(Erasures::default()),
+            erasures => Ok(erasures?),
+        }
     }
 
     fn read(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use vnode_api::cluster::Cluster;
 use vnode_api::entity::{
     Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, Erasure,
     SentEffect,
@@ -14,6 +15,7 @@ use crate::cli::client::Client;
 use crate::cli::output::Session;
 use crate::cli::report::Exit;
 use crate::cli::rollout::long_timeout_client;
+use crate::cli::sdk_tables::{Header, lost_index_text};
 use crate::cli::service_args::name;
 use crate::cli::table::Table;
 
@@ -146,7 +148,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
             let shown = entity.read(&client, 0)?;
             let text = format!(
                 "{}\nnothing was changed; add --yes to delete these rows, timers, dead letters and \
-                 workflows, and the entity's history\nbackups keep their copies\n",
+                 workflows, and the entity's history\nearlier backups keep their copies\n",
                 entity_text(&shown)
             );
             session.print_either(&shown, &text)?;
@@ -155,7 +157,15 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
         Command::Erase { entity, yes: true } => {
             let tag = entity.tag.clone();
             let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
-            let text = format!("{} is erased, with its history\n", cell(&entity.tag));
+            let cluster: Cluster = client.fetch("/v1/cluster")?;
+            let files = match cluster.feature_level >= Some(4) {
+                true => "each node now removes it from its files; earlier backups still have it",
+                false => "it stays in the nodes' files; erase it again once all are upgraded",
+            };
+            let text = format!(
+                "{} is erased, with its history\n{files}\n",
+                cell(&entity.tag)
+            );
             session.print_either(&body, &text)?;
             Ok(Exit::Ok)
         }
@@ -253,7 +263,7 @@ fn restore_text(done: &EntityRestored) -> String {
         return format!("the entity's rows and timers are as they were at {to}\n");
     }
     let (changes, rows) = (count(done.changes, "change"), text::rows(&done.rows));
-    let effects = effects_text(&done.effects, done.effect_count);
+    let effects = effects_text(&done.effects, done.effect_count) + &lost_indexes_text(done);
     match done.restored {
         true => format!("restored to {to}, undoing {changes}:\n{rows}{effects}"),
         false => format!(
@@ -262,6 +272,13 @@ fn restore_text(done: &EntityRestored) -> String {
              signed in since then\n"
         ),
     }
+}
+
+fn lost_indexes_text(done: &EntityRestored) -> String {
+    let header = |value: &serde_json::Value| Header::parse(value.as_str()?.as_bytes());
+    let rows = done.rows.iter().filter(|one| text::is_index(&one.row));
+    let lost = rows.filter_map(|one| Some(header(&one.before)?.lost_indexes(&header(&one.after)?)));
+    lost.flatten().map(|name| lost_index_text(&name)).collect()
 }
 
 /// Lists the effects that no restore takes back.

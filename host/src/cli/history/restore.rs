@@ -27,6 +27,7 @@ use crate::cli::backup::remote::Remote;
 use crate::cli::output::{Session, warn};
 use crate::cli::progress::spin_while;
 use crate::cli::report::{Exit, Failure};
+use crate::cli::sdk_tables::{Header, lost_index_text};
 use crate::cli::service_args::name;
 
 /// The size of one request that loads rows.
@@ -66,6 +67,8 @@ struct Plan {
     erasures: usize,
     /// The timers and messages of sensitive commands, which become dead letters.
     withheld: usize,
+    /// The indexes of large tables that have been filled since then.
+    lost_indexes: BTreeSet<String>,
 }
 
 pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyhow::Result<Exit> {
@@ -195,6 +198,11 @@ impl Copy<'_> {
             }
             plan.erasures += usize::from(record.call.source == Source::Erase);
             for (row, change) in record.changes() {
+                let header =
+                    |object: &Option<Vec<u8>>| Some(Header::in_row(row.key, object.as_ref()?)?.0);
+                if let Some((after, before)) = header(&change.after).zip(header(&change.before)) {
+                    plan.lost_indexes.extend(after.lost_indexes(&before));
+                }
                 let task = |object: &Option<Vec<u8>>| task_in(row, object.as_ref()?);
                 match (task(&change.before), task(&change.after)) {
                     (Some((id, task)), _) if task.is_withheld() => withheld.insert(id),
@@ -362,7 +370,7 @@ fn plan_text(plan: &Plan) -> String {
         _ => format!("{what}: {number}\n"),
     };
     format!(
-        "{copy} gets the state of {service} at {to}, without its {} of {} since then\n{}{}{}",
+        "{copy} gets the state of {service} at {to}, without its {} of {} since then\n{}{}{}{}",
         count(plan.changes, "change"),
         match plan.entities {
             1 => "1 entity".into(),
@@ -377,5 +385,6 @@ fn plan_text(plan: &Plan) -> String {
             plan.withheld,
             "sensitive timers and messages, which become dead letters"
         ),
+        String::from_iter(plan.lost_indexes.iter().map(|name| lost_index_text(name))),
     )
 }

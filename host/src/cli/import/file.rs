@@ -1,6 +1,7 @@
 //! `host import FILE`: writes the rows of an export into a service. Both the CLI and the node
 //! validate the whole file first, so that an invalid line is found before anything is written.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::ops::ControlFlow;
@@ -19,6 +20,7 @@ use crate::cli::export;
 use crate::cli::output::Session;
 use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
+use crate::cli::sdk_tables;
 
 /// Maximum length of a line. The largest value fits within this limit, even if JSON escapes every
 /// byte.
@@ -64,6 +66,8 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     remote.while_importing(name, |lease| {
         if !args.replace {
             check_empty(&remote, target)?;
+        } else if counts.private > 0 {
+            check_tables(&remote, target, path)?;
         }
         write(session, (&remote, name, lease), path, &counts)
     })?;
@@ -206,6 +210,52 @@ fn check_empty(remote: &Remote, target: &CatalogEntry) -> anyhow::Result<()> {
         ),
         false => Ok(()),
     }
+}
+
+/// Refuses to overwrite a part of a table, which would leave its count and its indexes wrong.
+fn check_tables(remote: &Remote, target: &CatalogEntry, path: &Path) -> anyhow::Result<()> {
+    let (mut lines, mut tables, mut keys) = (Lines::open(path)?, BTreeSet::new(), BTreeSet::new());
+    let table_of = |tables: &BTreeSet<Vec<u8>>, key: &Vec<u8>| {
+        let table = tables.range::<Vec<u8>, _>(..key).next_back();
+        table.filter(|table| key.starts_with(table)).cloned()
+    };
+    // An export has the header of a table before its other rows.
+    while let Some(line) = lines.next()? {
+        let Line::Row(key, object) = line else {
+            continue;
+        };
+        if table_of(&tables, &key).is_some() {
+            keys.insert(key);
+        } else if let Some((_, table)) = sdk_tables::Header::in_row(&key, &object) {
+            tables.insert(table.to_vec());
+            keys.insert(key);
+        }
+    }
+    if tables.is_empty() {
+        return Ok(());
+    }
+    let mut mixed = None;
+    export::for_each_line(remote, target, |line| {
+        if let Ok(Line::Row(key, _)) = decode_line(line.as_bytes())
+            && !keys.contains(&key)
+        {
+            mixed = table_of(&tables, &key);
+        }
+        Ok(match mixed {
+            Some(_) => ControlFlow::Break(()),
+            None => ControlFlow::Continue(()),
+        })
+    })?;
+    let Some(table) = mixed else {
+        return Ok(());
+    };
+    let why = format!(
+        "{} has rows that the file lacks, so its count and indexes would be wrong",
+        sdk_tables::describe(&table)
+    );
+    let next = "nothing was imported; import into an empty service, or use `host entity restore` \
+                or `host entity erase` on that entity first";
+    Err(Failure::refused(why).next(next).into())
 }
 
 struct Lines<'a> {

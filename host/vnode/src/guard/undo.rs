@@ -148,7 +148,7 @@ impl UndoLog {
     }
 
     /// Marks every recorded write to the rows of `group` as irreversible.
-    fn finalize(&mut self, group: u64) {
+    pub(crate) fn finalize(&mut self, group: u64) {
         for key in self.restorable.remove(&group).unwrap_or_default() {
             self.keys.entry(key).and_modify(|undo| undo.is_final = true);
         }

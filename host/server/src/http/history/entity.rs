@@ -15,9 +15,11 @@ use vnode_api::entity::{
 };
 use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
+use vnode_cluster::FeatureLevel;
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
+use vnode_ring::map::extension::Extension::Erased;
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
@@ -31,6 +33,7 @@ use super::{cursor, failed, limit, parameters, rows};
 use crate::http::Node;
 use crate::http::access::Identity;
 use crate::http::body::JsonBody;
+use crate::http::changes::propose_problem;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
@@ -330,8 +333,8 @@ fn action(
 
 /// Erase an entity and its history
 ///
-/// This deletes its rows, timers, dead letters and finished workflows, and cannot be undone. The
-/// change feed reports only that the tag was erased.
+/// This deletes its rows, timers, dead letters, stored replies and finished workflows, and cannot
+/// be undone. The nodes then rewrite their files. The change feed reports only the tag.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/entity/erase",
@@ -369,7 +372,15 @@ pub(in crate::http) async fn erase_entity(
     }
     let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
     let erased = entity::erase(node.runtime(), &service, (hash, call)).await;
-    erased.map(|()| Json(request)).map_err(failed)
+    erased.map_err(failed)?;
+    if node.cluster.feature_level() >= FeatureLevel::V4 {
+        let event = Erased(service.name().into(), node.runtime().clock.now_ms());
+        node.cluster.propose(event.into()).await.map_err(|error| {
+            let hint = "the entity is deleted, but not from the files; repeat the request";
+            propose_problem(error).hint(hint)
+        })?;
+    }
+    Ok(Json(request))
 }
 
 async fn is_busy(node: &Shared, service: &Service, hash: u64) -> Result<bool, Problem> {

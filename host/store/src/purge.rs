@@ -1,0 +1,116 @@
+//! Removes every trace of deleted and replaced rows from the files, on request.
+//!
+//! A *purge* flushes, which deletes the journal's segments, and then compacts all tables. Nothing
+//! less drops the tombstones, whose keys can be personal data too. The caller numbers its requests,
+//! and a file has the number of the last one that was served.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::disk::Shared;
+use super::sealed;
+
+const FILE: &str = "purged";
+/// The pause after a purge, as a multiple of its duration. Requests that arrive meanwhile share the
+/// next one.
+const PAUSE_FACTOR: u32 = 9;
+/// A purge that has taken less than this is followed by no pause.
+const BRIEF: Duration = Duration::from_secs(1);
+
+/// The requests for purges, which the merge thread serves.
+#[derive(Debug)]
+pub struct Purges(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    requested: Option<u64>,
+    served: Option<u64>,
+    not_before: Instant,
+    obstacle: Option<String>,
+}
+
+impl Purges {
+    /// Without a readable file, the next request is served again.
+    pub(super) fn open(directory: &Path) -> Purges {
+        let text = sealed::read(&directory.join(FILE)).ok().flatten();
+        Purges(Mutex::new(State {
+            requested: None,
+            served: text.and_then(|text| text.trim().parse().ok()),
+            not_before: Instant::now(),
+            obstacle: None,
+        }))
+    }
+
+    /// Asks for a purge of all that has been deleted so far, unless this request has been served.
+    /// A restart forgets a request that has not.
+    pub fn request(&self, number: u64) {
+        self.0.lock().requested = Some(number);
+    }
+
+    /// The number of the last request that was served.
+    pub fn served(&self) -> Option<u64> {
+        self.0.lock().served
+    }
+
+    /// Why the last attempt has failed, if it has.
+    pub fn obstacle(&self) -> Option<String> {
+        self.0.lock().obstacle.clone()
+    }
+
+    fn due(&self) -> Option<u64> {
+        let state = self.0.lock();
+        let is_due = state.requested != state.served && state.not_before <= Instant::now();
+        state.requested.filter(|_| is_due)
+    }
+}
+
+/// Purges the files if that is due. Only the merge thread may call this.
+pub(super) fn serve(shared: &Shared) {
+    let Some(number) = shared.purges.due() else {
+        return;
+    };
+    let start = Instant::now();
+    let purged = purge(shared, number);
+    let (mut state, took) = (shared.purges.0.lock(), start.elapsed());
+    if took >= BRIEF {
+        state.not_before = Instant::now() + took * PAUSE_FACTOR;
+    }
+    state.obstacle = purged.err();
+    if state.obstacle.is_none() {
+        state.served = Some(number);
+        tracing::info!(?took, "the store's files no longer hold erased data");
+    }
+}
+
+fn purge(shared: &Shared, number: u64) -> Result<(), String> {
+    // A flush that follows a failed one takes no new rows, and a full disk skips it.
+    check_ready(shared)?;
+    shared.flush.run_once();
+    check_ready(shared)?;
+    let compacted = shared.space.lend(|| shared.tables.compact_fully());
+    compacted.map_err(|error| error.to_string())?;
+    // A compaction that is cancelled reports no error.
+    if shared.closing.load(Ordering::Relaxed) {
+        return Err("the store is closing".into());
+    }
+    let recorded = sealed::write(&shared.path.join(FILE), &format!("{number}\n"));
+    recorded.map_err(|error| error.to_string())
+}
+
+fn check_ready(shared: &Shared) -> Result<(), String> {
+    let bytes = shared.tables.disk_bytes() + shared.dirty.load(Ordering::Relaxed);
+    let (needed, spare) = (bytes + bytes / 4, shared.space.spare());
+    if shared.space.is_full() || spare < needed {
+        return Err(format!(
+            "rewriting the tables needs {needed} bytes of disk space, and {spare} are spare"
+        ));
+    }
+    // The flush would wait for this thread.
+    if shared.tables.is_behind() {
+        return Err("compaction has fallen behind".into());
+    }
+    shared.flush.failure().map_or(Ok(()), Err)
+}

@@ -1,0 +1,139 @@
+//! What erasing an entity leaves in files, backups, stored replies and watches.
+
+use std::path::Path;
+
+use serde_json::json;
+use tests::site::Site;
+use tests::socket::Socket;
+use tests::{Node, arg, eventually};
+
+use super::{json_of, moment};
+use crate::strong::{SMALL, in_memory, retry};
+use crate::web::{cluster_of, host};
+
+// No four letters occur twice, so the compression of tables leaves them as they are.
+const ERASED: &str = "Zq7xKw2vRj9pLm4t";
+const KEPT: &str = "Bn5cYh8dGs3fUe6a";
+
+/// Whether a file below a folder has the middle of a text. Files may vanish meanwhile.
+fn holds(path: &Path, text: &str) -> bool {
+    let middle = &text.as_bytes()[3..13];
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| holds(&entry.path(), text)),
+        Err(_) => std::fs::read(path)
+            .is_ok_and(|bytes| bytes.windows(middle.len()).any(|part| part == middle)),
+    }
+}
+
+fn await_purged(node: &Node) {
+    eventually("the files to lose only the erased text", || {
+        let is_done = node.metric("vnode_storage_erasure_pending") == Some(0.0);
+        (is_done && !holds(&node.data, ERASED) && holds(&node.data, KEPT)).then_some(())
+    });
+}
+
+#[test]
+fn erased_rows_and_index_keys_leave_the_files_even_of_a_node_that_was_down() {
+    let mut cluster = cluster_of(3, "parity-rust", SMALL);
+    host(cluster.node(1), "service set parity --history 1h");
+    for (shelf, title) in [("ann", ERASED), ("bob", KEPT)] {
+        let book = json!({"isbn": 1, "title": title, "author": "a", "year": 1});
+        let add = format!("VNODE.WITH ID {shelf} -- ADD_BOOK shelf:{shelf} {book}");
+        assert_eq!(retry(cluster.node(1), &add).int(), 1);
+    }
+    assert!(cluster.nodes().all(|node| holds(&node.data, ERASED)));
+    cluster.kill(3);
+    eventually("the erasure", || {
+        let (status, _) = cluster
+            .node(1)
+            .post("/v1/services/parity/entity/erase", r#"{"tag":"shelf:ann"}"#);
+        (status == 200).then_some(())
+    });
+    cluster.alive().for_each(await_purged);
+    cluster.restart(3);
+    await_purged(cluster.node(3));
+}
+
+#[test]
+fn a_later_backup_shares_no_chunk_with_the_erased_rows_and_no_retry_runs_again() {
+    let cluster = cluster_of(1, "wallet", &in_memory());
+    let (node, folder) = (cluster.node(1), cluster.folder().join("backups"));
+    let deposit = |nth| retry(node, &format!("VNODE.WITH ID t{nth} -- DEPOSIT w{nth} 5"));
+    let chunks = || {
+        let backup = json_of(node, &format!("backup create {}", arg(&folder)));
+        let file = format!("backups/{}.manifest", backup["id"].as_str().unwrap());
+        let text = std::fs::read_to_string(folder.join(file)).unwrap();
+        let mut parts = serde_json::Deserializer::from_str(text.split_once('\n').unwrap().1)
+            .into_iter::<serde_json::Value>();
+        let manifest = parts
+            .find_map(|part| part.unwrap()["services"].as_array().cloned())
+            .unwrap();
+        let wallet = manifest
+            .iter()
+            .find(|one| one["definition"]["name"] == "wallet")
+            .unwrap();
+        wallet["segments"][0].as_array().unwrap().clone()
+    };
+    assert!((0..50).all(|nth| deposit(nth).int() == 5));
+    let before = chunks();
+    deposit(50);
+    assert!(chunks().contains(&before[0]));
+    host(node, "entity erase wallet w7 --yes");
+    assert!(!chunks().contains(&before[0]));
+
+    assert!(deposit(7).is_error("ERASED"));
+    assert_eq!(deposit(8).int(), 5);
+    assert_eq!(
+        ["w7", "w8"].map(|one| super::balance(node, "wallet", one)),
+        [0, 5]
+    );
+}
+
+#[test]
+fn watches_follow_a_restore_an_erasure_and_an_import_and_stored_replies_outlive_a_restore() {
+    let cluster = cluster_of(1, "parity-rust", &in_memory());
+    let (node, file) = (cluster.node(1), cluster.folder().join("export"));
+    host(node, "service set parity --history 1h");
+    retry(node, "ADJUST stock:tea 1");
+    let before = moment(node, "parity stock:tea");
+    let add = || retry(node, "VNODE.WITH ID t -- ADJUST stock:tea 1").int();
+    assert_eq!(add(), 2);
+    std::fs::write(&file, node.cli(&["export", "parity"]).stdout).unwrap();
+    let mut socket = Socket::open(&Site::of(node));
+    assert_eq!(
+        socket.watch(1, "parity/STOCKS", &json!([["tea"]]))["value"],
+        json!([2])
+    );
+
+    host(
+        node,
+        &format!("entity restore parity stock:tea --to {before} --yes"),
+    );
+    socket.await_value(&json!([1]));
+    assert_eq!((add(), retry(node, "ADJUST stock:tea 0").int()), (2, 1));
+    host(node, "entity erase parity stock:tea --yes");
+    socket.await_value(&json!([0]));
+    host(node, &format!("import {}", arg(&file)));
+    socket.await_value(&json!([2]));
+    host(node, "service remove parity");
+    assert_eq!(socket.receive()["end"], true);
+}
+
+#[test]
+fn an_erasure_takes_timers_and_finished_workflows_and_waits_for_running_ones() {
+    let cluster = cluster_of(1, "parity-rust", &in_memory());
+    let node = cluster.node(1);
+    retry(node, "FRAGILE f");
+    node.refuses(
+        &["entity", "erase", "parity", "f", "--yes"],
+        &["running workflow"],
+    );
+    retry(node, "WORKFLOW.SIGNAL f go on");
+    let counts = || {
+        let entity = json_of(node, "entity show parity f");
+        ["tasks", "workflows"].map(|kind| entity[kind].as_array().unwrap().len())
+    };
+    assert_eq!(counts(), [1, 1]);
+    host(node, "entity erase parity f --yes");
+    assert_eq!(counts(), [0, 0]);
+}
