@@ -229,7 +229,12 @@ impl Executor {
             // next request to that follower, which can then include the vnodes' new writes.
             self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
-            if dispatcher.is_pass_done() || self.runner.is_out_of_time(now) {
+            if dispatcher.is_pass_done() {
+                break;
+            }
+            if self.runner.is_out_of_time(now) {
+                // Release the replies that have become durable before more slow commands run.
+                self.runner.apply_answers(dispatcher);
                 break;
             }
         }

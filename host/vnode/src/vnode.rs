@@ -193,6 +193,13 @@ impl Vnode {
         self.trial.end_shadow();
     }
 
+    /// When the vnode turned to the commands of its last guest call or commit.
+    #[doc(hidden)]
+    #[inline]
+    pub fn step_begun(&self) -> Instant {
+        self.runner.begun()
+    }
+
     /// Charges the time since `timer` started to the service's CPU quota.
     #[doc(hidden)]
     pub fn charge(&mut self, timer: CpuTimer) {

@@ -38,6 +38,8 @@ const MEMBERS_MAX: usize = 16;
 /// the executor moves on to the next vnode.
 const TURN_COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
+/// A vnode whose first guest call took this long runs nothing more in the same turn.
+const SLOW_STEP: Duration = Duration::from_millis(2);
 /// Once a running vnode has produced this many bytes of replies, they are sent without waiting for
 /// its remaining commands.
 const TURN_BYTES_MAX: usize = 64 * 1024;
@@ -240,6 +242,9 @@ impl Runner {
             return;
         }
         let begun = Instant::now();
+        if begun > member.vnode.step_begun() + SLOW_STEP {
+            return;
+        }
         let mut later = member
             .mailbox
             .split_off(member.mailbox.len().min(TURN_COMMANDS_MAX));

@@ -17,6 +17,8 @@ pub(super) struct Backlog {
     queues: BTreeMap<u64, Requests>,
     /// The hashes of the queues, in the order in which they are served next.
     rotation: VecDeque<u64>,
+    /// The hash of the tag that was served last.
+    served: Option<u64>,
     len: usize,
 }
 
@@ -27,6 +29,11 @@ impl Backlog {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// The number of tags that have queued commands.
+    pub(super) fn tags(&self) -> usize {
+        self.queues.len()
     }
 
     /// The number of queued commands for the tag with this hash.
@@ -41,16 +48,25 @@ impl Backlog {
     pub(super) fn push(&mut self, command: Box<Request>) {
         let queue = self.queues.entry(command.hash).or_default();
         if queue.is_empty() {
+            // A tag that arrives goes before the one that has just had its turn.
+            let served = self.rotation.pop_back_if(|last| Some(*last) == self.served);
             self.rotation.push_back(command.hash);
+            self.rotation.extend(served);
         }
         queue.push_back(command);
         self.len += 1;
     }
 
-    /// Queues a command that is older than the queued commands of its tag.
+    /// Queues a command that is older than the queued commands of its tag. The tag is served next,
+    /// since the command has already waited for a turn.
     pub(super) fn push_front(&mut self, command: Box<Request>) {
         let queue = self.queues.entry(command.hash).or_default();
-        if queue.is_empty() {
+        if self.rotation.front() != Some(&command.hash) {
+            if !queue.is_empty()
+                && let Some(at) = self.rotation.iter().rposition(|one| *one == command.hash)
+            {
+                self.rotation.remove(at);
+            }
             self.rotation.push_front(command.hash);
         }
         queue.push_front(command);
@@ -75,6 +91,7 @@ impl Backlog {
                 false => self.rotation.push_back(hash),
             }
             if command.is_some() {
+                self.served = Some(hash);
                 return command;
             }
         }

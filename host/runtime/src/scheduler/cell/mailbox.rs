@@ -110,17 +110,21 @@ impl Mailbox {
     /// Appends requests to a mailbox that has more than one turn of work.
     ///
     /// A full mailbox refuses the heaviest tags first. It has a reserve beyond `max`, and a tag may
-    /// use that only while it has fewer commands queued than the reserve has places left. Requests
-    /// of the strong replication protocol are always kept, since that protocol has its own limit.
+    /// use that while it has fewer commands queued than the reserve has places left. The commands
+    /// that a turn gives back can fill those places, so a tag is also sure of an equal share of the
+    /// reserve. Requests of the strong replication protocol are always kept, since that protocol has
+    /// its own limit.
     fn append_each(&mut self, requests: &mut Requests, max: usize, has_tags: bool) -> Requests {
-        let (mut refused, max_with_reserve) = (Requests::new(), max.saturating_add(max / 8));
+        let (mut refused, reserve) = (Requests::new(), max / 8);
         for request in requests.drain(..) {
             let is_queued_by_tag = has_tags && request.work.is_named();
             let queued = || match is_queued_by_tag {
                 true => self.backlog.len_of(request.hash),
                 false => self.requests.len(),
             };
-            let fits = self.len() < max || self.len() + queued() < max_with_reserve;
+            let fits = self.len() < max
+                || self.len() - max + queued() < reserve
+                || is_queued_by_tag && queued() < reserve / (self.backlog.tags() + 1);
             if !fits && !request.work.is_protocol() {
                 refused.push_back(request);
             } else if is_queued_by_tag {
@@ -220,8 +224,17 @@ impl Mailbox {
         if !late.is_empty() {
             self.checked = 0;
         }
-        let ready = self.requests.iter().filter(|one| one.work.is_named());
-        let room = (self.quantum.get() + self.cold).saturating_sub(ready.count());
+        let mut ready = self
+            .requests
+            .iter()
+            .filter(|one| one.work.is_named())
+            .count();
+        if self.cold == 0 && ready > 2 * self.quantum.get() {
+            // A burst of slow commands must not hold up the tags that have arrived since.
+            self.spill();
+            ready = 0;
+        }
+        let room = (self.quantum.get() + self.cold).saturating_sub(ready);
         let next = std::iter::from_fn(|| self.backlog.pop(now, late));
         self.requests.extend(next.take(room));
     }

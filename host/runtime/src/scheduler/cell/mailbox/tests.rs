@@ -34,7 +34,14 @@ fn turn(mailbox: &mut Mailbox, count: usize) -> Requests {
 
 #[test]
 fn a_flood_for_one_tag_delays_another_tag_by_at_most_three_turns() {
-    for (per_turn, flood) in [(1, 200), (1, 5000), (5, 200), (5, 5000), (128, 5000)] {
+    for (per_turn, flood) in [
+        (1, 30),
+        (1, 200),
+        (1, 5000),
+        (5, 200),
+        (5, 5000),
+        (128, 5000),
+    ] {
         let mut mailbox = Mailbox::default();
         mailbox.append(&mut commands(HOT, 0..flood), 10_000, true);
         for light in 100..110 {
@@ -73,8 +80,52 @@ fn a_full_mailbox_refuses_heavy_tags_and_admits_light_ones() {
         for light in 200..2000 {
             mailbox.append(&mut commands(light, 0..1), 1000, true);
         }
-        assert_eq!(mailbox.len(), 1125);
+        assert!((1125..=1250).contains(&mailbox.len()));
     }
+}
+
+#[test]
+fn a_light_tag_is_admitted_after_a_turn_has_given_a_flood_back_to_a_full_mailbox() {
+    let mut mailbox = Mailbox::default();
+    for round in 0..200 {
+        mailbox.append(&mut commands(HOT, 0..500), 64, true);
+        mailbox.begin_turn(true, Instant::now(), &mut Requests::new());
+        let mut taken = mailbox.take_turn();
+        assert!(
+            !mailbox
+                .append(&mut commands(HOT, 0..500), 64, true)
+                .is_empty()
+        );
+        mailbox.requeue(&mut taken.split_off(taken.len().min(round % 5)));
+        assert!(mailbox.append(&mut commands(1, 0..2), 64, true).is_empty());
+        assert!(mailbox.len() <= 3 * 64);
+        mailbox.take_if(|one| one.hash == 1);
+    }
+}
+
+#[test]
+fn a_tag_that_arrives_waits_for_at_most_one_slow_command_of_a_flood() {
+    for earlier_turns in 2..8 {
+        let mut mailbox = Mailbox::default();
+        mailbox.append(&mut commands(HOT, 0..200), 10_000, true);
+        (0..earlier_turns).for_each(|_| drop(turn(&mut mailbox, 1)));
+        mailbox.append(&mut commands(1, 0..1), 10_000, true);
+        assert!((0..2).any(|_| turn(&mut mailbox, 1)[0].hash == 1));
+    }
+}
+
+#[test]
+fn flooded_tags_get_equal_shares_of_turns_of_any_length() {
+    let (mut mailbox, mut counts) = (Mailbox::default(), BTreeMap::<u64, usize>::new());
+    for hash in 0..3 {
+        mailbox.append(&mut commands(hash, 0..1000), 10_000, true);
+    }
+    for length in [1, 2, 4, 8, 1, 1].repeat(50) {
+        for one in turn(&mut mailbox, length) {
+            *counts.entry(one.hash).or_default() += 1;
+        }
+    }
+    assert!((1..3).all(|hash| counts[&hash].abs_diff(counts[&0]) <= 1));
 }
 
 #[test]
@@ -105,7 +156,7 @@ fn commands_that_have_timed_out_leave_at_once_and_none_of_them_runs() {
     let mut late = Requests::new();
     mailbox.begin_turn(true, Instant::now() + 2 * TIMEOUT, &mut late);
     assert_eq!(late.len(), 750);
-    assert!(mailbox.take_turn().iter().map(|one| one.id).eq([1000, 0]));
+    assert!(mailbox.take_turn().iter().map(|one| one.id).eq([0, 1000]));
 }
 
 #[test]
