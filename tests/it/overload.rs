@@ -2,6 +2,7 @@
 
 mod mix;
 mod quotas;
+mod sources;
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -21,7 +21,7 @@ use self::past::History;
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
-use crate::tasks::Publication;
+use crate::tasks::{Chain, Publication};
 use crate::{
     KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, StorageGate, Update, internal,
 };
@@ -39,6 +39,8 @@ pub struct Replica {
     published: Vec<Publication>,
     /// The span of the running command, if it is traced.
     trace: Option<EncodedContext>,
+    /// The chain of the task whose command is running.
+    chain: Option<Chain>,
 }
 
 impl Replica {
@@ -57,6 +59,7 @@ impl Replica {
             range_counters: None,
             published: Vec::new(),
             trace: None,
+            chain: None,
         })
     }
 

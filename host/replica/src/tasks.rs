@@ -8,6 +8,7 @@
 //!   dispatcher.
 //! - `inbox` lets a receiver detect duplicate messages, and `cleanup` removes its old receipts.
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
+//! - `chain` follows tasks that cause each other.
 //! - `named` has the HTTP requests that can be cancelled.
 //! - `hold` holds messages back during a backup.
 //! - `sensitive` keeps arguments out of the history.
@@ -15,6 +16,7 @@
 mod agenda;
 mod cause;
 mod census;
+mod chain;
 mod cleanup;
 #[cfg(test)]
 mod golden;
@@ -41,6 +43,7 @@ pub use self::agenda::{Agenda, NodeState, Schedule};
 pub use self::cause::Cause;
 use self::cause::Descendants;
 pub use self::census::{Call, Census};
+pub use self::chain::{Chain, Chains};
 pub use self::cleanup::{CleanupStep, Outboxes, Record, Records};
 pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
@@ -249,7 +252,7 @@ impl<'a> TaskWriter<'a> {
     pub(crate) fn stage_caused(
         &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
-        (mut cause, trace): (Option<Cause>, Option<EncodedContext>),
+        (mut cause, trace, chain): (Option<Cause>, Option<EncodedContext>, Option<Chain>),
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
@@ -293,8 +296,11 @@ impl<'a> TaskWriter<'a> {
                     (id, Some(action), identity)
                 }
             };
-            if action.is_some() {
+            if let Some(action) = action {
                 self.check_quota(id)?;
+                if let Some(chain) = chain.and_then(|chain| chain.followed_by(action, now_ms)) {
+                    self.agenda.chains.insert(id, chain);
+                }
             }
             let task = action.map(|action| self.new_task(action.clone(), now_ms));
             // A timer fires much later, and does not continue the trace.

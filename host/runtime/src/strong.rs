@@ -5,6 +5,7 @@
 //! - `primaries` finds the primaries and followers in a view.
 //! - `leaderless` holds the commands whose range has no reachable primary.
 //! - `followers` carries a primary's messages to its followers, and their answers.
+//! - `laggards` finds the followers that are slow.
 //! - `confirmation` is the message in which a node confirms the reads of many ranges.
 //! - `fullness` chooses the primaries while stores are full.
 //! - [`health`] summarizes the state of the ranges for operators.
@@ -14,6 +15,7 @@ pub mod control;
 pub(crate) mod followers;
 mod fullness;
 pub mod health;
+pub(crate) mod laggards;
 pub(crate) mod leaderless;
 pub(crate) mod primaries;
 

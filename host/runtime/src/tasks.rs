@@ -8,6 +8,7 @@
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
 //! - `clearance` holds a request back while its secret or its permission is missing.
+//! - `trouble` reports the tasks that keep failing or renewing themselves.
 //! - `workflows` reads and controls workflows for an operator.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
@@ -26,6 +27,7 @@ mod node_state;
 mod rights;
 mod slots;
 mod step;
+mod trouble;
 #[doc(hidden)]
 pub mod workflows;
 
@@ -271,6 +273,7 @@ async fn request_tasks(
         Taken {
             stored,
             identity,
+            chain: None,
             trace: trace.flatten().map(TraceContext::from_bytes),
             at_ms,
         }

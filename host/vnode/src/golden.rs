@@ -174,9 +174,9 @@ fn strong_replication_messages_match_golden_bytes() {
 fn encoded_task_origins_and_ids_match_golden_bytes() {
     use std::iter::empty;
 
-    use vnode_replica::tasks::{Cause, Kind, TaskId, TaskVersion, Ticket};
+    use vnode_replica::tasks::{Cause, Chain, Kind, TaskId, TaskVersion, Ticket};
 
-    use crate::origin::Origin;
+    use crate::origin::{Origin, chained};
     use crate::tasks::{IDENTITIES, identified_listing_of};
 
     let (vectors, identity) = (Vectors::load("tasks.txt"), 0x0102_0304_0506_0708);
@@ -189,6 +189,8 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
     };
     let task = Origin::Task(TaskVersion { id, digest: 14 });
     vectors.assert_bytes("origin-task", task.words(empty()).get(0));
+    let in_chain = chained(task.words(empty()), Some(Chain::new(9)));
+    vectors.assert_bytes("origin-chained", in_chain.get(0));
     let ticket = Ticket {
         stream: 1,
         seq: 2,

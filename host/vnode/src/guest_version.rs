@@ -1,13 +1,14 @@
 //! One version of a service's guest on this node: its commands, their quorums and their counters.
 //! Commands are indexed by the service's command numbers.
 //!
-//! A [`GuestVersion`] is immutable, except for the counters and the record of which commands need
-//! the typed interface. An upgrade or a change of settings replaces it with a new one.
+//! A [`GuestVersion`] is immutable, except for the counters and the records of which commands fail
+//! or need the typed interface. An upgrade or a change of settings replaces it with a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_config::Replication;
 use vnode_protocol::app::Policy;
 use vnode_protocol::descriptor::server::Syntax;
@@ -17,7 +18,9 @@ use vnode_wasm::{Guest, workflow};
 
 use crate::procedure_pool::ProcedurePool;
 use crate::request::Consistency;
+use crate::runaways::Runaways;
 use crate::stats::CommandStats;
+use crate::streaks::Streaks;
 
 /// A version of a guest.
 pub struct GuestVersion {
@@ -26,6 +29,11 @@ pub struct GuestVersion {
     /// The instances that run its procedures.
     #[doc(hidden)]
     pub procedures: ProcedurePool,
+    /// Limits the commands and procedures that keep timing out.
+    #[doc(hidden)]
+    pub runaways: Runaways,
+    /// The traps and timeouts of each command and procedure, by number.
+    failures: Streaks<u16>,
     version: Arc<str>,
     digest: Arc<str>,
     /// The commands, indexed by command number. An entry is `None` if only other guest versions
@@ -91,10 +99,26 @@ impl GuestVersion {
             digest: guest.digest().into(),
             guest,
             procedures: ProcedurePool::new(executors),
+            runaways: Runaways::default(),
+            failures: Streaks::default(),
             commands,
             counters,
             shared_memory_bytes: AtomicUsize::new(0),
         }
+    }
+
+    /// Records that a command or procedure has trapped or exceeded a limit.
+    #[doc(hidden)]
+    pub fn note_failure(&self, number: u16) {
+        let name = self.command(number).map_or("", |spec| &spec.name);
+        let budget = self.guest.limits().command_budget;
+        self.failures.note((number, name), Instant::now(), budget);
+    }
+
+    /// The name of a command or procedure that keeps failing in that way.
+    #[doc(hidden)]
+    pub fn failing_command(&self) -> Option<String> {
+        self.failures.worst(Instant::now())
     }
 
     /// Returns a copy of this version that uses other settings and shares the same counters.
@@ -124,6 +148,8 @@ impl GuestVersion {
             // the address of its digest.
             digest: guest.digest().into(),
             procedures: ProcedurePool::new(self.counters.stats.len() - 1),
+            runaways: Runaways::default(),
+            failures: Streaks::default(),
             counters: Arc::clone(&self.counters),
             shared_memory_bytes: AtomicUsize::new(0),
             guest,

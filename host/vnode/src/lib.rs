@@ -8,7 +8,7 @@
 //! 2. `admission` decides how the command runs, and `vnode` dispatches it.
 //! 3. `batch` runs many commands in one guest [`call`]. `turn` runs many typed commands in one
 //!    commit. `typed` runs a single command: a [`transaction`], or a command with an [`origin`] or
-//!    an idempotency token.
+//!    an idempotency token. `contained` limits the commands that keep timing out.
 //! 4. `commit` counts the commands of a commit, and `replication` holds their replies.
 //!
 //! The [`Vnode`] owns these parts:
@@ -38,6 +38,7 @@ pub mod cold;
 mod commit;
 pub mod comparison;
 mod compat;
+mod contained;
 mod dry_run;
 pub mod failure;
 mod figures;
@@ -66,6 +67,8 @@ pub mod replica;
 mod replication;
 pub mod request;
 mod rows;
+#[doc(hidden)]
+pub mod runaways;
 mod runner;
 pub mod seeds;
 mod serial;
@@ -75,6 +78,8 @@ mod shared_instances;
 pub mod spans;
 mod stats;
 mod stored_reply;
+#[doc(hidden)]
+pub mod streaks;
 pub mod strong;
 pub mod tag;
 pub mod tasks;

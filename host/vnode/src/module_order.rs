@@ -11,10 +11,10 @@ use self::checker::{backward_imports, imports, rank, sources};
 /// modules listed before it.
 const ORDER: &str = "
     args trace spans stats failure request seeds order op caller tag strong replica origin
-    procedure_pool guest_version figures guard comparison service procedure
+    runaways streaks procedure_pool guest_version figures guard comparison service procedure
     dry_run runner transaction tasks backup history stored_reply
     rows serial cold job outcome replay touched shared_instances frames trial replication commit
-    typed turn batch admission vnode call compat golden";
+    typed contained turn batch admission vnode call compat golden";
 
 #[test]
 fn modules_import_only_from_modules_listed_earlier_in_the_dependency_order() {

@@ -94,6 +94,8 @@ pub(crate) struct GuestRunner {
     resting: bool,
     /// The vnode refuses commands until it is assigned another guest version.
     withheld: bool,
+    /// Whether a [runaway](crate::runaways) was refused since this was last asked.
+    has_met_runaway: bool,
     traps: u64,
     restarts: u64,
     overruns: u64,
@@ -125,6 +127,7 @@ impl GuestRunner {
             used: true,
             resting: true,
             withheld: false,
+            has_met_runaway: false,
             traps: 0,
             restarts: 0,
             overruns: 0,
@@ -354,6 +357,14 @@ impl GuestRunner {
             "guest failed; restarting its instance"
         );
         self.stop();
+    }
+
+    pub(crate) fn note_runaway(&mut self) {
+        self.has_met_runaway = true;
+    }
+
+    pub(crate) fn take_runaway(&mut self) -> bool {
+        std::mem::take(&mut self.has_met_runaway)
     }
 
     /// Counts a guest failure in the metrics, and logs it for `host logs`.

@@ -39,6 +39,7 @@ use crate::guest_version::{Counters, GuestVersion, consistency};
 use crate::request::Consistency;
 use crate::spans::Tracer;
 pub use crate::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
+use crate::streaks::Streaks;
 use crate::strong::coordination::Coordination;
 
 /// A service that this node serves. Shared by all its vnodes.
@@ -69,6 +70,9 @@ pub struct Service {
     pub agenda: Arc<Agenda>,
     /// Counts the outcomes of the tasks that this node has dispatched.
     pub tasks: TaskCounters,
+    /// The failures of those tasks, by the hash of their tag and their queue.
+    #[doc(hidden)]
+    pub failing_tasks: Streaks<(u64, u64)>,
     /// The state that a strong service shares with the task that controls strong replication.
     pub coordination: Coordination,
     /// The guest's recent log lines and traps on this node.
@@ -190,6 +194,7 @@ impl Service {
             key_events: Arc::default(),
             agenda: Arc::default(),
             tasks: TaskCounters::default(),
+            failing_tasks: Streaks::default(),
             coordination: Coordination::default(),
             log: Arc::default(),
             guest_stats: GuestStats::default(),

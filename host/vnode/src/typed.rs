@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_protocol::trace_context::TraceContext;
+use vnode_replica::tasks::Chain;
 use vnode_store::{Commit, StoreError};
 use vnode_wasm::app::watch_identity;
 use vnode_wasm::{CommandRef, CoveragePage, Done, Refusal, TypedCommand};
@@ -33,6 +34,9 @@ pub(crate) enum Retry {
 /// A command's reply and commit.
 type Reply = Result<(Vec<u8>, Option<Commit>), Failure>;
 
+/// The result of [`invoke`].
+pub(crate) type Invoked = Result<(Reply, Option<Ended>), Retry>;
+
 /// Runs a command or transaction and commits its writes, unless it has already run. In that case,
 /// returns the reply stored for its idempotency token, or its task's receipt. The second value is
 /// the outcome to count in the metrics; `None` for a reply stored for a token.
@@ -41,7 +45,7 @@ pub(crate) fn invoke(
     request: &Request,
     invocation: Invocation<'_>,
     budget: Duration,
-) -> Result<(Reply, Option<Ended>), Retry> {
+) -> Invoked {
     let memo = StoredReply::of(runner, request);
     if let Some(first) = serial::recall(runner, memo.as_ref()).transpose() {
         return Ok((first.map(|reply| (reply, None)), None));
@@ -49,8 +53,13 @@ pub(crate) fn invoke(
     let trigger = invocation.origin.and_then(|origin| origin.decode());
     let version = Arc::clone(runner.version());
     let args: Args<'_> = request.words.args().collect();
-    let is_timed = trigger.is_some_and(Trigger::is_of_task) && runner.service().timeline.era() != 0;
+    let is_of_task = trigger.is_some_and(Trigger::is_of_task);
+    let is_timed = is_of_task && runner.service().timeline.era() != 0;
     set_trace(runner, request, true);
+    if is_of_task && let Some(replica) = runner.replica() {
+        let chain = invocation.origin.and_then(|origin| origin.chain());
+        replica.set_chain(Some(chain.unwrap_or(Chain::new(request.now_ms))));
+    }
     let run = || {
         if is_timed {
             let observed = runner.try_replica()?.observe_time(request.now_ms);
@@ -106,6 +115,9 @@ pub(crate) fn invoke(
     };
     let (done, is_personal) = watch_identity(run);
     set_trace(runner, request, false);
+    if is_of_task && let Some(replica) = runner.replica() {
+        replica.set_chain(None);
+    }
     let (reply, ended) = match done {
         Ok(done) => (Ok(done?), Ended::Ok),
         Err(failure) => {
@@ -174,6 +186,7 @@ pub(crate) fn recover(
             if runner.needs_more_time(&error, budget) {
                 return Err(Retry::Slow);
             }
+            runner.serving().note_failure(request.command);
             let name = runner
                 .version()
                 .command(request.command)
@@ -241,6 +254,7 @@ pub(crate) fn cover(
         Err(Stopped::Cold) => Err(Failure::of_store(&StoreError::WouldBlock, partition)),
         Err(Stopped::Guest(error)) => {
             runner.drop_instance(&error, budget);
+            runner.serving().note_failure(number);
             Err(Failure::of_guest(error, partition, name, budget))
         }
     }

@@ -200,6 +200,12 @@ impl Vnode {
         self.runner.begun()
     }
 
+    /// Whether the vnode has refused a call that keeps timing out, since this was last asked.
+    #[doc(hidden)]
+    pub fn take_runaway(&mut self) -> bool {
+        self.runner.take_runaway()
+    }
+
     /// Charges the time since `timer` started to the service's CPU quota.
     #[doc(hidden)]
     pub fn charge(&mut self, timer: CpuTimer) {

@@ -11,8 +11,8 @@ use vnode_store::{Page, RowKey, StoreError};
 use super::Replica;
 use crate::history::Source;
 use crate::tasks::{
-    self, Agenda, Cause, Census, CleanupStep, Deferred, HoldStep, Kind, Listing, Publication,
-    Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
+    self, Agenda, Cause, Census, Chain, CleanupStep, Deferred, HoldStep, Kind, Listing,
+    Publication, Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
 };
 use crate::{ExpirySchedule, ReplicaError, Watcher};
 
@@ -48,7 +48,7 @@ impl Replica {
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let lineage = (cause, self.trace);
+        let lineage = (cause, self.trace, self.chain);
         self.task_writer()
             .stage_caused((hash, ran_for), lineage, deferred, now_ms)
     }
@@ -57,6 +57,12 @@ impl Replica {
     #[doc(hidden)]
     pub fn set_trace(&mut self, trace: Option<EncodedContext>) {
         self.trace = trace;
+    }
+
+    /// Sets the chain that the tasks staged from now on continue.
+    #[doc(hidden)]
+    pub fn set_chain(&mut self, chain: Option<Chain>) {
+        self.chain = chain;
     }
 
     /// Stages the outcome of a task, unless its row has changed since `version`.

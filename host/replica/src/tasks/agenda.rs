@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use vnode_ring::PartitionId;
 
 use super::census::Tally;
-use super::{Backlog, Census, Kind};
+use super::{Backlog, Census, Chains, Kind};
 use crate::Watcher;
 
 /// What a replica must know about its node to accept a message, a publication or a backup, and to
@@ -38,6 +38,9 @@ pub trait NodeState: Send + Sync {
 /// The timer schedule, shared by the replicas of one service on one node.
 #[derive(Default)]
 pub struct Agenda {
+    /// The chains of the tasks that other tasks have caused.
+    #[doc(hidden)]
+    pub chains: Chains,
     timers: Schedule,
     messages: Schedule,
     calls: Schedule,

@@ -9,12 +9,13 @@ mod forward;
 mod quorum_port;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::order::Postponed;
 use vnode::refuse_late;
-use vnode::request::{Replies, ReplyTo, Request};
+use vnode::request::{Replies, ReplyTo, Request, Work};
 use vnode::service::Ended;
 use vnode_store::Acknowledge;
 
@@ -33,6 +34,7 @@ use crate::scheduler::cell::{NO_CELL, Rejected};
 use crate::scheduler::inbox::Inbox;
 use crate::strong::confirmation;
 use crate::strong::followers::{Followers, Locate};
+use crate::strong::laggards::Laggards;
 use crate::strong::leaderless::Leaderless;
 
 /// The threshold for a lightly loaded executor. It applies separately to the scheduled vnodes, the
@@ -44,6 +46,7 @@ pub(crate) struct Dispatcher {
     runtime: Arc<Runtime>,
     routes: Routes,
     witnesses: Witnesses,
+    laggards: Laggards,
     // The next four fields hold waiting requests. In field order, they wait for a view, for a
     // primary, for an earlier command, and for their vnode to be scheduled.
     deferred: Deferred,
@@ -67,6 +70,7 @@ impl Dispatcher {
             runtime: Arc::clone(runtime),
             routes: Routes::new(runtime, index),
             witnesses: Witnesses::default(),
+            laggards: Laggards::default(),
             deferred: Deferred::default(),
             leaderless: Leaderless::default(),
             postponed: Postponed::default(),
@@ -207,6 +211,28 @@ impl Dispatcher {
         let read_only = self.runtime.peer_health.hands_over();
         self.delivery.replicator.on_tick(now, read_only);
         self.delivery.replicator.set_stalled(has_stalled);
+        if !has_stalled {
+            self.sample_followers(now);
+        }
+    }
+
+    /// Reports the followers that this executor's replies keep waiting for.
+    fn sample_followers(&mut self, now: Instant) {
+        let (runtime, view) = (&self.runtime, self.routes.view());
+        let mut waits = Vec::from_iter(view.nodes().iter().map(|node| (node, Duration::ZERO)));
+        self.delivery.outbound.for_each_pending(|at, request| {
+            if request.work == Work::Replicate
+                && let Some((node, wait)) = waits.get_mut(at)
+                && let Some(service) = runtime.service_at(request.service.into())
+                && (view.map().in_sync(service.name(), request.range)).any(|one| one == *node)
+            {
+                *wait = now.saturating_duration_since(request.arrived).max(*wait);
+            }
+        });
+        waits.retain(|(node, _)| *node != view.me() && view.is_up(node));
+        for node in self.laggards.sample(&waits, self.parked.is_empty()) {
+            runtime.note_overload(Cause::Follower(node.to_string()));
+        }
     }
 
     /// Processes the vnode output in [`Dispatcher::replies`]: sends the replies, holds back those

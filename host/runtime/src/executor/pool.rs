@@ -267,6 +267,10 @@ fn run(loan: PoolJob) {
     let give_back = move |lender: &mut Executor| {
         lender.dispatcher.settle(&mut replies);
         if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {
+            if vnode.take_runaway() {
+                // An executor would run the next such call, since plain commands skip the breaker.
+                cell.offload();
+            }
             cell.requeue(&mut rest);
             cell.put_back(vnode);
         }

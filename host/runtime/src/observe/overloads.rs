@@ -34,6 +34,15 @@ pub enum Cause {
     Logins,
     /// A service's procedures hold all the memory that they may.
     Procedures(u16),
+    /// A service's tasks of this description keep causing each other.
+    Loop(u16, String),
+    /// The primaries on this node keep waiting for this follower.
+    Follower(String),
+}
+
+/// The scheme and host of a URL. The rest may hold a secret.
+pub fn origin_of(url: &str) -> String {
+    Vec::from_iter(url.split(['/', '?', '#']).take(3)).join("/")
 }
 
 /// What a quota limits.

@@ -18,6 +18,7 @@ use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::{Candidate, Execution, Log};
 use vnode::procedure_pool::Reservation;
+use vnode::runaways::{self, Ending, Verdict};
 use vnode::service::Service;
 use vnode::service::traffic::outcome_of;
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -198,15 +199,28 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         context: Arc::clone(&context),
         rounds: Vec::new(),
     };
+    // A procedure is never probed, because it may have written before it is cut short.
+    let permit = version.runaways.admit(number, || digest_of(&log));
+    if permit
+        .as_ref()
+        .is_some_and(|one| one.verdict() == Verdict::Refuse)
+    {
+        let (code, message) = ("BUSY".into(), runaways::refusal(&spec.name));
+        return Err(Failure::Refused { code, message });
+    }
     let mut procedure = Procedure {
         runtime,
         service,
+        number,
         memory: version.procedures.reserve(),
         serving: stepper(Execution::new(Arc::clone(&version))),
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         log: Arc::new(log),
     };
     let outcome = procedure.finish(&mut calls).await;
+    if let Some(permit) = permit.filter(|_| outcome.is_ok()) {
+        permit.end(Ending::Returned(procedure.serving.time_in_guest()));
+    }
     if let Liveness::Query(query) = &invoke.liveness {
         query.note_personal(procedure.serving.is_personal());
     }
@@ -241,6 +255,7 @@ fn count(
 struct Procedure<'a> {
     runtime: &'a Runtime,
     service: &'a Service,
+    number: u16,
     log: Arc<Log>,
     memory: Reservation,
     serving: Stepper<'a>,
@@ -340,6 +355,11 @@ impl Procedure<'_> {
         tracing::error!(service, procedure = name, %error, backtrace, "a procedure failed");
         self.service.log.failure(None, version.version(), &error);
         self.service.guest_stats.count_failure(&error);
+        version.note_failure(self.number);
+        if error == GuestError::Deadline {
+            let (call, budget) = (digest_of(&self.log), version.guest.limits().command_budget);
+            version.runaways.note_timeout(self.number, call, budget);
+        }
         match error {
             GuestError::Deadline => Failure::Refused {
                 code: "TIMEOUT".into(),
@@ -353,6 +373,17 @@ impl Procedure<'_> {
                 code: "GUESTTRAP".into(),
                 message: format!("{name} failed: {other}"),
             },
+        }
+    }
+}
+
+/// Identifies a call of a procedure by its caller and its input.
+fn digest_of(log: &Log) -> u64 {
+    let caller = log.context.caller.as_deref().unwrap_or_default().as_bytes();
+    match &log.input {
+        Input::Args(args) => runaways::digest(args.iter().map(Vec::as_slice).chain([caller])),
+        Input::Request(one) => {
+            runaways::digest([one.path.as_bytes(), one.query.as_bytes(), &one.body, caller])
         }
     }
 }

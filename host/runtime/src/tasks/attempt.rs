@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, receipt_of, split_timed};
+use vnode::origin::{Origin, chained, receipt_of, split_timed};
 use vnode::request::Work;
 use vnode::service::{Service, TaskOutcome};
 use vnode::spans::{Label, SpanKind};
@@ -12,11 +12,15 @@ use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::trace_context::TraceContext;
-use vnode_replica::tasks::{Action, Cause, Invocation, Settlement, StoredTask, Ticket, named};
+use vnode_replica::tasks::{
+    Action, Cause, Chain, Invocation, Kind, Settlement, StoredTask, Ticket, named,
+};
 use vnode_ring::strong::encode;
 
 use super::clearance::Unanswered;
-use super::{cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of};
+use super::{
+    cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of, trouble,
+};
 use crate::Runtime;
 use crate::observe::spans;
 use crate::router::permissions;
@@ -28,6 +32,8 @@ use crate::router::submit::{Submission, submit_at};
 const ATTEMPTS_DEFAULT: u32 = 12;
 /// Maximum length of the error message that is stored with a task.
 const ERROR_CHARS_MAX: usize = 512;
+/// An HTTP request that takes this long ends its chain, so that long polling is no loop.
+const PAUSING_REQUEST_MS: u64 = 100;
 
 /// A task as its vnode has handed it out.
 pub(super) struct Taken {
@@ -36,6 +42,8 @@ pub(super) struct Taken {
     pub(super) identity: Option<u64>,
     /// The span of the command that created the task, if it was traced.
     pub(super) trace: Option<TraceContext>,
+    /// The tasks that have led to this one, once its attempt has started.
+    pub(super) chain: Option<Chain>,
     /// When the dispatcher asked for the task.
     pub(super) at_ms: u64,
 }
@@ -103,6 +111,11 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
         Err(Failed::Postponed(why, delay_ms)) => reject(why, delay_ms),
     };
     service.tasks.count(version.id.kind, outcome);
+    let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
+    if outcome != TaskOutcome::Deferred && !is_of_workflow() {
+        let has_failed = outcome == TaskOutcome::Rejected && !is_last;
+        trouble::note_attempt(service, &taken.stored, has_failed);
+    }
     if let Some(settlement) = settlement {
         let range = runtime.ring_size().range_of(version.id.hash);
         let settle = encode(&TaskRequest::Settle(*version, settlement));
@@ -143,7 +156,11 @@ async fn attempt(
     let StoredTask { version, task } = &taken.stored;
     let id = version.id;
     let complete = async |run: &Invocation| {
-        let words = Origin::Task(*version).words(args_of(run));
+        let has_paused = || runtime.clock.now_ms() >= taken.at_ms + PAUSING_REQUEST_MS;
+        let chain = taken
+            .chain
+            .filter(|_| id.kind != Kind::Http || !has_paused());
+        let words = chained(Origin::Task(*version).words(args_of(run)), chain);
         let (target, now_ms) = (find(runtime, service, run)?, time_of(runtime, service));
         let reply = invoke(
             runtime,
@@ -168,6 +185,7 @@ async fn attempt(
                 Some(cause) => origin.caused_words(cause, args_of(run)),
                 None => origin.words(args_of(run)),
             };
+            let words = chained(words, taken.chain);
             let target = find(runtime, receiver, run)?;
             permissions::check_not_reserved(runtime, target)
                 .map_err(|failure| Failed::Rejected(failure.to_string()))?;

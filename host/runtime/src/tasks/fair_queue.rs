@@ -12,6 +12,15 @@ pub(super) struct Shares {
     pub(super) all: usize,
 }
 
+/// The priority of a target.
+pub(super) trait Priority: Clone + Ord {
+    /// Whether its tasks leave most slots to the other targets.
+    fn yields(&self) -> bool;
+}
+
+/// A target that yields gets the limit of another divided by this number.
+const YIELDING_DIVISOR: usize = 4;
+
 /// What happens to a task that is [added](FairQueue::add).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Added<T> {
@@ -36,7 +45,7 @@ pub(super) struct FairQueue<G, K, T> {
     known: BTreeMap<K, Option<T>>,
 }
 
-impl<G: Clone + Ord, K: Copy + Ord, T> FairQueue<G, K, T> {
+impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
     pub(super) fn new(shares: Shares) -> Self {
         FairQueue {
             shares,
@@ -69,7 +78,11 @@ impl<G: Clone + Ord, K: Copy + Ord, T> FairQueue<G, K, T> {
     /// leaves some for the others. It may always take its first one.
     fn has_slot_for(&self, target: &G) -> bool {
         let free = self.shares.all.saturating_sub(self.running_total);
-        self.running_for(target) < self.shares.each.min(free).max(1)
+        let each = match target.yields() {
+            true => self.shares.each / YIELDING_DIVISOR,
+            false => self.shares.each,
+        };
+        self.running_for(target) < each.min(free).max(1)
     }
 
     /// Whether a new task of this target would start at once.
@@ -99,11 +112,11 @@ impl<G: Clone + Ord, K: Copy + Ord, T> FairQueue<G, K, T> {
         Added::Queued
     }
 
-    /// Starts the oldest waiting task of the target that has the fewest tasks in progress, if that
-    /// target may take a slot.
+    /// Starts the oldest waiting task of the target that has the fewest tasks in progress, among
+    /// those that may take a slot.
     pub(super) fn start_next(&mut self) -> Option<(G, K, T)> {
-        let target = self.waiting.keys().min_by_key(|one| self.running_for(one));
-        let target = target.filter(|one| self.has_slot_for(one))?.clone();
+        let targets = self.waiting.keys().filter(|one| self.has_slot_for(one));
+        let target = targets.min_by_key(|one| self.running_for(one))?.clone();
         let waiting = self.waiting.get_mut(&target)?;
         let key = waiting.pop_front()?;
         if waiting.is_empty() {
@@ -133,6 +146,27 @@ mod tests {
     use super::*;
 
     const SHARES: Shares = Shares { each: 32, all: 128 };
+    const YIELDING: usize = 0;
+
+    impl Priority for usize {
+        fn yields(&self) -> bool {
+            *self == YIELDING
+        }
+    }
+
+    #[test]
+    fn tasks_that_yield_keep_a_few_slots_and_hold_up_no_other_target() {
+        let mut queue = FairQueue::new(SHARES);
+        for (target, slots) in [(YIELDING, 8), (1, 32)] {
+            let added = (0..2000).map(|nth| queue.add(&target, (target, nth), ()));
+            assert_eq!(added.filter(|one| *one != Added::Queued).count(), slots);
+        }
+        for (target, next) in [(1, 32), (YIELDING, 8)] {
+            queue.finish(&target, (target, 0));
+            assert_eq!(queue.start_next(), Some((target, (target, next), ())));
+            assert_eq!(queue.start_next(), None);
+        }
+    }
 
     #[test]
     fn task_of_a_healthy_target_starts_at_once_however_many_targets_hang() {

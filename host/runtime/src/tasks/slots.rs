@@ -9,11 +9,12 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use vnode::service::Service;
 use vnode::tasks::TaskRequest;
-use vnode_replica::tasks::{Action, Kind, StoredTask, TaskVersion};
+use vnode_cluster::features::FeatureLevel;
+use vnode_replica::tasks::{Action, Chain, Kind, StoredTask, TaskVersion};
 
 use super::attempt::{self, Taken};
-use super::fair_queue::{Added, FairQueue, Shares};
-use super::{RETRY_AFTER_MS, leads, request_tasks};
+use super::fair_queue::{Added, FairQueue, Priority, Shares};
+use super::{RETRY_AFTER_MS, leads, request_tasks, trouble};
 use crate::Runtime;
 use crate::observe::overloads::Cause;
 
@@ -27,6 +28,11 @@ const REQUESTS: Shares = Shares { each: 32, all: 128 };
 /// The limit on the timers or messages that wait for one tag. A range that has more stops polling.
 const WAITING_MAX: usize = 4096;
 const FLOODED_CHECK_EVERY: Duration = Duration::from_millis(5);
+/// A timer or message yields once this many of its attempts have failed.
+const YIELD_AFTER_ATTEMPTS: u32 = 2;
+/// The limit on the tasks that wait for a target that yields. The others are offered again when
+/// their lease expires, since their range must go on polling for healthy tasks.
+const YIELDING_MAX: usize = 65_536;
 /// A waiting task is read from the store again when it starts, unless it is one of the first so
 /// many, has at most this size, and has waited at most this long.
 const KEPT_TASKS_MAX: usize = 4096;
@@ -47,6 +53,16 @@ enum Target {
     Tag(u64),
     /// The endpoint with this URL prefix.
     Endpoint(Arc<str>),
+    /// Any tag, for the timers or messages that keep failing.
+    Failing,
+    /// Any tag, for the timers or messages of long chains.
+    Renewing,
+}
+
+impl Priority for Target {
+    fn yields(&self) -> bool {
+        matches!(self, Target::Failing | Target::Renewing)
+    }
 }
 
 /// A task that waits for a slot or has got one.
@@ -83,17 +99,21 @@ impl Slots {
         })
     }
 
-    /// Starts an attempt to run a task, or queues it if its target has used up its share. For a
-    /// timer or a message, this call waits while all slots are in use or its target's queue is
-    /// full. Endpoints are few, so each of them may always have one request.
+    /// Starts an attempt to run a task, or queues it if its target has used up its share. For a tag,
+    /// this call waits while all slots are in use or its queue is full. The other targets are few,
+    /// so each of them may always have one task.
     pub(super) async fn start(self: &Arc<Self>, taken: Taken, is_repeat: bool) {
         let (target, version) = (self.target_of(&taken.stored), taken.stored.version);
-        let is_flooded = || self.queue.lock().waiting_for(&target) >= WAITING_MAX;
-        while self.kind != Kind::Http && is_flooded() {
+        let waiting = || self.queue.lock().waiting_for(&target);
+        if target.yields() && waiting() >= YIELDING_MAX {
+            return;
+        }
+        let may_block = matches!(target, Target::Tag(_));
+        while may_block && waiting() >= WAITING_MAX {
             sleep(FLOODED_CHECK_EVERY).await;
         }
         let _turn = self.turn.lock().await;
-        while self.kind != Kind::Http && self.queue.lock().is_full() {
+        while may_block && self.queue.lock().is_full() {
             self.has_freed.notified().await;
         }
         let mut queue = self.queue.lock();
@@ -106,7 +126,11 @@ impl Slots {
     }
 
     fn target_of(&self, stored: &StoredTask) -> Target {
+        let chain = || self.service.agenda.chains.get(stored.version.id);
+        let may_yield = self.kind != Kind::Http;
         match &stored.task.action {
+            _ if may_yield && stored.task.attempts >= YIELD_AFTER_ATTEMPTS => Target::Failing,
+            _ if may_yield && chain().is_some_and(Chain::is_long) => Target::Renewing,
             Action::Timer { .. } => Target::Tag(stored.version.id.hash),
             Action::Message { service, run } => {
                 let key = run.args.first().map_or(&[][..], Vec::as_slice);
@@ -127,7 +151,7 @@ impl Slots {
         tokio::spawn(async move {
             let mut attempt = pin!(slots.attempt(version, queued));
             match &target {
-                Target::Tag(_) => attempt.await,
+                Target::Tag(_) | Target::Failing | Target::Renewing => attempt.await,
                 Target::Endpoint(prefix) => {
                     while timeout(REPORT_EVERY, &mut attempt).await.is_err() {
                         if slots.queue.lock().waiting_for(&target) > 0 {
@@ -152,9 +176,14 @@ impl Slots {
             Some(taken) => Some(*taken),
             None => self.read_again(version).await,
         };
-        let Some(taken) = taken else {
+        let Some(mut taken) = taken else {
             return;
         };
+        let chain = self.service.agenda.chains.take(version.id);
+        taken.chain = chain.filter(|_| self.runtime.cluster.feature_level() >= FeatureLevel::V4);
+        if chain.is_some_and(|chain| chain.is_endless(now_ms)) {
+            trouble::note_endless(&self.runtime, &self.service, &taken.stored);
+        }
         let task = &taken.stored.task;
         let late_ms = now_ms.saturating_sub(task.set_ms.max(task.due_ms.unwrap_or(0)));
         if self.kind != Kind::Http && task.attempts == 0 && late_ms > DELAYED_MS {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Trigger, result_of};
+use vnode::origin::{Trigger, chained, result_of};
 use vnode::service::Service;
 use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::descriptor::CommandKind;
@@ -16,7 +16,7 @@ use vnode_workflow::{Call, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
 use super::clearance::{Unanswered, check_receiver};
-use super::{http, rights, stream_of, workflows};
+use super::{http, rights, stream_of, trouble, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
@@ -50,6 +50,7 @@ pub(super) async fn run(
             Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
         },
     };
+    trouble::note_attempt(service, &taken.stored, result.starts_with(b"-"));
     Ok(Some(attempt.ended(result, retry_after_ms)))
 }
 
@@ -102,6 +103,7 @@ async fn call(
     let words = Trigger::Step(ticket, cause)
         .words(args_of(&run))
         .sent_by(caller.as_ref());
+    let words = chained(words, taken.chain);
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
     let target = target.map_or_else(|| find(runtime, receiver, &run), Ok)?;
     let sent_at = taken.sent_at(runtime, (own, receiver))?;

@@ -1,15 +1,17 @@
-//! The health problems of queues and quotas that keep refusing or delaying work.
+//! The health problems of queues and quotas that keep refusing or delaying work, and of work
+//! that keeps failing or renewing itself.
 
+use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_api::text::count;
 use vnode_ring::PartitionId;
 use vnode_runtime::Runtime;
-use vnode_runtime::observe::overloads::{Cause, Resource};
+use vnode_runtime::observe::overloads::{Cause, Resource, origin_of};
 
 use super::Problem;
 
 /// The codes of these problems. Each is also a label of the metric `overloaded`.
-pub(crate) const CODES: [&str; 8] = [
+pub(crate) const CODES: [&str; 12] = [
     "overloaded",
     "quota_reached",
     "effects_delayed",
@@ -18,6 +20,10 @@ pub(crate) const CODES: [&str; 8] = [
     "peer_overloaded",
     "logins_delayed",
     "procedures_refused",
+    "commands_failing",
+    "effects_failing",
+    "effects_looping",
+    "follower_slow",
 ];
 
 /// Reports this node's overloads. With access control, the texts name no key or channel, because
@@ -25,7 +31,8 @@ pub(crate) const CODES: [&str; 8] = [
 pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
     let overloads = runtime.observations.refusals.overloads();
     let groups = overloads.chunk_by(|(one, _), (next, _)| match (one, next) {
-        (Cause::Vnode(one, _), Cause::Vnode(next, _)) => one == next,
+        (Cause::Vnode(one, _), Cause::Vnode(next, _))
+        | (Cause::Loop(one, _), Cause::Loop(next, _)) => one == next,
         (Cause::Channel(_), Cause::Channel(_)) => true,
         _ => false,
     });
@@ -33,7 +40,32 @@ pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
         let (cause, _) = group.iter().max_by_key(|(_, count)| *count)?;
         describe(runtime, cause, group.len())
     });
-    problems.collect()
+    let mut problems = Vec::from_iter(problems);
+    for service in runtime.served(&runtime.view()) {
+        problems.extend(failing_command(runtime, service));
+        problems.extend(failing_tasks(service));
+    }
+    problems
+}
+
+fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
+    let (name, table) = (service.name(), runtime.registry.command_table());
+    let command = table
+        .guest_version(service.index.into())?
+        .failing_command()?;
+    let text = format!("{name}.{command} keeps trapping or exceeding a limit");
+    let hint = format!("`host logs {name}` shows the failures; deploy a fix, or roll back");
+    Some(Problem::new("commands_failing", text, hint).about(name))
+}
+
+fn failing_tasks(service: &Service) -> Option<Problem> {
+    let (name, tasks) = (service.name(), service.failing_tasks.worst(Instant::now())?);
+    let text = format!("{name} has {tasks} that keep failing");
+    let hint = format!(
+        "fix their command or endpoint before their attempts run out; `host effects pause {name}` \
+         suspends the tasks until then"
+    );
+    Some(Problem::new("effects_failing", text, hint).about(name))
 }
 
 /// Describes the worst of `alike` overloads.
@@ -75,6 +107,21 @@ fn describe(runtime: &Runtime, cause: &Cause, alike: usize) -> Option<Problem> {
             let text = format!("procedures of {name} are refused, because too many are running");
             let hint = "find what they wait for with `host hot-keys`, or add nodes";
             Problem::new("procedures_refused", text, hint).about(name)
+        }
+        Cause::Loop(index, tasks) => {
+            let name = service(index)?.name();
+            let text = format!("{name} has {tasks} that keep causing each other without a pause");
+            let hint = format!(
+                "if that is a bug, `host effects pause {name}` stops it until you deploy a fix; \
+                 otherwise put a timer of at least 10 ms into the loop"
+            );
+            Problem::new("effects_looping", text, hint).about(name)
+        }
+        Cause::Follower(node) => {
+            let text = format!("commands of strong services wait for the slow follower {node}");
+            let hint = "check that node's CPU, memory, disk and network; if you stop it, the ranges \
+                        that have two other copies go on without it";
+            Problem::new("follower_slow", text, hint).about(node)
         }
         Cause::Logins => Problem::new(
             "logins_delayed",
@@ -120,9 +167,4 @@ fn example(runtime: &Runtime, lead: &str, name: &[u8]) -> String {
         true => String::new(),
         false => format!("{lead} \"{:.80}\"", name.escape_ascii().to_string()),
     }
-}
-
-/// The scheme and host of a URL. Its path may hold a secret.
-fn origin_of(url: &str) -> String {
-    Vec::from_iter(url.split('/').take(3)).join("/")
 }

@@ -39,7 +39,8 @@ pub(super) fn start(
     Capacity::of_process().check(config, config.vnodes.len() * owned)?;
     let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.runtime.scheduler.inboxes().len();
-    let pool = BlockingPool::with_stack(threads + 1, stack_bytes)
+    // A service gets all threads but one. It needs two, since a call that loops can hold one.
+    let pool = BlockingPool::with_stack(threads.max(2) + 1, stack_bytes)
         .map_err(system("start the blocking pool"))?;
     let vnode_ids = service_partitions(coordinator);
     let wanted: Vec<(&str, u16)> = vnode_ids

@@ -6,6 +6,7 @@
 //! | a command's name | `0xff`, then bincode | an [`Origin`] |
 //! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
 //! | a command's name | `0xfd`, then bincode | a [`Trigger`] |
+//! | a command's name | `0xfc`, then bincode | a [`Chain`] and a [`Trigger`] |
 //! | a coverage command's name | a space, then text | the user who sent the command |
 //! | a command's name in a transaction | a space, then a number | its database |
 //! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
@@ -18,7 +19,7 @@
 
 use std::sync::Arc;
 
-use vnode_replica::tasks::{Cause, Ticket};
+use vnode_replica::tasks::{Cause, Chain, Ticket};
 use vnode_replica::{Memo, Watcher};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Changes, RowKey};
@@ -36,6 +37,7 @@ use crate::request::{Held, Request, Work};
 const ORIGIN: u8 = 0xff;
 const TRANSACTION: u8 = 0xfe;
 const TRIGGER: u8 = 0xfd;
+const CHAINED: u8 = 0xfc;
 const CALLER: char = ' ';
 const WAITS: &[u8] = b"+\r";
 const SHARED: &[u8] = b"+\n";
@@ -152,7 +154,7 @@ impl<'a> Op<'a> {
 #[inline]
 fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     let (body, origin) = match name {
-        [ORIGIN | TRIGGER, ..] => (Body::Command, Some(EncodedOrigin(name))),
+        [ORIGIN | TRIGGER | CHAINED, ..] => (Body::Command, Some(EncodedOrigin(name))),
         [TRANSACTION, rest @ ..] => (Body::Transaction(EncodedTransaction(rest)), None),
         _ => (Body::Command, None),
     };
@@ -211,15 +213,29 @@ impl Trigger {
     }
 }
 
+/// Adds a task's chain to the argument list of its command. A chain needs feature level 4.
+pub fn chained(words: CommandArgs, chain: Option<Chain>) -> CommandArgs {
+    match chain.and_then(|chain| Some((chain, EncodedOrigin(words.get(0)).decode()?))) {
+        Some(both) => marked(CHAINED, &encode(&both), words.args()).sent_by(words.caller()),
+        None => words,
+    }
+}
+
 /// An encoded [`Origin`] or [`Trigger`], with its marker.
 #[derive(Clone, Copy)]
 pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
 
 impl EncodedOrigin<'_> {
+    pub(crate) fn chain(self) -> Option<Chain> {
+        decode::<(Chain, Trigger)>(self.0.strip_prefix(&[CHAINED])?).map(|(chain, _)| chain)
+    }
+
     pub(crate) fn decode(self) -> Option<Trigger> {
         let (marker, encoded) = self.0.split_first()?;
-        if *marker == TRIGGER {
-            return decode(encoded);
+        match *marker {
+            TRIGGER => return decode(encoded),
+            CHAINED => return decode::<(Chain, Trigger)>(encoded).map(|(_, trigger)| trigger),
+            _ => {}
         }
         let plain = decode(encoded).map(|origin| (origin, None));
         let with_cause = || decode(encoded).map(|(origin, cause)| (origin, Some(cause)));

@@ -21,7 +21,7 @@ use crate::strong::Event;
 use crate::trial::Trial;
 use crate::turn::Unfinished;
 use crate::typed::Retry;
-use crate::{rows, serial, typed};
+use crate::{contained, rows, serial};
 
 /// The commands that are still unfinished after a vnode has run its queued commands.
 pub enum Ran {
@@ -191,7 +191,7 @@ impl Vnode {
         note_version(runner, &mut request);
         match Op::of(&request) {
             Op::Invoke(invocation) => {
-                match typed::invoke((runner, trial), &request, invocation, budget) {
+                match contained::invoke((runner, trial), &request, invocation, budget) {
                     Ok((done, ended)) => out.conclude_one(runner, request, done, ended),
                     Err(retry) => return self.retry(request, retry),
                 }

@@ -37,6 +37,9 @@ impl Vnode for Courier {
         write("TAKE").arity(3).key(1).syntax("key timeout").summary("Wait for notes, remove them"),
         write("MANY").arity(5).key(1).syntax("key start end due").summary("Timers, 1 ms apart"),
         write("LATE").arity(3).key(1).syntax("key due").summary("NOTE how late it runs"),
+        write("AGAIN").arity(3).key(1).syntax("key delay").summary("Set a timer for AGAIN"),
+        write("VOLLEY").arity(3).key(1).syntax("key peer").summary("Have the peer send it back"),
+        write("SPIN").arity(2).key(1).syntax("key").summary("Never return"),
     ];
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {
@@ -115,6 +118,14 @@ impl Vnode for Courier {
                 key,
                 now_ms.saturating_sub(number(2)?).to_string().as_bytes(),
             )?,
+            "AGAIN" => {
+                let again = Call::new("AGAIN").arg(key).arg(command.bytes(2)?);
+                effects::set_timer("again", now_ms + number(2)?, again)?;
+            }
+            "VOLLEY" => effects::send(Call::new("VOLLEY").arg(command.bytes(2)?).arg(key))?,
+            "SPIN" => loop {
+                std::hint::black_box(());
+            },
             _ => return command.unknown(),
         }
         Ok(Reply::ok())

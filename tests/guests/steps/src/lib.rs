@@ -1,4 +1,4 @@
-//! The workflows that the benchmarks run, and one that calls another service.
+//! The workflows that the benchmarks run, and a few for tests.
 
 use std::time::Duration;
 
@@ -20,6 +20,12 @@ entity! {
             store::put(self.key(), sum.to_string())?;
             Ok(sum)
         }
+
+        /// Always fail
+        #[write(internal)]
+        fn refuse(&self) -> Result<()> {
+            Err(Error::new("BROKEN", "as asked"))
+        }
     }
 }
 
@@ -40,6 +46,19 @@ workflows! {
     async fn pay(id: String) -> Result<()> {
         let deposit = guest_sdk::procedure::call(effects::Call::new("DEPOSIT").arg(id).arg("1"));
         workflow::step("deposit", deposit.on("wallet")).await.map(drop)
+    }
+
+    /// Keep failing, spin, or keep continuing as new
+    #[workflow]
+    async fn restless(id: String, how: String) -> Result<()> {
+        let retry = workflow::Retry::attempts(100);
+        match &*how {
+            "fail" => workflow::step("fail", Counter(0).refuse()).retry(retry).await,
+            "spin" => loop {
+                std::hint::black_box(());
+            },
+            _ => workflow::continue_as_new(restless(id, how)).await,
+        }
     }
 
     /// Sleep for a day

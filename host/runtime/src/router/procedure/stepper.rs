@@ -124,7 +124,9 @@ impl<'a> Stepper<'a> {
     ) -> Result<T, GuestError> {
         if self.permit.is_none() {
             let client = self.address.map(|address| address.to_string());
-            let (pool, client) = (&self.version.procedures, client.unwrap_or_default());
+            // Calls that have no address take turns by procedure.
+            let client = client.unwrap_or_else(|| self.number.to_string());
+            let pool = &self.version.procedures;
             self.permit = pool.private_permit(&client).await.map(Arc::new);
         }
         let permit = self.permit.clone();

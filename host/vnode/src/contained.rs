@@ -1,0 +1,90 @@
+//! Runs a single command within the time that its [breaker](crate::runaways) allows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode_wasm::{thread_cpu_time, workflow};
+
+use crate::failure::Failure;
+use crate::op::Invocation;
+use crate::request::Request;
+use crate::runaways::{self, Ending, Verdict};
+use crate::runner::GuestRunner;
+use crate::stats::Ended;
+use crate::trial::Trial;
+use crate::typed::{self, Invoked, Retry};
+
+/// Like [`typed::invoke`], but may refuse a call of a command that keeps timing out.
+#[inline]
+pub(crate) fn invoke(
+    (runner, trial): (&mut GuestRunner, &mut Trial),
+    request: &Request,
+    invocation: Invocation<'_>,
+    budget: Duration,
+) -> Invoked {
+    let is_harmless = budget < runner.budget() && !runner.version().runaways.has_breakers();
+    // A comparison of two versions must see their timeouts.
+    match is_harmless || trial.is_active() {
+        true => typed::invoke((runner, trial), request, invocation, budget),
+        false => supervise(runner, request, budget, |runner, budget| {
+            typed::invoke((runner, trial), request, invocation, budget)
+        }),
+    }
+}
+
+#[inline(never)]
+fn supervise(
+    runner: &mut GuestRunner,
+    request: &Request,
+    budget: Duration,
+    mut run: impl FnMut(&mut GuestRunner, Duration) -> Invoked,
+) -> Invoked {
+    let (version, is_whole) = (Arc::clone(runner.version()), budget >= runner.budget());
+    let name = version
+        .command(request.command)
+        .map_or("", |spec| &spec.name);
+    let call = || runaways::digest(request.words.args());
+    let permit = version.runaways.admit(request.command, call);
+    let probe = match permit.as_ref().map(|one| (one.verdict(), one.is_suspect())) {
+        Some((Verdict::Refuse, _)) => return refuse(runner, name),
+        Some((_, true)) if !is_whole => return Err(Retry::Slow),
+        Some((Verdict::Probe(probe), _)) if probe < budget => Some(probe),
+        _ => None,
+    };
+    if is_whole && permit.is_some() {
+        // Starting the guest does not count as time of the call, which reports a failed start.
+        drop(runner.instance());
+    }
+
+    // The command of a workflow succeeds even if its code times out: it marks the workflow as stuck.
+    let is_workflow = is_whole && workflow::serves(version.guest.manifest(), name);
+    let begun = (is_workflow || permit.is_some()).then(thread_cpu_time);
+    let invoked = match run(runner, probe.unwrap_or(budget)) {
+        // A probe cannot wait for the disk.
+        Err(Retry::Cold) if is_whole => run(runner, budget),
+        invoked => invoked,
+    };
+    let took = begun.map_or(Duration::ZERO, |begun| {
+        thread_cpu_time().saturating_sub(begun)
+    });
+    match (&invoked, permit) {
+        (Ok((_, ended)), _) if *ended == Some(Ended::Timeout) || is_workflow && took >= budget => {
+            version
+                .runaways
+                .note_timeout(request.command, call(), budget);
+        }
+        (Ok(_), Some(permit)) => permit.end(Ending::Returned(took)),
+        (Err(Retry::Slow), Some(permit)) if probe.is_some() => {
+            permit.end(Ending::CutShort);
+            return refuse(runner, name);
+        }
+        _ => {}
+    }
+    invoked
+}
+
+fn refuse(runner: &mut GuestRunner, name: &str) -> Invoked {
+    runner.note_runaway();
+    let (partition, why) = (runner.partition(), runaways::refusal(name));
+    Ok((Err(Failure::Full { partition, why }), Some(Ended::Busy)))
+}
