@@ -359,6 +359,17 @@ impl Cluster {
         Arc::clone(&consensus)
     }
 
+    /// Takes a step in removing unencrypted secrets from this node's Raft files. Call it while the
+    /// map has none, until it returns true.
+    #[doc(hidden)]
+    pub async fn drop_plain_secrets(&self) -> bool {
+        let consensus = self.consensus();
+        let dropped = consensus.drop_plain_secrets().await;
+        dropped
+            .inspect_err(|error| tracing::debug!(%error, "cannot compact the Raft files"))
+            .unwrap_or(false)
+    }
+
     /// Restarts Raft from disk if it has failed. Otherwise this node's map would stay stale while
     /// its peers consider it up. Returns whether Raft had failed.
     pub(crate) async fn restart_failed_raft(self: &Arc<Self>) -> bool {

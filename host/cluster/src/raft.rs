@@ -16,6 +16,7 @@ pub mod log;
 pub mod machine;
 pub(crate) mod memory;
 pub mod network;
+mod plain_secrets;
 pub mod recover;
 pub mod runtime;
 mod snapshots;
@@ -182,6 +183,7 @@ pub struct Consensus {
     fence: Arc<Fence>,
     raft: Raft,
     log: log::Log,
+    snapshots: snapshots::Snapshots,
     supervisor: Supervisor,
     maps: watch::Receiver<Option<Arc<ClusterMap>>>,
     outcomes: watch::Receiver<Outcomes>,
@@ -209,7 +211,7 @@ impl Consensus {
             let (log, machine) = machine::open(&standing.log_in(directory))?;
             let (maps, agreed_voters) = (machine.maps(), machine.voters());
             log.step_down(number, &agreed_voters.borrow());
-            let outcomes = machine.outcomes();
+            let (outcomes, snapshots) = (machine.outcomes(), machine.snapshots());
             let config = config(&standing.cluster.to_string())?;
             let supervisor = Supervisor::default();
             let start = Raft::new(number, config, network, log.clone(), machine);
@@ -219,6 +221,7 @@ impl Consensus {
                 fence,
                 raft,
                 log,
+                snapshots,
                 supervisor,
                 maps,
                 outcomes,

@@ -12,7 +12,7 @@ use vnode_ring::map::web::{Secret, StoredSecret, TOKEN_KEY};
 
 use crate::Runtime;
 
-/// The pause after a proposal that has failed, or that the feature level does not allow yet.
+/// The pause before unfinished work is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Why a secret cannot be used. The text follows the secret's name.
@@ -100,9 +100,10 @@ pub fn decrypt(runtime: &Runtime, name: &str, value: &[u8]) -> Result<Secret, Un
 }
 
 /// Announces this node's key, for as long as the node runs. The claimant also encrypts each secret
-/// that is in the clear or has an earlier key.
+/// that is in the clear or has an earlier key. Every node then removes its unencrypted copies.
 pub async fn keep_encrypted(runtime: Arc<Runtime>) {
     let (mut views, key) = (runtime.router.views(), runtime.access.keyring.preferred());
+    let mut are_files_clean = false;
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let event = if view.map().awaits_key(view.me(), key) {
@@ -112,7 +113,10 @@ pub async fn keep_encrypted(runtime: Arc<Runtime>) {
         } else {
             None
         };
-        let has_work = event.is_some();
+        let is_map_clean = view.map().secrets_key().is_some() && !view.map().has_plain_secrets();
+        are_files_clean =
+            is_map_clean && (are_files_clean || runtime.cluster.drop_plain_secrets().await);
+        let has_work = event.is_some() || is_map_clean && !are_files_clean;
         if let Some(event) = event
             && runtime.cluster.feature_level() >= FeatureLevel::V4
             && let Err(error) = runtime.cluster.propose(event.into()).await

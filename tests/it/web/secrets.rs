@@ -26,17 +26,17 @@ fn key_file(folder: &Path, letters: &str) -> String {
     arg(&path).into()
 }
 
-/// Whether a file has this text, as it is, in hexadecimal or as a list of numbers.
-fn reveals(folder: &Path, text: &str) -> bool {
+/// Whether a file under `path` has this text, as it is, in hexadecimal or as a list of numbers.
+fn reveals(path: &Path, text: &str) -> bool {
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.flatten().any(|entry| reveals(&entry.path(), text));
+    }
     let hex = String::from_iter(text.bytes().map(|byte| format!("{byte:02x}")));
     let list = json!(text.as_bytes()).to_string();
-    let mut files = tests::tree(folder)
-        .into_iter()
-        .filter_map(|(_, bytes)| bytes);
-    files.any(|bytes| {
-        let content = String::from_utf8_lossy(&bytes);
-        [text, &hex, &list].iter().any(|one| content.contains(one))
-    })
+    // A running node may have removed the file meanwhile.
+    let bytes = fs::read(path).unwrap_or_default();
+    let content = String::from_utf8_lossy(&bytes);
+    [text, &hex, &list].iter().any(|one| content.contains(one))
 }
 
 fn signature(node: &Node) -> String {
@@ -98,6 +98,7 @@ fn a_key_is_introduced_and_replaced_node_by_node_while_secrets_work() {
     let mut cluster = cluster_of(2, "desk", SMALL);
     set_secret(cluster.node(1), "API", SECRET);
     let signed = signature(cluster.node(1));
+    assert!(reveals(&cluster.node(1).data.join("cluster"), SECRET));
     let restart = |cluster: &mut Cluster, number, keys| {
         cluster.kill(number);
         cluster.restart_with(number, &[FLAG, &key_file(cluster.folder(), keys)]);
@@ -118,6 +119,12 @@ fn a_key_is_introduced_and_replaced_node_by_node_while_secrets_work() {
                 .then_some(())
         });
     }
+    eventually("the removal of unencrypted copies", || {
+        cluster
+            .nodes()
+            .all(|node| !reveals(&node.data.join("cluster"), SECRET))
+            .then_some(())
+    });
     restart(&mut cluster, 1, "b");
     restart(&mut cluster, 2, "a");
     assert_eq!(signature(cluster.node(1)), signed);

@@ -236,6 +236,17 @@ impl Log {
         Ok(Some(open.path.clone()))
     }
 
+    /// Removes the purged entries from the file, if the snapshot on disk, which ends at `included`,
+    /// has them all. Returns whether the file is free of them.
+    pub(crate) fn drop_purged(&self, included: Option<LogId>) -> Result<bool, LogError> {
+        let mut open = self.lock();
+        if open.holds_purged && open.content.purged <= included {
+            let content = open.content.clone();
+            open.replace(content)?;
+        }
+        Ok(!open.holds_purged)
+    }
+
     fn append_record(&self, record: Record) -> Result<(), LogError> {
         let mut open = self.lock();
         open.content.check(&open.path, &record)?;

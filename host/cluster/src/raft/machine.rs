@@ -113,6 +113,10 @@ impl Machine {
         self.maps.subscribe()
     }
 
+    pub(super) fn snapshots(&self) -> Snapshots {
+        self.snapshots.clone()
+    }
+
     /// Watches the outcomes of recent proposals.
     pub(super) fn outcomes(&self) -> watch::Receiver<Outcomes> {
         self.outcomes.subscribe()

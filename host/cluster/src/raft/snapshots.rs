@@ -143,6 +143,20 @@ impl Snapshots {
         Ok(())
     }
 
+    /// Removes the unwanted snapshots, except for the newest.
+    pub(super) fn remove_older(
+        &self,
+        is_unwanted: impl Fn(&Snapshot) -> bool,
+    ) -> Result<(), SnapshotError> {
+        let _newest = self.lock();
+        for path in files(&self.directory)?.iter().rev().skip(1) {
+            if load(path).is_ok_and(|snapshot| is_unwanted(&snapshot)) {
+                fs::remove_file(path).map_err(io_error("remove", path))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Locks the newest snapshot. The snapshot stays valid even if a thread panics while it holds
     /// the lock.
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::refused;
-use super::{ClusterMap, MapError};
+use super::extension::{Extension, refused};
+use super::{ClusterMap, MapError, MapEvent};
 use crate::service::ServiceError;
 
 /// The secret with which a service signs its tokens. Guests cannot name it.
@@ -172,7 +172,38 @@ impl Site {
     }
 }
 
+impl MapEvent {
+    /// Whether the event holds a secret that is not encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_plain_secrets(&self) -> bool {
+        use WebEvent::{SecretSet, TokenKeyOffered};
+        match self {
+            MapEvent::Founded(map) => map.has_plain_secrets(),
+            MapEvent::Service(event) => matches!(
+                Extension::carried_by(event),
+                Some(Extension::Web(
+                    _,
+                    SecretSet(_, Some(_)) | TokenKeyOffered(_)
+                ))
+            ),
+            _ => false,
+        }
+    }
+}
+
 impl ClusterMap {
+    /// Whether a service has a secret that is not encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_plain_secrets(&self) -> bool {
+        self.extended
+            .sites
+            .0
+            .values()
+            .any(|site| !site.secrets.is_empty())
+    }
+
     /// The web settings of a service, if they have ever been changed.
     #[doc(hidden)]
     #[must_use]
