@@ -6,17 +6,27 @@ use vnode_ring::strong::{decode, encode};
 use crate::tasks::{Ticket, is_receipt};
 use crate::{internal, memo};
 
-const APPLIED: &[u8] = b"-ERASED the command has run, and its reply was erased with its entity\r\n";
+/// Takes the place of the reply to a command that has run.
+pub const ERASED_REPLY: &[u8] =
+    b"-ERASED the command has run, and its reply was erased with its entity\r\n";
 const REJECTED: &str = "ERASED the command has failed, and its error was erased with its entity";
 
 /// The value that a row gets when its entity is erased, if it still holds a reply.
 pub(crate) fn replacement(key: &[u8], object: &[u8]) -> Option<Vec<u8>> {
     let value = internal::version(key, object)?.value?;
     let erased = match memo::is_memo(key) {
-        true => APPLIED.to_vec(),
+        true => erased(value).to_vec(),
         false => receipt(value).filter(|_| is_receipt(key))?,
     };
     (erased != value).then_some(erased)
+}
+
+/// A reply without data stays.
+fn erased(reply: &[u8]) -> &[u8] {
+    match reply {
+        b"+OK\r\n" | b"_\r\n" => reply,
+        _ => ERASED_REPLY,
+    }
 }
 
 /// The receipt of an applied message has no reply, and does not decode as one that has.
@@ -24,7 +34,7 @@ fn receipt(value: &[u8]) -> Option<Vec<u8>> {
     let (ticket, reply): (Ticket, Result<Vec<u8>, String>) = decode(value)?;
     Some(encode(&(
         ticket,
-        reply.map(|_| APPLIED).map_err(|_| REJECTED),
+        reply.as_deref().map(erased).map_err(|_| REJECTED),
     )))
 }
 
@@ -48,6 +58,7 @@ mod tests {
             Some(of_message(Err(REJECTED.into())))
         );
         let of_step = |reply: &[u8]| encode(&(ticket, Ok::<_, String>(reply.to_vec())));
-        assert_eq!(receipt(&of_step(b"+ada\r\n")), Some(of_step(APPLIED)));
+        assert_eq!(receipt(&of_step(b"+ada\r\n")), Some(of_step(ERASED_REPLY)));
+        assert_eq!(receipt(&of_step(b"+OK\r\n")), Some(of_step(b"+OK\r\n")));
     }
 }

@@ -58,6 +58,8 @@ mod watch;
 mod writer;
 
 pub use self::backup::{Read, RowPage};
+#[doc(hidden)]
+pub use self::erased_replies::ERASED_REPLY;
 pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
 pub use self::gaps::{Alias, AliasState, Gaps};

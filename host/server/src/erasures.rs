@@ -12,6 +12,8 @@ use vnode_runtime::Runtime;
 use crate::health::Problem;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A purge that is still pending this long after the erasure is reported.
+const OVERDUE_MS: u64 = 3_600_000;
 
 /// Requests purges for as long as the node runs.
 pub(crate) async fn purge_files(runtime: Arc<Runtime>) {
@@ -59,11 +61,15 @@ fn may_have_erased_rows(runtime: &Runtime, view: &View) -> bool {
 }
 
 /// Reports that the files cannot be purged.
-pub(crate) fn problem(runtime: &Runtime) -> Option<Problem> {
-    let why = runtime.engine.purges()?.obstacle()?;
+pub(crate) fn problem(runtime: &Runtime, view: &View) -> Option<Problem> {
+    pending(runtime, view)?;
+    let erased_ms = view.map().erasures().values().map(|one| one.at_ms).max()?;
+    let is_overdue = runtime.clock.now_ms().saturating_sub(erased_ms) > OVERDUE_MS;
+    let overdue = || is_overdue.then(|| "they have not been rewritten within an hour".into());
+    let why = runtime.engine.purges()?.obstacle().or_else(overdue)?;
     Some(Problem::new(
         "erasure_incomplete",
         format!("the store's files may still hold erased data: {why}"),
-        "free disk space, or repair the disk; the node keeps trying",
+        "the node keeps trying; it needs spare disk space, its copies in sync, and no resize",
     ))
 }

@@ -254,7 +254,7 @@ impl HealthReport {
             let hint = "this node keeps retrying; start a node that has the component, or raise this node's limits";
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
-        problems.extend(crate::erasures::problem(&self.runtime));
+        problems.extend(crate::erasures::problem(&self.runtime, view));
         problems.extend(clocks::own_problem(&self.runtime));
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));

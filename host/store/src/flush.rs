@@ -71,6 +71,21 @@ impl Flush {
             .wait_while(&mut state, |state| state.ended < awaited && !state.stop);
     }
 
+    /// Like [`run_once`](Self::run_once), but stops waiting when `gives_up` returns true. Returns
+    /// whether the flush has ended.
+    pub(super) fn run_once_unless(&self, gives_up: impl Fn() -> bool) -> bool {
+        let awaited = self.lock().begun + 1;
+        self.want();
+        while !gives_up() {
+            let mut state = self.lock();
+            if state.ended >= awaited || state.stop {
+                return state.ended >= awaited;
+            }
+            self.done.wait_for(&mut state, ROOM_POLL);
+        }
+        false
+    }
+
     /// Wakes the compaction (merge) thread, so that it reclaims space on a full disk.
     pub(super) fn urge(&self) {
         self.lock().is_urged = true;

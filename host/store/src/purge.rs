@@ -88,7 +88,10 @@ pub(super) fn serve(shared: &Shared) {
 fn purge(shared: &Shared, number: u64) -> Result<(), String> {
     // A flush that follows a failed one takes no new rows, and a full disk skips it.
     check_ready(shared)?;
-    shared.flush.run_once();
+    // While compaction is behind, the flush waits for this thread.
+    if !shared.flush.run_once_unless(|| shared.tables.is_behind()) {
+        return Err("compaction has fallen behind".into());
+    }
     check_ready(shared)?;
     let compacted = shared.space.lend(|| shared.tables.compact_fully());
     compacted.map_err(|error| error.to_string())?;
@@ -107,10 +110,6 @@ fn check_ready(shared: &Shared) -> Result<(), String> {
         return Err(format!(
             "rewriting the tables needs {needed} bytes of disk space, and {spare} are spare"
         ));
-    }
-    // The flush would wait for this thread.
-    if shared.tables.is_behind() {
-        return Err("compaction has fallen behind".into());
     }
     shared.flush.failure().map_or(Ok(()), Err)
 }

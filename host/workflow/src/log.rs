@@ -4,6 +4,7 @@
 mod course;
 
 use bincode::{Decode, Encode};
+use vnode_replica::ERASED_REPLY;
 use vnode_replica::tasks::digest;
 
 pub(crate) use self::course::Cancellation;
@@ -428,7 +429,9 @@ impl Log {
             let entry = self.entries.last_mut().filter(|entry| {
                 is_last
                     && entry.result().is_some_and(|result| {
-                        result.starts_with(b"-") && !result.starts_with(UNSTORED.as_bytes())
+                        result.starts_with(b"-")
+                            && !result.starts_with(UNSTORED.as_bytes())
+                            && result != ERASED_REPLY
                     })
             });
             let entry = entry.filter(|_| self.head.state_name() == "failed");
@@ -449,6 +452,8 @@ impl Log {
     /// Records how an attempt has ended, unless it is not the one that the step waits for.
     pub fn end_attempt(&mut self, (at, attempt): (usize, u32), result: &[u8], retry_after_ms: u64) {
         let phase = match Usage::of(self).fits(result) || result.starts_with(b"-") {
+            // Another attempt would apply the command again.
+            _ if result == ERASED_REPLY => Phase::failed(result.to_vec()),
             true => Phase::Attempted {
                 result: result.to_vec(),
                 retry_after_ms: Some(retry_after_ms),

@@ -376,6 +376,14 @@ fn only_a_last_step_that_failed_is_retried() {
 }
 
 #[test]
+fn a_step_whose_reply_was_erased_does_not_run_again() {
+    let mut run = Run::start("c:a*");
+    run.end("a", vnode_replica::ERASED_REPLY);
+    assert_eq!((run.seen(), run.attempts.len()), (vec!["-ERASED"], 1));
+    assert_eq!(run.log.retry(0), Err(Refusal::Final));
+}
+
+#[test]
 fn a_finished_workflow_is_kept_until_its_last_attempt_has_ended() {
     let mut run = Run::start("c:slow|s:5");
     run.at(5);

@@ -19,7 +19,7 @@ fn outcome(node: &Node, user: &User, id: &str) -> String {
 }
 
 #[test]
-fn a_workflow_keeps_the_rights_of_its_start_and_gains_none_that_were_lost_before() {
+fn a_workflow_keeps_the_rights_of_its_start_and_gains_none_that_its_user_has_lost() {
     let cluster = cluster_of(1, "parity-rust", &in_memory());
     let node = cluster.node(1);
     let root = User::first(node);
@@ -41,6 +41,9 @@ fn a_workflow_keeps_the_rights_of_its_start_and_gains_none_that_were_lost_before
     start(&narrowed, "w-narrowed");
     root.must(node, &format!("user set narrowed {narrow}"));
     start(&narrowed, "w-later");
+    for grant in [wide, narrow] {
+        root.must(node, &format!("user set narrowed {grant}"));
+    }
 
     for (id, wanted) in [
         ("w-removed", "completed"),

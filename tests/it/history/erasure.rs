@@ -41,7 +41,12 @@ fn erased_rows_and_index_keys_leave_the_files_even_of_a_node_that_was_down() {
         let add = format!("VNODE.WITH ID {shelf} -- ADD_BOOK shelf:{shelf} {book}");
         assert_eq!(retry(cluster.node(1), &add).int(), 1);
     }
-    assert!(cluster.nodes().all(|node| holds(&node.data, ERASED)));
+    eventually("every node to store it", || {
+        cluster
+            .nodes()
+            .all(|node| holds(&node.data, ERASED))
+            .then_some(())
+    });
     cluster.kill(3);
     eventually("the erasure", || {
         let (status, _) = cluster
@@ -117,6 +122,29 @@ fn watches_follow_a_restore_an_erasure_and_an_import_and_stored_replies_outlive_
     socket.await_value(&json!([2]));
     host(node, "service remove parity");
     assert_eq!(socket.receive()["end"], true);
+}
+
+#[test]
+fn the_reply_to_a_step_leaves_the_files_with_the_entity_that_gave_it() {
+    let cluster = cluster_of(1, "parity-rust", SMALL);
+    let node = cluster.node(1);
+    // The reply of the step that reserves one.
+    let left = "7391548260173945";
+    retry(node, "ADJUST stock:tea 7391548260173946");
+    retry(node, "ORDER o tea http://localhost");
+    retry(node, "WORKFLOW.CANCEL o");
+    eventually("the workflow to end", || {
+        let erased = node.cli(&["entity", "erase", "parity", "o", "--yes"]);
+        erased.status.success().then_some(())
+    });
+    eventually("the files to have it", || {
+        holds(&node.data, left).then_some(())
+    });
+    host(node, "entity erase parity stock:tea --yes");
+    eventually("the files to lose it", || {
+        let is_done = node.metric("vnode_storage_erasure_pending") == Some(0.0);
+        (is_done && !holds(&node.data, left)).then_some(())
+    });
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub struct FormerGrant {
     pub user: String,
     /// The rights.
     pub grant: Grant,
-    /// The workflows that were started before this time have them.
+    /// When the user lost them.
     pub until_ms: u64,
 }
 
@@ -24,9 +24,13 @@ pub struct FormerGrant {
 pub(super) struct FormerGrants(Arc<Vec<FormerGrant>>);
 
 impl FormerGrants {
+    /// Adds a grant, or moves the end of the user's newest one if that is the same.
     pub(super) fn keep(&mut self, user: String, grant: Grant, until_ms: u64) {
         let all = Arc::make_mut(&mut self.0);
-        all.retain(|one| (&one.user, &one.grant) != (&user, &grant));
+        let newest = all.iter().rposition(|one| one.user == user);
+        if let Some(at) = newest.filter(|at| all.get(*at).is_some_and(|one| one.grant == grant)) {
+            all.remove(at);
+        }
         all.push(FormerGrant {
             user,
             grant,
@@ -51,12 +55,17 @@ mod tests {
     use crate::access::Role;
 
     #[test]
-    fn a_grant_is_kept_once_and_the_oldest_ones_make_room() {
+    fn a_repeated_grant_gets_the_new_time_and_the_oldest_ones_make_room() {
         let mut grants = FormerGrants::default();
-        for (role, until_ms) in [(Role::Write, 9), (Role::Read, 5), (Role::Write, 7)] {
+        for (role, until_ms) in [
+            (Role::Write, 3),
+            (Role::Read, 5),
+            (Role::Write, 9),
+            (Role::Write, 7),
+        ] {
             grants.keep("ada".into(), Grant::unlimited(role), until_ms);
         }
-        assert!(grants.0.iter().map(|one| one.until_ms).eq([5, 7]));
+        assert!(grants.0.iter().map(|one| one.until_ms).eq([3, 5, 7]));
         for nth in 1..USERS_MAX {
             grants.keep(nth.to_string(), Grant::unlimited(Role::Read), 8);
         }

@@ -1,7 +1,7 @@
 //! Decides whether a workflow may make a call for the cluster's user who started it.
 //!
-//! A workflow has every right that its user has had since it started. So a change of the user never
-//! stops it between two steps, and never gives it a right that the user had lost before.
+//! A call must be within the user's latest rights, or those at the workflow's start. So a change of
+//! the user never stops a workflow between two steps.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -45,18 +45,16 @@ pub(super) async fn check(
     let Err(forbidden) = check_command(runtime, &latest, target, words) else {
         return Ok(Ok(()));
     };
-    let allowing = former().filter(|one| check_command(runtime, &with(one), target, words).is_ok());
-    let until_ms = allowing.map(|one| one.until_ms).max();
-    let id = taken
-        .stored
-        .task
-        .action
-        .invocation()
-        .and_then(|step| step.args.first());
-    if let Some((until_ms, id)) = until_ms.zip(id)
-        && workflows::started_ms(runtime, own, id).await? < until_ms
+    let allows = |one: &FormerGrant| check_command(runtime, &with(one), target, words).is_ok();
+    let step = taken.stored.task.action.invocation();
+    if former().any(allows)
+        && let Some(id) = step.and_then(|step| step.args.first())
     {
-        return Ok(Ok(()));
+        let started_ms = workflows::started_ms(runtime, own, id).await?;
+        let at_start = former().take_while(|one| started_ms < one.until_ms).last();
+        if at_start.is_some_and(allows) {
+            return Ok(Ok(()));
+        }
     }
     Ok(Err(not_permitted(forbidden.to_string())))
 }

@@ -12,7 +12,7 @@ use vnode_api::text::count;
 
 use super::text::{self, cell, plain};
 use crate::cli::client::Client;
-use crate::cli::output::Session;
+use crate::cli::output::{Session, warn};
 use crate::cli::report::Exit;
 use crate::cli::rollout::long_timeout_client;
 use crate::cli::sdk_tables::{Header, lost_index_text};
@@ -156,16 +156,13 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyho
         }
         Command::Erase { entity, yes: true } => {
             let tag = entity.tag.clone();
-            let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
             let cluster: Cluster = client.fetch("/v1/cluster")?;
-            let files = match cluster.feature_level >= Some(4) {
-                true => "each node now removes it from its files; earlier backups still have it",
-                false => "it stays in the nodes' files; erase it again once all are upgraded",
-            };
-            let text = format!(
-                "{} is erased, with its history\n{files}\n",
-                cell(&entity.tag)
-            );
+            let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
+            let mut text = format!("{} is erased, with its history\n", cell(&entity.tag));
+            match cluster.feature_level >= Some(4) {
+                true => text += "each node now rewrites its files; earlier backups still have it\n",
+                false => warn("it stays in the nodes' files; erase it again once all are upgraded"),
+            }
             session.print_either(&body, &text)?;
             Ok(Exit::Ok)
         }

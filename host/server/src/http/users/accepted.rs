@@ -46,6 +46,13 @@ pub(super) async fn apply_keeping_grant(
         return apply(node, name, event).await;
     };
     let can_keep = node.cluster.feature_level() >= FeatureLevel::V4;
+    let fate = match (can_keep, &event) {
+        (false, _) => "until every member is upgraded, such workflows lose its former rights too",
+        (true, UserEvent::Changed(..)) => {
+            "such workflows keep its former rights, but their later children and runs do not"
+        }
+        (true, _) => "such workflows keep its rights until they end; see `host workflow cancel`",
+    };
     let keep_for = |period_ms: u64| {
         let until_ms = node.runtime().clock.now_ms() + period_ms;
         let kept = Extension::GrantKept(name.into(), grant.clone(), until_ms);
@@ -63,10 +70,6 @@ pub(super) async fn apply_keeping_grant(
              rights: {error}"
         ));
     }
-    let fate = match can_keep {
-        true => "such workflows continue with its former rights; `host workflow cancel` ends one",
-        false => "until every member is upgraded, such workflows lose its former rights too",
-    };
     let unfinished = unfinished(node, &services, name).await.into_iter();
     changed
         .warnings
