@@ -1,4 +1,4 @@
-"""A call that may write is made, discarded, or fails the code that created it."""
+"""A call that may write is made, discarded, or reported."""
 
 from collections.abc import Callable
 from typing import Any
@@ -61,12 +61,19 @@ def running(body: Callable[[], object]) -> TestNode:
         lambda: workflow.http("get", "GET", "https://example.com"),
     ],
 )
-def test_a_dropped_call_fails_its_code(create: Callable[[], Invocation[Any]], line: str) -> None:
+def test_a_dropped_call_is_reported(create: Callable[[], Invocation[Any]], line: str) -> None:
     node = running(create)
-    with pytest.raises(RuntimeError, match="was never made"):
+    if line.startswith(("METHOD", "PLAIN")):
+        with pytest.raises(RuntimeError, match="was never made"):
+            node.call(line)
+    else:
         node.call(line)
+        assert "was never made" in str(node.logs)
     assert node.call("TOTAL n:a") == 0
-    running(lambda: create().discard()).call(line)
+
+    node = running(lambda: create().discard())
+    node.call(line)
+    assert not node.logs
 
 
 def test_used_calls_and_unused_reads_pass() -> None:

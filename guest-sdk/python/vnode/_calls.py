@@ -50,7 +50,7 @@ class Deferred(Generic[T_co]):
         raise TypeError("this call has no value yet; await it")
 
     def discard(self) -> None:
-        """Drops it on purpose. Code that ends with an unused call that may write fails."""
+        """Drops it on purpose, so that it is not reported as forgotten."""
         _unused.mark_used(self)
 
 
@@ -98,7 +98,7 @@ class Invocation(Pending[T_co], Call):
 
 
 def must_use(call: C) -> C:
-    """Makes the running code fail if it ends without having used this call."""
+    """Has this call reported if the running code ends without having used it."""
     return _unused.expect_use(call, call.name)
 
 

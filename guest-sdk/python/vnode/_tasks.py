@@ -132,7 +132,7 @@ class Task(Generic[T]):
         except StopIteration as stop:
             self._steps, self._value = None, stop.value
             if self.unused:
-                self.error = _unused.error(self.unused)
+                _runtime.write_log("error", _unused.describe(self.unused))
         except BaseException as error:
             self._steps, self.error = None, error
 

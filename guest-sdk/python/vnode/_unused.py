@@ -1,4 +1,8 @@
-"""Detects calls that code has created and then neither sent nor awaited."""
+"""Detects calls that code has created and then neither sent nor awaited.
+
+A command then fails. A procedure or a workflow only logs an error: its other calls have committed,
+and it may have prepared a compensation that it did not need.
+"""
 
 from collections.abc import Callable
 from typing import TypeAlias, TypeVar
@@ -37,12 +41,12 @@ def run_command(function: Callable[..., T], *args: object) -> T:
     calls: Calls = {}
     value = track(calls, function, *args)
     if calls:
-        raise error(calls)
+        raise RuntimeError(describe(calls))
     return value
 
 
-def error(calls: Calls) -> RuntimeError:
-    return RuntimeError(
+def describe(calls: Calls) -> str:
+    return (
         f"the call of {next(iter(calls.values()))} was never made: a command must .send() it, a "
         "procedure await it, and a workflow await it as a step; .discard() drops it on purpose"
     )

@@ -145,6 +145,7 @@ async def continue_as_new(call: Invocation[bool]) -> NoReturn:
     """
     if not isinstance(call, Invocation):
         raise TypeError(f"expected the call that starts the workflow, not {type(call).__name__}")
+    _unused.mark_used(call)
     action = CommandCall(call.service, CONTINUE, [encode(call.name), *call.args])
     await Step("continue", action, bool)
     raise RuntimeError("the host has not continued the workflow")

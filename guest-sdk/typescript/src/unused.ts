@@ -1,4 +1,7 @@
 // Detects calls that code has created and then neither sent nor awaited.
+//
+// A command then fails. A procedure or a workflow only logs an error: its other calls have
+// committed, and it may have prepared a compensation that it did not need.
 
 import type { Invocation } from './host.ts';
 

@@ -36,7 +36,7 @@ function running(body: () => unknown) {
   );
 }
 
-test('a dropped call that may write fails the code that created it', () => {
+test('a dropped call that may write fails a command, and is logged by other code', () => {
   const lines = [['METHOD', 'e:a'], ['PLAIN', 'n:a'], ['ROUTINE'], ['FLOW', 'w']] as const;
   for (const create of [
     () => Counter('b').add(),
@@ -48,9 +48,17 @@ test('a dropped call that may write fails the code that created it', () => {
   ]) {
     for (const [name, ...args] of lines) {
       const host = running(create);
-      assert.throws(() => host.call(name, ...args), /was never made/, name);
+      if (name === 'METHOD' || name === 'PLAIN') {
+        assert.throws(() => host.call(name, ...args), /was never made/);
+      } else {
+        host.call(name, ...args);
+        assert.match(host.logs.join(), /was never made/, name);
+      }
       assert.equal(host.call('TOTAL', 'n:a'), 0);
-      running(() => create().discard()).call(name, ...args);
+
+      const discarding = running(() => create().discard());
+      discarding.call(name, ...args);
+      assert.deepEqual(discarding.logs, []);
     }
   }
 });

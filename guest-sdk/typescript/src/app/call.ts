@@ -26,7 +26,7 @@ export class PendingCall<T> implements PromiseLike<T> {
     send(this);
   }
 
-  /** Drops the call on purpose. Code that ends with an unused call that may write fails. */
+  /** Drops the call on purpose, so that it is not reported as forgotten. */
   discard(): void {
     markUsed(this.invocation);
   }

@@ -91,7 +91,7 @@ export function patched(name: string): Promise<boolean> {
  * the same id. Fails with `CANCELLED` once the workflow is cancelled.
  */
 export function continueAsNew(next: PendingCall<boolean>): Promise<never> {
-  const { command, args } = next.invocation;
+  const { command, args } = invocation(next);
   const val = { service: next.service, command: CONTINUE, args: [command, ...args] };
   return begin('continue', { tag: 'call', val }, {}, () => {
     throw new Error('the host has not continued the workflow');

@@ -56,8 +56,9 @@ export abstract class Task<T> {
     this.advance(() => {
       new Promise<T>((resolve) => resolve(this.body())).then(
         (value) => {
-          const thrown = unusedCallError(this.unused);
-          this.outcome = thrown ? { thrown } : { value };
+          this.outcome = { value };
+          const error = unusedCallError(this.unused);
+          if (error) this.host.log('error', error.message);
         },
         (thrown: unknown) => (this.outcome = { thrown }),
       );
