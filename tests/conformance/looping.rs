@@ -119,6 +119,7 @@ fn infinite_loop_in_a_guests_init_function_does_not_block_the_executor_thread() 
 /// timeout for a partly received request must start only when the node resumes reading.
 #[test]
 fn slow_guest_does_not_trigger_the_request_read_timeout() {
+    // From the next timeout on, the breaker would refuse some of them.
     const LOOPS: usize = 16;
     let flags = [
         "--command-budget",

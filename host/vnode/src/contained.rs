@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_wasm::{thread_cpu_time, workflow};
+use vnode_wasm::thread_cpu_time;
 
 use crate::failure::Failure;
 use crate::op::Invocation;
@@ -56,9 +56,7 @@ fn supervise(
         drop(runner.instance());
     }
 
-    // The command of a workflow succeeds even if its code times out: it marks the workflow as stuck.
-    let is_workflow = is_whole && workflow::serves(version.guest.manifest(), name);
-    let begun = (is_workflow || permit.is_some()).then(thread_cpu_time);
+    let begun = permit.is_some().then(thread_cpu_time);
     let invoked = match run(runner, probe.unwrap_or(budget)) {
         // A probe cannot wait for the disk.
         Err(Retry::Cold) if is_whole => run(runner, budget),
@@ -67,15 +65,16 @@ fn supervise(
     let took = begun.map_or(Duration::ZERO, |begun| {
         thread_cpu_time().saturating_sub(begun)
     });
+    let is_stuck = (runner.running()).is_some_and(|(_, one)| one.take_workflow_timeout());
     match (&invoked, permit) {
-        (Ok((_, ended)), _) if *ended == Some(Ended::Timeout) || is_workflow && took >= budget => {
+        (Ok((_, ended)), _) if *ended == Some(Ended::Timeout) || is_stuck => {
             version
                 .runaways
                 .note_timeout(request.command, call(), budget);
         }
         (Ok(_), Some(permit)) => permit.end(Ending::Returned(took)),
         (Err(Retry::Slow), Some(permit)) if probe.is_some() => {
-            permit.end(Ending::CutShort);
+            permit.end(Ending::CutShort(probe.unwrap_or(budget)));
             return refuse(runner, name);
         }
         _ => {}

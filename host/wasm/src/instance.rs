@@ -334,6 +334,13 @@ impl Instance {
         command.with_ref(|command| self.run(&command, budget, out))
     }
 
+    /// Whether a workflow has exceeded its time limit since this was last asked. Its command has
+    /// succeeded all the same, by marking the workflow as stuck.
+    #[doc(hidden)]
+    pub fn take_workflow_timeout(&mut self) -> bool {
+        (self.workflows.as_mut()).is_some_and(|one| std::mem::take(&mut one.has_timed_out))
+    }
+
     /// Like [`prepare_next`](Self::prepare_next), but borrows the command.
     #[doc(hidden)]
     pub fn run(

@@ -2,17 +2,15 @@
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
-use std::time::Duration;
 
 use serde_json::json;
 use tests::resp::Reply;
 use tests::site::Site;
 use tests::socket::Socket;
-use tests::{Cluster, Node, eventually, signal};
+use tests::{Cluster, Node, eventually};
 
 use super::{during, flood, problem};
-use crate::effects::couriers;
-use crate::strong::{await_in_sync, deploy, in_memory, retry};
+use crate::strong::{SMALL, await_in_sync, deploy, in_memory, retry};
 
 /// The node's problems, each as its code and its text.
 fn problems(node: &Node) -> Vec<String> {
@@ -169,8 +167,16 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
 
 #[test]
 fn a_loop_between_nodes_and_a_slow_follower_are_named() {
-    let cluster = couriers(3, &[]);
-    let (node, follower) = (cluster.node(1), cluster.node(3));
+    let mut cluster = Cluster::apart(0, SMALL);
+    let distortion = cluster.distort();
+    for _ in 0..3 {
+        cluster.add(&[]);
+    }
+    let cluster = cluster.joined();
+    cluster.seated();
+    let node = cluster.node(1);
+    deploy(node, "courier", &[]);
+    await_in_sync(&cluster);
     let key_led_by = |name: &str| {
         let mut keys = (0..1000).map(|number| format!("key{number}"));
         keys.find(|key| {
@@ -185,18 +191,10 @@ fn a_loop_between_nodes_and_a_slow_follower_are_named() {
     await_problem(node, "effects_looping courier");
     node.must(&["effects", "pause", "courier"]);
 
-    let pid = follower.pid().to_string();
-    let stutter = || {
-        signal("STOP", &pid);
-        std::thread::sleep(Duration::from_millis(400));
-        signal("CONT", &pid);
-        std::thread::sleep(Duration::from_millis(50));
-    };
-    during((1, || flood(node, &format!("CANCEL {here} t"), 1)), || {
-        during((1, || stutter), || {
-            let text = "follower_slow commands of strong services wait for the slow follower node3";
-            await_problem(node, text);
-        });
+    during((1, || flood(node, &format!("NOTE {here} x"), 1)), || {
+        distortion.delay_syncs(3, 300);
+        let text = "follower_slow commands of strong services wait for the slow follower node3";
+        await_problem(node, text);
     });
     eventually("the follower to be cleared", || {
         problem(node, "follower_slow").is_none().then_some(())

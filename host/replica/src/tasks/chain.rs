@@ -42,6 +42,13 @@ impl Chain {
         (!pauses).then_some(Chain { hops, ..self })
     }
 
+    /// The chain to pass on if its task does not count.
+    #[must_use]
+    pub fn without_last(self) -> Chain {
+        let hops = self.hops.saturating_sub(1);
+        Chain { hops, ..self }
+    }
+
     /// Whether its task yields to other work.
     pub fn is_long(self) -> bool {
         self.hops >= LONG_HOPS

@@ -8,6 +8,7 @@
 mod forward;
 mod quorum_port;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -219,17 +220,20 @@ impl Dispatcher {
     /// Reports the followers that this executor's replies keep waiting for.
     fn sample_followers(&mut self, now: Instant) {
         let (runtime, view) = (&self.runtime, self.routes.view());
-        let mut waits = Vec::from_iter(view.nodes().iter().map(|node| (node, Duration::ZERO)));
+        let mut waits = BTreeMap::<_, Duration>::new();
         self.delivery.outbound.for_each_pending(|at, request| {
             if request.work == Work::Replicate
-                && let Some((node, wait)) = waits.get_mut(at)
                 && let Some(service) = runtime.service_at(request.service.into())
-                && (view.map().in_sync(service.name(), request.range)).any(|one| one == *node)
             {
-                *wait = now.saturating_duration_since(request.arrived).max(*wait);
+                for follower in view.map().in_sync(service.name(), request.range).skip(1) {
+                    let wait = waits.entry(follower).or_default();
+                    if view.nodes().get(at) == Some(follower) {
+                        *wait = now.saturating_duration_since(request.arrived).max(*wait);
+                    }
+                }
             }
         });
-        waits.retain(|(node, _)| *node != view.me() && view.is_up(node));
+        let waits = Vec::from_iter(waits);
         for node in self.laggards.sample(&waits, self.parked.is_empty()) {
             runtime.note_overload(Cause::Follower(node.to_string()));
         }

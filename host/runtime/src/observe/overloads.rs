@@ -42,7 +42,10 @@ pub enum Cause {
 
 /// The scheme and host of a URL. The rest may hold a secret.
 pub fn origin_of(url: &str) -> String {
-    Vec::from_iter(url.split(['/', '?', '#']).take(3)).join("/")
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let host = authority.rsplit('@').next().unwrap_or_default();
+    format!("{scheme}://{host}")
 }
 
 /// What a quota limits.
@@ -101,6 +104,13 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+
+    #[test]
+    fn an_origin_has_no_credentials_path_or_query() {
+        for url in ["http://a:1/key", "http://a:1?key", "http://me:key@a:1/x@y"] {
+            assert_eq!(origin_of(url), "http://a:1");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_refusals_that_continue_are_an_overload() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use vnode_ring::NodeName;
 
 /// A follower lags if a request has waited this long for it, and this many times as long as any has
-/// for some other node. On a machine or network that is busy, the others wait too.
+/// for another follower. On a machine or network that is busy, the others wait too.
 const BEHIND_PEER: Duration = Duration::from_millis(50);
 const PEER_FACTOR: u32 = 4;
 /// A follower also lags if a request has waited this long while the primary's own disk is idle.
@@ -21,8 +21,8 @@ const SAMPLES: u32 = 24;
 pub(crate) struct Laggards(BTreeMap<NodeName, u32>);
 
 impl Laggards {
-    /// Adds a sample, and returns the slow followers that lag in it. `waits` has each other node
-    /// that is up, with the age of its oldest unanswered request as a follower.
+    /// Adds a sample, and returns the slow followers that lag in it. `waits` has the followers of
+    /// the ranges that wait, each with the age of its oldest unanswered request.
     pub(crate) fn sample<'a>(
         &mut self,
         waits: &[(&'a NodeName, Duration)],

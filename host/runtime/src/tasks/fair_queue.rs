@@ -130,6 +130,16 @@ impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
     /// Frees the slot of a task.
     pub(super) fn finish(&mut self, target: &G, key: K) {
         self.known.remove(&key);
+        self.free_slot(target);
+    }
+
+    /// Counts a task in progress for another target.
+    pub(super) fn reassign(&mut self, from: &G, to: &G) {
+        self.free_slot(from);
+        self.take_slot(to);
+    }
+
+    fn free_slot(&mut self, target: &G) {
         self.running_total -= 1;
         match self.running.get_mut(target) {
             Some(running @ 2..) => *running -= 1,
@@ -166,6 +176,8 @@ mod tests {
             assert_eq!(queue.start_next(), Some((target, (target, next), ())));
             assert_eq!(queue.start_next(), None);
         }
+        queue.reassign(&YIELDING, &2);
+        assert_eq!(queue.start_next(), Some((YIELDING, (YIELDING, 9), ())));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use vnode::service::Service;
 use vnode::tasks::TaskRequest;
-use vnode_cluster::features::FeatureLevel;
 use vnode_replica::tasks::{Action, Chain, Kind, StoredTask, TaskVersion};
 
 use super::attempt::{self, Taken};
@@ -28,8 +27,11 @@ const REQUESTS: Shares = Shares { each: 32, all: 128 };
 /// The limit on the timers or messages that wait for one tag. A range that has more stops polling.
 const WAITING_MAX: usize = 4096;
 const FLOODED_CHECK_EVERY: Duration = Duration::from_millis(5);
-/// A timer or message yields once this many of its attempts have failed.
-const YIELD_AFTER_ATTEMPTS: u32 = 2;
+/// A timer or message yields once it has failed this often by its own fault.
+const YIELD_AFTER_REJECTIONS: u32 = 2;
+/// A task that yields and takes this long probably waits for its receiver. It then moves to an
+/// ordinary slot, so that it does not hold up the others that yield.
+const STALLED_AFTER: Duration = Duration::from_millis(250);
 /// The limit on the tasks that wait for a target that yields. The others are offered again when
 /// their lease expires, since their range must go on polling for healthy tasks.
 const YIELDING_MAX: usize = 65_536;
@@ -72,12 +74,14 @@ struct Queued {
     is_repeat: bool,
 }
 
+type Queue = FairQueue<Target, TaskVersion, Queued>;
+
 /// Limits how many tasks of one kind a service runs concurrently.
 pub(super) struct Slots {
     runtime: Arc<Runtime>,
     service: Arc<Service>,
     kind: Kind,
-    queue: Mutex<FairQueue<Target, TaskVersion, Queued>>,
+    queue: Mutex<Queue>,
     /// Held while a range waits for a free slot, so that the ranges take turns.
     turn: tokio::sync::Mutex<()>,
     has_freed: Notify,
@@ -129,7 +133,7 @@ impl Slots {
         let chain = || self.service.agenda.chains.get(stored.version.id);
         let may_yield = self.kind != Kind::Http;
         match &stored.task.action {
-            _ if may_yield && stored.task.attempts >= YIELD_AFTER_ATTEMPTS => Target::Failing,
+            _ if may_yield && stored.task.rejections >= YIELD_AFTER_REJECTIONS => Target::Failing,
             _ if may_yield && chain().is_some_and(Chain::is_long) => Target::Renewing,
             Action::Timer { .. } => Target::Tag(stored.version.id.hash),
             Action::Message { service, run } => {
@@ -146,12 +150,19 @@ impl Slots {
     }
 
     /// Spawns the attempt of a task that has a slot, and then passes the slot on.
-    fn spawn(self: &Arc<Self>, (target, version, queued): (Target, TaskVersion, Queued)) {
+    fn spawn(self: &Arc<Self>, (mut target, version, queued): (Target, TaskVersion, Queued)) {
         let slots = Arc::clone(self);
         tokio::spawn(async move {
             let mut attempt = pin!(slots.attempt(version, queued));
             match &target {
-                Target::Tag(_) | Target::Failing | Target::Renewing => attempt.await,
+                Target::Tag(_) => attempt.await,
+                Target::Failing | Target::Renewing => {
+                    if timeout(STALLED_AFTER, &mut attempt).await.is_err() {
+                        let before = std::mem::replace(&mut target, Target::Tag(version.id.hash));
+                        slots.pass_on(|queue| queue.reassign(&before, &target));
+                        attempt.await;
+                    }
+                }
                 Target::Endpoint(prefix) => {
                     while timeout(REPORT_EVERY, &mut attempt).await.is_err() {
                         if slots.queue.lock().waiting_for(&target) > 0 {
@@ -161,13 +172,18 @@ impl Slots {
                     }
                 }
             }
-            let mut queue = slots.queue.lock();
-            queue.finish(&target, version);
-            while let Some(next) = queue.start_next() {
-                slots.spawn(next);
-            }
-            slots.has_freed.notify_one();
+            slots.pass_on(|queue| queue.finish(&target, version));
         });
+    }
+
+    /// Starts the waiting tasks for which `free` makes room.
+    fn pass_on(self: &Arc<Self>, free: impl FnOnce(&mut Queue)) {
+        let mut queue = self.queue.lock();
+        free(&mut queue);
+        while let Some(next) = queue.start_next() {
+            self.spawn(next);
+        }
+        self.has_freed.notify_one();
     }
 
     async fn attempt(&self, version: TaskVersion, Queued { taken, is_repeat }: Queued) {
@@ -179,11 +195,7 @@ impl Slots {
         let Some(mut taken) = taken else {
             return;
         };
-        let chain = self.service.agenda.chains.take(version.id);
-        taken.chain = chain.filter(|_| self.runtime.cluster.feature_level() >= FeatureLevel::V4);
-        if chain.is_some_and(|chain| chain.is_endless(now_ms)) {
-            trouble::note_endless(&self.runtime, &self.service, &taken.stored);
-        }
+        taken.chain = trouble::follow_chain(&self.runtime, &self.service, &taken.stored);
         let task = &taken.stored.task;
         let late_ms = now_ms.saturating_sub(task.set_ms.max(task.due_ms.unwrap_or(0)));
         if self.kind != Kind::Http && task.attempts == 0 && late_ms > DELAYED_MS {

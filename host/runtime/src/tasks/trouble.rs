@@ -4,13 +4,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::service::Service;
-use vnode_replica::tasks::{Action, StoredTask};
+use vnode_cluster::features::FeatureLevel;
+use vnode_replica::tasks::{Action, Chain, Kind, StoredTask};
+use vnode_workflow::tasks::Attempt;
 
 use crate::Runtime;
 use crate::observe::overloads::{Cause, origin_of};
 
 /// The longest backoff of a task.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The further time that a request may need to fail again, for its timeout or a `Retry-After`.
+const REQUEST_ALLOWANCE: Duration = Duration::from_secs(30);
 
 /// Records whether a task has failed by its own fault and may be tried again. Failures are counted
 /// by queue, since each attempt of a workflow's step is another task.
@@ -22,13 +26,35 @@ pub(super) fn note_attempt(service: &Service, stored: &StoredTask, has_failed: b
     }
     // The backoff doubles, so the next pause is as long as all earlier ones together.
     let now = Instant::now();
-    let pause = streaks.age(&queue, now).min(PAUSE_MAX);
+    let mut pause = streaks.age(&queue, now).min(PAUSE_MAX);
+    if id.kind == Kind::Http {
+        pause += REQUEST_ALLOWANCE;
+    }
     streaks.note((queue, &describe(stored)), now, pause);
 }
 
-/// Records that a task of an endless chain starts.
-pub(super) fn note_endless(runtime: &Runtime, service: &Service, stored: &StoredTask) {
-    runtime.note_overload(Cause::Loop(service.index, describe(stored)));
+/// Reports a task that starts if its chain is endless. Returns the chain for its command.
+pub(super) fn follow_chain(
+    runtime: &Runtime,
+    service: &Service,
+    stored: &StoredTask,
+) -> Option<Chain> {
+    let chain = service.agenda.chains.take(stored.version.id)?;
+    if chain.is_endless(runtime.clock.now_ms()) {
+        runtime.note_overload(Cause::Loop(service.index, describe(stored)));
+    }
+    // One run of a workflow has a limit on its steps, so only continuing as new counts.
+    let step = Attempt::of(stored.version.id.queue, &stored.task.action);
+    let continues = |step: Attempt<'_>| {
+        stored.version.id.kind == Kind::Message
+            && step.call().is_some_and(|(call, _)| call.is_continuation())
+    };
+    let chain = if step.is_none_or(continues) {
+        chain
+    } else {
+        chain.without_last()
+    };
+    (runtime.cluster.feature_level() >= FeatureLevel::V4).then_some(chain)
 }
 
 /// Describes a task without its keys, arguments or path, because every user may read the status.

@@ -36,15 +36,15 @@ pub enum Verdict {
 pub enum Ending {
     /// It has returned after this much time.
     Returned(Duration),
-    /// It needs more time than its probe had.
-    CutShort,
+    /// It needs more time than its probe, which had this much.
+    CutShort(Duration),
     /// It has used up the whole budget.
     TimedOut,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Suspect {
-    CutShort,
+    CutShort(Duration),
     Runaway,
 }
 
@@ -97,6 +97,7 @@ impl Breaker {
             }
             _ if is_open => Verdict::Lane,
             None => Verdict::Probe(probe),
+            Some(Suspect::CutShort(had)) if probe >= 2 * *had => Verdict::Probe(probe),
             Some(_) => Verdict::Refuse,
         }
     }
@@ -108,7 +109,7 @@ impl Breaker {
                 self.longest = self.longest.max(took);
                 return;
             }
-            Ending::CutShort => before.unwrap_or(Suspect::CutShort),
+            Ending::CutShort(had) => Suspect::CutShort(had),
             Ending::TimedOut => {
                 (self.timeouts, self.last_timeout) = (self.timeouts.saturating_add(1), now);
                 if before == Some(Suspect::Runaway) {
@@ -157,7 +158,7 @@ mod tests {
     #[test]
     fn several_runaways_share_one_lane_and_other_calls_are_probed_while_it_is_taken() {
         let (mut breaker, now) = after_timeouts(&[1, 2]);
-        breaker.record(3, Ending::CutShort, now);
+        breaker.record(3, Ending::CutShort(PROBE_MIN), now);
         let verdicts = |breaker: &Breaker| [1, 3, NEW].map(|call| breaker.decide(call, now));
         assert_eq!(verdicts(&breaker), [Lane; 3]);
         breaker.is_lane_taken = true;
@@ -169,7 +170,11 @@ mod tests {
         let (mut breaker, now) = after_timeouts(&[1, 2, 3]);
         breaker.is_lane_taken = true;
         breaker.record(3, Ending::Returned(BUDGET / 4), now);
-        assert_eq!(breaker.decide(3, now), Probe(BUDGET / 2));
+        breaker.record(4, Ending::CutShort(PROBE_MIN), now);
+        assert_eq!(
+            [3, 4].map(|call| breaker.decide(call, now)),
+            [Probe(BUDGET / 2); 2]
+        );
         breaker.record(3, Ending::Returned(BUDGET / 2), now);
         assert_eq!(
             [1, NEW].map(|call| breaker.decide(call, now)),
@@ -180,7 +185,7 @@ mod tests {
     #[test]
     fn a_call_that_was_cut_short_gets_the_lane_before_the_runaways() {
         let (mut breaker, now) = after_timeouts(&[1, 2].repeat(8));
-        breaker.record(3, Ending::CutShort, now);
+        breaker.record(3, Ending::CutShort(PROBE_MIN), now);
         let verdicts = |at| [1, 3].map(|call| breaker.decide(call, at));
         assert_eq!(verdicts(now), [Refuse, Refuse]);
         assert_eq!(verdicts(now + BUDGET), [Refuse, Lane]);

@@ -17,6 +17,8 @@ use crate::{Guest, GuestError, GuestLog, budget};
 
 /// The workflows of one guest version, with an instance that is created when it is needed.
 pub struct Workflows {
+    /// Whether a workflow has exceeded its time limit since this was last asked.
+    pub(crate) has_timed_out: bool,
     pub(super) guest: Arc<Guest>,
     /// Replays the workflows that have no instance of their own.
     pub(super) shared: Option<WorkflowInstance>,
@@ -52,7 +54,11 @@ impl Workflows {
     /// The workflows of a guest with the configuration of its service.
     pub fn of(guest: Arc<Guest>) -> Workflows {
         let shared = None;
-        Workflows { guest, shared }
+        Workflows {
+            has_timed_out: false,
+            guest,
+            shared,
+        }
     }
 
     /// Checks that the guest can continue a workflow. Each step may take as long as a command.

@@ -259,6 +259,7 @@ impl Serving<'_> {
                 lines.failure(None, &guest.descriptor().version, failure);
             }
         }
+        self.workflows.has_timed_out |= run.failure == Some(GuestError::Deadline);
         (workflow.instance, workflow.touched) = (run.instance, before.touched(&execution.log));
         self.store((before, execution), attempts, has_fired)?;
         self.close(workflow);
