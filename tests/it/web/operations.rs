@@ -242,13 +242,20 @@ fn a_new_cluster_gets_every_setting_and_never_mixes_two_sites() {
         );
         node.json("/v1/web")["services"].take()
     };
-    assert_eq!(settings(new), settings(old));
+    let backed_up = settings(old);
+    assert_eq!(settings(new), backed_up);
     let page = |node, name| Site::of(node).with("host", name).get("/page");
     assert_eq!(page(new, "staff.example").text, "staff");
 
+    host(old, "service set staff --issuer none");
+    assert_has(&text(&old.cli(&restore)), "staff keeps its issuers");
+    assert!(!old.get("/v1/web").1.contains("127.0.0.1:1\""));
+    deploy_site(other, folder, "shop", "staff.example");
+    other.refuses(&restore, &["staff and shop would both serve"]);
+
     strip_settings(&backup);
     new.must(&restore);
-    assert_eq!(settings(new), settings(old));
+    assert_eq!(settings(new), backed_up);
     assert_has(&text(&other.cli(&restore)), "mounted at staff.invalid/");
     assert_eq!(page(other, "www.example").status, 404);
 }

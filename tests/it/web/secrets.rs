@@ -64,6 +64,8 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     }
     host(old, "effects pause desk");
     retry(old, &format!("NOTIFY a {} API", provider.url));
+    deploy(keyless, "desk", &[]);
+    let stranger = own_token(&Site::of(keyless), "desk", 3600);
     let early = own_token(&Site::of(old), "desk", 3600);
     host(old, &format!("backup create {}", arg(&backup)));
 
@@ -77,6 +79,10 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     let said = text(&keyless.cli(&restore));
     assert_has(&said, "\"API\" of desk needs a key");
     assert_has(&said, "must sign in again");
+    assert_eq!(
+        Site::of(keyless).signed_in(&stranger).get("/me").status,
+        401
+    );
     assert_has(&problem(keyless, "secrets_missing").unwrap(), "API");
     host(keyless, "effects resume desk");
     eventually("a report", || problem(keyless, "requests_blocked"));

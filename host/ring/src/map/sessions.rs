@@ -57,7 +57,8 @@ pub struct Sessions {
     era: u64,
     /// The earlier eras, oldest first, each with the time from which its tokens are refused.
     ended: Vec<(u64, u64)>,
-    first_restore_ms: u64,
+    /// The time of the last restore.
+    restored_ms: u64,
 }
 
 impl Sessions {
@@ -74,13 +75,13 @@ impl Sessions {
         era == self.era || self.ended.iter().any(covers)
     }
 
-    /// Whether a token without a stamp is valid, given its `iat` claim. Up to the first restore, an
+    /// Whether a token without a stamp is valid, given its `iat` claim. Up to the last restore, an
     /// older host may have signed it. Later ones come from another program that has the key.
     #[must_use]
     pub fn accepts_unstamped(&self, seconds: u64) -> bool {
         let earliest_ms = seconds.saturating_mul(1000);
         let at_ms = earliest_ms.saturating_add(999);
-        earliest_ms >= self.first_restore_ms || self.accepts(Stamp { era: 0, at_ms })
+        earliest_ms >= self.restored_ms || self.accepts(Stamp { era: 0, at_ms })
     }
 
     /// Begins a new era. This is idempotent.
@@ -88,9 +89,7 @@ impl Sessions {
         if era == self.era {
             return;
         }
-        if self.ended.is_empty() {
-            self.first_restore_ms = at_ms;
-        }
+        self.restored_ms = at_ms;
         self.ended
             .push((std::mem::replace(&mut self.era, era), to_ms));
         for (_, until_ms) in &mut self.ended {

@@ -353,17 +353,29 @@ pub(super) async fn control_rollout(
         propose_rollout_event(&node, &service, event).await?;
     }
     let writes = match lists_writes {
-        true => Some(node.rollouts().writes(service.name(), id, restore).await),
+        true => Some(unchecked_writes(&node, &service, id, restore).await?),
         false => None,
     };
-    let writes = writes.map(report::writes);
-    if restore && writes.as_ref().is_some_and(|one| !one.restored.is_empty()) {
-        sessions::end_since(&node, service.name(), sessions::UNKNOWN_TIME).await?;
-    }
     Ok(Json(api::Rollout {
         writes,
         ..rollout_report(&node, &service).await?
     }))
+}
+
+/// Lists the writes of a rollout that the old version has not checked. `restore` undoes them.
+async fn unchecked_writes(
+    node: &Shared,
+    service: &Service,
+    id: u64,
+    restore: bool,
+) -> Result<api::Writes, Problem> {
+    let writes = |restore| node.rollouts().writes(service.name(), id, restore);
+    let listed = report::writes(writes(false).await);
+    if !restore || listed.kept.is_empty() {
+        return Ok(listed);
+    }
+    let restored = sessions::rewinding(node, (service, sessions::UNKNOWN_TIME), writes(true));
+    Ok(report::writes(restored.await?))
 }
 
 /// List the keys that the new version wrote without a check by the old version

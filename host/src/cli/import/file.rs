@@ -10,14 +10,16 @@ use std::path::Path;
 use anyhow::Context;
 use vnode_api::backup::{CatalogEntry, ImportQuery};
 use vnode_api::text::count;
+use vnode_api::web::Secrets;
 use vnode_backup::lines::{Header, Line, decode_line};
+use vnode_ring::map::web::TOKEN_KEY;
 use vnode_ring::{ObjectRef, is_private};
 use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
 
 use super::Import;
 use crate::cli::backup::remote::Remote;
 use crate::cli::export;
-use crate::cli::output::Session;
+use crate::cli::output::{Session, warn};
 use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::sdk_tables;
@@ -105,6 +107,14 @@ fn write(
             |_| true,
             |rows| send(rows, true).context("nothing was imported"),
         )?;
+    }
+    // A node of an older release lacks the route.
+    let secrets =
+        remote.retrying(|client| client.fetch(&format!("/v1/services/{service}/secrets")));
+    if secrets.is_ok_and(|Secrets { names }| names.iter().any(|name| name == TOKEN_KEY)) {
+        warn(&format!(
+            "an import can replace accounts, so the users of {service} must sign in again"
+        ));
     }
     let mut store = |rows: &Batch| {
         send(rows, false).with_context(|| {

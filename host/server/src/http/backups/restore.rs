@@ -229,14 +229,15 @@ pub(in crate::http) async fn finish_restore(
 ) -> Result<Json<StepDone>, Problem> {
     if node.rollouts().has_apps() {
         let request = SwitchRequest::new(request, BackupSettings::default());
-        return super::settings::switch(&node, &query, &request)
-            .await
-            .map(|_| DONE);
+        for warning in super::settings::switch(&node, &query, &request).await? {
+            tracing::warn!("{warning}");
+        }
+        return Ok(DONE);
     }
     let switched = node.rollouts().switch(switch_of(&request, &query));
     switched.await.map_err(refused)?;
     for service in &request.services {
-        sessions::end_since(&node, &service.name, UNKNOWN_TIME).await?;
+        sessions::remove_token_key(&node, &service.name).await?;
     }
     Ok(DONE)
 }
@@ -291,9 +292,9 @@ pub(in crate::http) async fn import_rows(
     }
     if query.dry_run {
         check_not_swapped(&node, &service).await?;
-    } else {
+    } else if !rows.is_empty() {
         let imported = backup::import(node.runtime(), &service, &rows);
-        let imported = sessions::rewinding(&node, (service.name(), UNKNOWN_TIME), imported);
+        let imported = sessions::rewinding(&node, (&service, UNKNOWN_TIME), imported);
         imported.await?.map_err(not_stored)?;
     }
     Ok(DONE)

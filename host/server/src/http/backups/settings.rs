@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use vnode_api::backup::RestoreQuery;
+use axum::http::StatusCode;
+use vnode_api::backup::{RestoreQuery, ServiceDefinition};
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest, Switched};
 use vnode_ring::ClusterMap;
 use vnode_ring::map::app_settings::AppSettings;
 use vnode_ring::map::sessions::Sessions;
 use vnode_ring::map::web::{Secret, TOKEN_KEY};
 use vnode_rollout::deploy::DeployError;
-use vnode_runtime::secrets;
+use vnode_runtime::secrets::{self, Unusable};
 use vnode_wasm::Guest;
 use vnode_web::{Mount, check_issuer, parse_origin, shared_request};
 
@@ -94,13 +95,7 @@ pub(super) async fn switch(
         warnings: Vec::new(),
     };
     for name in request.restore.services.iter().map(|one| &one.name) {
-        let mut settings = match request.settings.services.get(name) {
-            Some(settings) => plan.backed_up(name, settings.clone())?,
-            None => plan.present(name),
-        };
-        let rewind = sessions::rewind_to(node, request.settings.begun_ms);
-        settings.app.sessions.rewind(rewind);
-        all.insert(name.clone(), settings);
+        all.insert(name.clone(), plan.settings_of(name)?);
     }
     let switch = switch_of(&request.restore, query);
     let switched = node
@@ -129,37 +124,114 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Whether a service is restored over itself, in the cluster that was backed up.
+    fn settings_of(&mut self, name: &str) -> Result<AppSettings, Problem> {
+        let mut settings = match self.request.settings.services.get(name) {
+            Some(settings) => self.backed_up(name, settings.clone())?,
+            None => self.present(name),
+        };
+        let valid_until_ms = self.choose_token_key(name, &mut settings);
+        settings
+            .app
+            .sessions
+            .rewind(sessions::rewind_to(self.node, valid_until_ms));
+        Ok(settings)
+    }
+
+    fn definition(&self, name: &str) -> Option<&ServiceDefinition> {
+        self.request
+            .restore
+            .services
+            .iter()
+            .find(|one| one.name == name)
+    }
+
+    /// Whether a service replaces the very service that was backed up.
     fn is_in_place(&self, name: &str) -> bool {
-        self.request.settings.cluster == self.map.cluster().to_string()
-            && self
-                .map
-                .services()
-                .get(name)
-                .is_some_and(|one| one.is_hosted())
+        let cluster = self.map.cluster();
+        let entry = self.map.services().get(name).filter(|one| one.is_hosted());
+        self.request.settings.cluster == cluster.to_string()
+            && entry.map(|one| one.sender_generation(cluster))
+                == self.definition(name).map(|one| one.sender_generation)
+    }
+
+    /// Leaves the backup's token key in `settings` if it is to be used. Returns the time up to
+    /// which tokens stay valid.
+    fn choose_token_key(&mut self, name: &str, settings: &mut AppSettings) -> u64 {
+        let (runtime, begun_ms) = (self.node.runtime(), self.request.settings.begun_ms);
+        let stored = settings.app.secrets.remove(TOKEN_KEY);
+        let present = secrets::read(runtime, self.map, name, TOKEN_KEY);
+        let has_key = present != Err(Unusable::Unset);
+        // A key that an operator has removed must not come back.
+        if self.is_in_place(name) || stored.is_none() && !has_key {
+            return begun_ms;
+        }
+        let stored = stored.flatten();
+        let key = stored
+            .as_ref()
+            .and_then(|key| secrets::decrypt(runtime, TOKEN_KEY, key).ok());
+        if key.is_some() && (!has_key || key == present.ok()) {
+            settings.app.secrets.insert(TOKEN_KEY.into(), stored);
+            return begun_ms;
+        }
+        let (why, until_ms) = match has_key {
+            // Its tokens belong to the accounts of the service that is replaced.
+            true => (
+                "it keeps the key of the service that it replaces",
+                sessions::UNKNOWN_TIME,
+            ),
+            false => (
+                "that needs the same --secrets-key-file in both clusters",
+                begun_ms,
+            ),
+        };
+        self.warnings.push(format!(
+            "the users of {name} must sign in again, because {TOKEN_KEY} is not restored: {why}"
+        ));
+        until_ms
     }
 
     fn backed_up(&mut self, name: &str, mut settings: AppSettings) -> Result<AppSettings, Problem> {
         check(&settings).map_err(|why| invalid(format!("the settings of {name:.64?}: {why}")))?;
-        // A token key that an operator has removed must not come back, and one that cannot be read
-        // must not keep users from signing in.
-        let key = settings.app.secrets.remove(TOKEN_KEY);
-        if let Some(key) = key.filter(|_| !self.is_in_place(name)) {
-            match key.filter(|key| secrets::decrypt(self.node.runtime(), TOKEN_KEY, key).is_ok()) {
-                Some(key) => drop(settings.app.secrets.insert(TOKEN_KEY.into(), Some(key))),
-                None => self.warnings.push(format!(
-                    "the secret {TOKEN_KEY} of {name} is not restored, so its users must sign in \
-                     again; restoring it needs the same --secrets-key-file in both clusters"
-                )),
-            }
+        let present = self.map.app_settings(name);
+        if settings.web.mount.is_empty() {
+            settings.web.mount.clone_from(&present.web.mount);
+        }
+        if let Some(clash) = self.clash(name, &settings.web.mount) {
+            return Err(Problem::new(StatusCode::CONFLICT, clash).hint(
+                "nothing was changed; move the other service with `host service set --mount`",
+            ));
+        }
+        if self.is_in_place(name) {
+            self.warnings.extend(differences(name, &settings, &present));
+            // An issuer that was removed may be compromised.
+            settings.web.issuers = present.web.issuers;
         }
         Ok(settings)
+    }
+
+    /// Describes a request that a restored site and one that stays would both answer.
+    fn clash(&self, name: &str, mount: &str) -> Option<String> {
+        let (guest, mount) = (self.site(name)?, Mount::parse(mount).ok()?);
+        let sites = self.node.health().web.get()?.web.sites();
+        let mut others = sites
+            .iter()
+            .filter(|one| one.mount == mount && self.definition(one.service.name()).is_none());
+        others.find_map(|other| {
+            let (request, other) = (
+                shared_request(guest.manifest(), other.manifest())?,
+                other.service.name(),
+            );
+            Some(format!(
+                "{name} and {other} would both serve {request} at {mount}"
+            ))
+        })
     }
 
     /// The settings for a service whose backup has none.
     fn present(&mut self, name: &str) -> AppSettings {
         let mut settings = self.map.app_settings(name);
         (settings.history, settings.app.sessions) = (None, Sessions::default());
+        settings.app.secrets.remove(TOKEN_KEY);
         let site = self.site(name).filter(|_| !self.is_in_place(name));
         let Some(site) = site.filter(|_| settings.web.mount.is_empty()) else {
             return settings;
@@ -186,10 +258,36 @@ impl Plan<'_> {
 
     /// The guest of a service that is being restored, if it has something for the web listener.
     fn site(&self, name: &str) -> Option<Arc<Guest>> {
+        self.definition(name).filter(|one| !one.is_removed)?;
         let service = loading(self.node, name, self.request.restore.id).ok()?;
         let guest = Arc::clone(&service.base_version().guest);
         (guest.manifest().faces_web() && service.settings().origin().is_none()).then_some(guest)
     }
+}
+
+/// Names the changes since a backup that concern who can reach a service.
+fn differences(name: &str, backup: &AppSettings, present: &AppSettings) -> Vec<String> {
+    let (then, now) = (&backup.web, &present.web);
+    let reverted = [
+        (then.mount != now.mount).then(|| format!("--mount {:?}", then.mount)),
+        (then.cors != now.cors).then(|| format!("--cors {:?}", then.cors)),
+        (then.callable != now.callable).then(|| format!("--may-call {:?}", then.callable)),
+    ];
+    let revived = backup.app.secrets.iter().filter(|(secret, value)| {
+        value.is_some() && *secret != TOKEN_KEY && !present.app.secrets.contains_key(*secret)
+    });
+    let revived = revived.map(|(secret, _)| format!("the removed secret {secret}"));
+    let undone = reverted.into_iter().flatten().chain(revived);
+    let issuers = (then.issuers != now.issuers).then(|| {
+        format!(
+            "{name} keeps its issuers; the backup had {:?}",
+            then.issuers
+        )
+    });
+    undone
+        .map(|what| format!("{name} has {what} again, as in the backup"))
+        .chain(issuers)
+        .collect()
 }
 
 /// Checks the texts that the cluster map takes on trust.

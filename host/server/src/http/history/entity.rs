@@ -271,7 +271,7 @@ pub(in crate::http) async fn restore_entity(
             Source::Restore,
             &[&request.tag, &to],
         );
-        rewinding(&node, (service.name(), to_ms), history.restore(&plan, call)).await??;
+        rewinding(&node, (&service, to_ms), history.restore(&plan, call)).await??;
     }
     let effects = plan.effects.iter().map(|(time_ms, effect)| SentEffect {
         time: time::format(*time_ms),
