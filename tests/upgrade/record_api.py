@@ -50,13 +50,16 @@ class Crate:
             elif target and "module" in target["inner"]:
                 yield from self.exports(target)
 
-    def add_module(self, module: Json, path: str) -> None:
+    def add_module(self, module: Json, path: str, parents: tuple[int, ...] = ()) -> None:
+        # A prelude may export a module that contains it.
+        if module["id"] in parents:
+            return
         exports = sorted(self.exports(module), key=lambda export: export[0])
         if names := sorted({name for name, _ in exports} - {"_"}):
             self.lines["items"].append(f"{path} {{ {' '.join(names)} }}")
         for name, item in exports:
             if item and "module" in item["inner"]:
-                self.add_module(item, f"{path}::{name}")
+                self.add_module(item, f"{path}::{name}", (*parents, module["id"]))
             elif item and item["id"] not in self.described:
                 self.described.add(item["id"])
                 self.add_type(item, f"{path}::{name}")

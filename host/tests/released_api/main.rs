@@ -9,6 +9,8 @@ mod macros;
 mod first;
 #[allow(unused_imports, unused_qualifications, reason = "it only names items")]
 mod second;
+#[allow(unused_imports, unused_qualifications, reason = "it only names items")]
+mod third;
 
 use vnode_host::config::{Config, GuestSource, ServiceSettings, StorageKind};
 use vnode_host::node::Node;
