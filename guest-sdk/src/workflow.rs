@@ -127,6 +127,8 @@ pub fn continue_as_new<T>(next: Pending<bool>) -> Step<T> {
     Step::new("continue", action, |_| {
         Err("the host has not continued the workflow".into())
     })
+    // A host that cannot do this yet refuses, and the workflow must wait for its upgrade.
+    .retry(Retry::attempts(u32::MAX))
 }
 
 /// The winner of a [`race`].

@@ -147,7 +147,8 @@ async def continue_as_new(call: Invocation[bool]) -> NoReturn:
         raise TypeError(f"expected the call that starts the workflow, not {type(call).__name__}")
     _unused.mark_used(call)
     action = CommandCall(call.service, CONTINUE, [encode(call.name), *call.args])
-    await Step("continue", action, bool)
+    # A host that cannot do this yet refuses, and the workflow must wait for its upgrade.
+    await Step("continue", action, bool, retry=Retry(2**32 - 1))
     raise RuntimeError("the host has not continued the workflow")
 
 

@@ -57,3 +57,9 @@ pub fn serves(manifest: &Manifest, command: &str) -> bool {
     manifest.has_workflows()
         && (manifest.workflows.contains_key(command) || Command::named(command).is_some())
 }
+
+/// Frees the instances of a guest's long workflows that have been idle for some minutes.
+#[doc(hidden)]
+pub fn stop_idle(guest: &crate::Guest, now_ms: u64) {
+    guest.suspended.expire(now_ms);
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::replay::Cursor;
 use crate::turn::{End, Turn};
-use crate::{Action, Code, Entry, Fault, Head, Log, Phase};
+use crate::{Action, Code, Entry, Fault, Head, Log, Phase, error};
 
 /// How much longer a finished workflow is kept, each time that an attempt is still in flight.
 const REMOVAL_DELAY_MS: u64 = 10_000;
@@ -108,7 +108,10 @@ impl Execution {
                 }
                 Ok(End::MissedCancellation(request)) => {
                     self.rewind(before);
-                    self.log.raise_cancellation([request]);
+                    let why =
+                        "the workflow was cancelled during this request, which was still sent";
+                    self.log
+                        .raise_cancellation([request], &error("CANCELLED", why));
                 }
                 Err(Fault::Interrupted) => return Err(Fault::Interrupted),
                 Err(fault) => {

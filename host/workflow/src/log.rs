@@ -20,8 +20,6 @@ const STUCK_MAX_MS: u64 = 600_000;
 
 /// The result of a cancelled step.
 pub(crate) const CANCELLED: &[u8] = b"-CANCELLED the workflow was cancelled\r\n";
-/// The `last_error` of a request that a cancellation has waited for since the entry's `begun_ms`.
-const IN_GRACE: &str = "the cancellation waits for this request";
 
 /// One workflow. The head and each entry are a row, so that a step rewrites little.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -253,21 +251,6 @@ impl Entry {
         }
     }
 
-    /// Notes when a cancellation began to wait for the attempt in flight.
-    pub(crate) fn begin_grace(&mut self, now_ms: u64) {
-        if !self.is_in_grace() {
-            (self.last_error, self.begun_ms) = (Some(IN_GRACE.into()), now_ms);
-        }
-    }
-
-    pub(crate) fn is_in_grace(&self) -> bool {
-        self.phase == Phase::InFlight && self.last_error.as_deref() == Some(IN_GRACE)
-    }
-
-    pub(crate) fn end_grace(&mut self) {
-        self.last_error.take_if(|error| error == IN_GRACE);
-    }
-
     /// Identifies the step within its workflow, whatever steps new code adds.
     pub(crate) fn digest(&self) -> u64 {
         digest(&self.occurrence.to_le_bytes(), self.name.as_bytes())
@@ -346,12 +329,16 @@ impl Log {
         !self.head.is_finished()
     }
 
-    /// Fails the steps at these positions with `CANCELLED`.
-    pub(crate) fn raise_cancellation(&mut self, positions: impl IntoIterator<Item = usize>) {
+    /// Fails the steps at these positions with an error whose code is `CANCELLED`.
+    pub(crate) fn raise_cancellation(
+        &mut self,
+        positions: impl IntoIterator<Item = usize>,
+        error: &[u8],
+    ) {
         self.head.course.cancellation = Cancellation::Raised;
         for at in positions {
             if let Some(entry) = self.entries.get_mut(at) {
-                entry.phase = Phase::failed(CANCELLED.into());
+                entry.phase = Phase::failed(error.into());
             }
         }
     }
@@ -376,7 +363,6 @@ impl Log {
         for (at, entry) in self.entries.iter_mut().enumerate() {
             withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
             if entry.result().is_none() {
-                entry.end_grace();
                 entry.phase = Phase::Abandoned;
             }
         }
@@ -467,7 +453,6 @@ impl Log {
         if let Some(entry) =
             entry.filter(|one| one.phase == Phase::InFlight && one.attempts == attempt)
         {
-            entry.end_grace();
             entry.phase = phase;
         }
     }

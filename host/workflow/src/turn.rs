@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use vnode_protocol::resp::write;
 
-use self::cancellation::grace_end_ms;
 use crate::limits::{ATTEMPT_BYTES_MAX, IN_FLIGHT_MAX, Usage, too_many_steps};
 use crate::log::{CANCELLED, Cancellation};
 use crate::replay::{Cursor, Replay};
@@ -134,7 +133,6 @@ impl<'a, C: Code> Turn<'a, C> {
             [
                 next_attempt_ms(step, entry).filter(|_| may_attempt && !self.is_held_back(step)),
                 expiry(step, entry).map(|one| one.0),
-                grace_end_ms(entry),
             ]
         });
         times.flatten().min()

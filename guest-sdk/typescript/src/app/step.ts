@@ -93,7 +93,8 @@ export function patched(name: string): Promise<boolean> {
 export function continueAsNew(next: PendingCall<boolean>): Promise<never> {
   const { command, args } = invocation(next);
   const val = { service: next.service, command: CONTINUE, args: [command, ...args] };
-  return begin('continue', { tag: 'call', val }, {}, () => {
+  // A host that cannot do this yet refuses, and the workflow must wait for its upgrade.
+  return begin('continue', { tag: 'call', val }, { retry: { attempts: 2 ** 32 - 1 } }, () => {
     throw new Error('the host has not continued the workflow');
   });
 }

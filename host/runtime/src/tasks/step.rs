@@ -64,7 +64,7 @@ async fn call(
         .as_ref()
         .is_some_and(|(call, _)| call.is_continuation())
     {
-        return Ok(approve_continuation(runtime)?);
+        return Ok(approve_continuation(runtime));
     }
     let (Call { service, run }, caller) =
         call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
@@ -111,12 +111,13 @@ async fn call(
     Ok(result_of(&reply)?.to_vec())
 }
 
-/// Lets a workflow continue as new, once every member can read the head of a later run.
-fn approve_continuation(runtime: &Runtime) -> Result<Vec<u8>, Failure> {
+/// Lets a workflow continue as new, once every member can read the head of a later run. Until then
+/// the SDKs retry the step.
+fn approve_continuation(runtime: &Runtime) -> Vec<u8> {
     let why = "a workflow can continue as new only from feature level 4 on";
     match runtime.cluster.feature_level() >= FeatureLevel::V4 {
-        true => Ok(b"+OK\r\n".to_vec()),
-        false => Err(Failure::NotActive(why.into())),
+        true => b"+OK\r\n".to_vec(),
+        false => error("NOTACTIVE", why),
     }
 }
 

@@ -305,11 +305,11 @@ fn report_state(head: &Head, lines: &GuestLog) {
     if head.value().is_some() && head.is_cancelled() {
         say(Level::WARN, "has completed although it was cancelled");
     }
-    if let (Some(_), unread @ 1..) = (head.value(), head.events.len()) {
+    if let (true, unread @ 1..) = (head.is_finished(), head.events.len()) {
         let advice = "a loop keeps them if it continues as new";
         say(
             Level::WARN,
-            &format!("has completed with unread events ({unread}); {advice}"),
+            &format!("has finished with unread events ({unread}); {advice}"),
         );
     }
 }

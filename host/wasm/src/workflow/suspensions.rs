@@ -17,6 +17,8 @@ const BYTES_MAX: usize = 512 << 20;
 const BYTES_MIN: usize = 2 << 20;
 /// A workflow that has been idle for this long gives its place to one that needs it.
 const IDLE_MS: u64 = 30_000;
+/// After this long it leaves in any case.
+const EXPIRY_MS: u64 = 600_000;
 
 /// A workflow between two commands.
 pub(super) struct Suspended {
@@ -44,11 +46,13 @@ impl Suspended {
 
     fn bytes(&self) -> usize {
         let of_entry = |entry: &Entry| size_of::<Entry>() + entry.result().map_or(0, <[u8]>::len);
-        let log: usize = self.execution.log.entries.iter().map(of_entry).sum();
-        log + self
-            .instance
-            .as_ref()
-            .map_or(0, WorkflowInstance::memory_bytes)
+        let Log { head, entries } = &self.execution.log;
+        let inputs = head.events.iter().map(|one| &one.payload).chain(&head.args);
+        let instance = self.instance.as_ref().map(WorkflowInstance::memory_bytes);
+        (entries.iter().map(of_entry))
+            .chain(inputs.map(Vec::len))
+            .chain(instance)
+            .sum()
     }
 }
 
@@ -87,6 +91,14 @@ impl Suspensions {
         drop(kept);
         drop(evicted);
         None
+    }
+
+    pub(super) fn expire(&self, now_ms: u64) {
+        let mut kept = self.lock();
+        let expired = kept.extract_if(.., |_, (one, _)| now_ms.abs_diff(one.used_ms) >= EXPIRY_MS);
+        let expired = Vec::from_iter(expired);
+        drop(kept);
+        drop(expired);
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {

@@ -241,6 +241,7 @@ fn unread_events_never_keep_out_an_awaited_one() {
 
 #[test]
 fn a_cancellation_reaches_the_code_wherever_it_waits() {
+    let unsent = unsent::result("its secret is missing");
     // The script, the result of the attempt in flight, and what the code sees.
     for (text, result, seen) in [
         ("e:go", None, "-CANCELLED"),
@@ -249,7 +250,7 @@ fn a_cancellation_reaches_the_code_wherever_it_waits() {
         ("h:a c:b", Some(OK), "+OK -CANCELLED"),
         ("h:last", Some(OK), "-CANCELLED"),
         ("h:retried", Some(NO), "-CANCELLED"),
-        ("h:never_sent", None, "-CANCELLED"),
+        ("h:unsent", Some(&*unsent), "-CANCELLED"),
         ("n:id", None, "-CANCELLED"),
         ("c:a! n:id!", Some(OK), "+OK -CANCELLED"),
     ] {

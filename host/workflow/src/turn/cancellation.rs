@@ -1,12 +1,8 @@
 //! Tells a workflow's code of its cancellation.
 
 use super::Turn;
-use crate::log::Cancellation;
-use crate::{Action, Code, Entry, Fault, Kind, Phase, Step};
-
-/// How long a cancellation waits for a request in flight. An exchange times out sooner, so a
-/// request that is still in flight then has been kept from starting, for example by a pause.
-const GRACE_MS: u64 = 15_000;
+use crate::log::{CANCELLED, Cancellation};
+use crate::{Action, Code, Entry, Fault, Phase, Step};
 
 impl<C: Code> Turn<'_, C> {
     /// Fails the awaited steps, once the code has the result of each attempt that has begun. It
@@ -15,7 +11,7 @@ impl<C: Code> Turn<'_, C> {
         if self.replay.log.head.course.cancellation != Cancellation::Requested {
             return Ok(());
         }
-        self.withdraw_attempts();
+        self.withdraw_continuations();
         let is_busy = |(_, step, entry): (u32, &Step, &Entry)| {
             is_cancellable(step) && !matches!(entry.phase, Phase::Waiting { .. })
         };
@@ -31,24 +27,17 @@ impl<C: Code> Turn<'_, C> {
         }
         let awaited = &self.replay.cursor.awaited;
         let positions = numbers.iter().filter_map(|number| awaited.get(number)?.at);
-        self.replay.log.raise_cancellation(positions);
+        self.replay.log.raise_cancellation(positions, CANCELLED);
         Ok(())
     }
 
-    /// Gives up the attempts that a cancellation need not wait for: a continuation, which has no
-    /// effect yet, and requests whose grace period is over.
-    fn withdraw_attempts(&mut self) {
-        let (now_ms, mut withdrawn) = (self.now_ms, Vec::new());
+    /// A cancellation need not wait for the attempt to continue as new, which has no effect.
+    fn withdraw_continuations(&mut self) {
+        let (until_ms, mut withdrawn) = (self.now_ms, Vec::new());
         self.for_each_step(|step, at, entry| {
-            let is_in_flight = entry.phase == Phase::InFlight;
-            if is_in_flight && entry.kind == Kind::Http && is_cancellable(step) {
-                entry.begin_grace(now_ms);
-            }
-            let is_overdue = grace_end_ms(entry).is_some_and(|end_ms| end_ms <= now_ms);
-            if is_overdue || step.action.continuation().is_some() {
-                withdrawn.extend(is_in_flight.then_some(at));
-                entry.end_grace();
-                entry.phase = Phase::Waiting { until_ms: now_ms };
+            if step.action.continuation().is_some() {
+                withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
+                entry.phase = Phase::Waiting { until_ms };
             }
         });
         self.withdrawn.extend(withdrawn);
@@ -58,13 +47,6 @@ impl<C: Code> Turn<'_, C> {
     pub(super) fn is_held_back(&self, step: &Step) -> bool {
         self.replay.log.head.course.cancellation == Cancellation::Requested && is_cancellable(step)
     }
-}
-
-/// When a cancellation stops waiting for this request.
-pub(super) fn grace_end_ms(entry: &Entry) -> Option<u64> {
-    entry
-        .is_in_grace()
-        .then(|| entry.begun_ms.saturating_add(GRACE_MS))
 }
 
 fn is_cancellable(step: &Step) -> bool {
