@@ -107,7 +107,7 @@ impl State<'_> {
         let State { node, site, id } = self;
         let read = |command: String| retry(node, &command);
         let books = site
-            .call("parity/BOOKS", &json!([format!("shelf:{id}"), "a"]))
+            .call("parity/BOOKS", &json!([format!("shelf:{id}"), "a", null]))
             .json();
         let books = books["value"]["books"].as_array().unwrap().len();
         let sleeps = |when| {

@@ -88,8 +88,10 @@ fn cluster_map_types_match_the_golden_bytes() {
 }
 
 #[test]
-fn extension_events_match_the_golden_bytes() {
-    check_in::<Extension>(&Vectors::load("extensions.txt"), "extension");
+fn extension_events_and_their_state_match_the_golden_bytes() {
+    let vectors = Vectors::load("extensions.txt");
+    check_in::<Extension>(&vectors, "extension");
+    check_in::<ClusterMap>(&vectors, "map");
 }
 
 #[test]
