@@ -120,6 +120,10 @@ async fn drive(
                 break;
             }
             tokio::task::yield_now().await;
+            if executor.borrow().has_slow_work() {
+                // The first yield has only polled the sockets. Let their tasks read them too.
+                tokio::task::yield_now().await;
+            }
         }
         if executor.borrow_mut().wind_down() {
             inbox.connections.store(0, Ordering::Relaxed);

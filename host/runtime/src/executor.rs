@@ -242,6 +242,11 @@ impl Executor {
         self.share(now);
     }
 
+    /// Whether the next pass will probably make a slow guest call.
+    pub(crate) fn has_slow_work(&self) -> bool {
+        self.runner.has_slow_work()
+    }
+
     /// If this executor is saturated, moves half of its clients or peer links to another executor.
     fn share(&mut self, now: Instant) {
         let index = self.index();

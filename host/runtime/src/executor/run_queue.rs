@@ -87,6 +87,14 @@ impl RunQueue {
         }
     }
 
+    /// Moves a vnode behind all other scheduled ones. Returns false if it is not scheduled.
+    pub(super) fn move_to_back(&mut self, number: usize) -> bool {
+        let at = self.due.iter().position(|one| *one == number);
+        let found = at.and_then(|at| self.due.remove(at));
+        self.due.extend(found);
+        found.is_some()
+    }
+
     /// Schedules a throttled vnode at the time `at`, or earlier to check its commands' timeouts.
     pub(super) fn schedule_at(&mut self, number: usize, at: Instant) {
         let at = at.min(Instant::now() + THROTTLED_CHECK_EVERY);

@@ -56,6 +56,8 @@ pub(super) struct Runner {
     timer: Option<CpuTimer>,
     /// When a vnode last returned to its cell with work left, and how long a pass may take.
     last_busy: Option<(Instant, Duration)>,
+    /// The cell of a vnode that has work left after a slow call. It sits out the next round.
+    slow: Option<usize>,
     answers: Answers,
     pool: BlockingPool,
 }
@@ -69,6 +71,7 @@ impl Runner {
             members: Vec::new(),
             timer: None,
             last_busy: None,
+            slow: None,
             answers: Answers::new(),
             pool,
         }
@@ -77,7 +80,8 @@ impl Runner {
     /// Runs each currently scheduled vnode once, unless the pass that began at `now` runs out of
     /// time. The remaining vnodes then come first in the next pass.
     pub(super) fn run_due(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
-        for _ in 0..dispatcher.queue.len() {
+        let sits_out = (self.slow.take()).is_some_and(|slow| dispatcher.queue.move_to_back(slow));
+        for _ in usize::from(sits_out)..dispatcher.queue.len() {
             if let Some(member) = self.take_next(dispatcher, now) {
                 self.run_member(dispatcher, member, now);
             }
@@ -86,6 +90,11 @@ impl Runner {
             }
         }
         self.run_call(dispatcher);
+    }
+
+    /// Whether the last round has left a slow vnode with more work.
+    pub(super) fn has_slow_work(&self) -> bool {
+        self.slow.is_some()
     }
 
     /// Whether the pass that began at `begun` must end. Only a vnode that has work left reads the
@@ -317,9 +326,12 @@ impl Runner {
         let requests = match ran {
             Ran::All => {
                 let budget = vnode.guest_version().guest.limits().command_budget;
+                let begun = vnode.step_begun();
                 if put_back(dispatcher, (number, cell), vnode) {
+                    let now = Instant::now();
                     let pass_for = PASS_FOR_MIN.max(budget / PASSES_PER_BUDGET);
-                    self.last_busy = Some((Instant::now(), pass_for));
+                    self.last_busy = Some((now, pass_for));
+                    self.slow = (now > begun + SLOW_STEP).then_some(number).or(self.slow);
                 }
                 return;
             }

@@ -13,12 +13,12 @@ const BEHIND_PEER: Duration = Duration::from_millis(50);
 const PEER_FACTOR: u32 = 4;
 /// A follower also lags if a request has waited this long while the primary's own disk is idle.
 const BEHIND_DISK: Duration = Duration::from_millis(150);
-/// A follower is slow if it has lagged in half of this many samples.
-const SAMPLES: u32 = 24;
+/// A follower is slow if it has lagged in a third of this many samples.
+const SAMPLES: u32 = 36;
 
 /// Whether each node has lagged in the last samples. The lowest bit is the newest sample.
 #[derive(Default)]
-pub(crate) struct Laggards(BTreeMap<NodeName, u32>);
+pub(crate) struct Laggards(BTreeMap<NodeName, u64>);
 
 impl Laggards {
     /// Adds a sample, and returns the slow followers that lag in it. `waits` has the followers of
@@ -44,7 +44,7 @@ impl Laggards {
         for &(node, _) in waits.iter().filter(|(_, wait)| lags(*wait)) {
             let history = self.0.entry(node.clone()).or_default();
             *history |= 1;
-            slow.extend((history.count_ones() >= SAMPLES / 2).then_some(node));
+            slow.extend((history.count_ones() >= SAMPLES / 3).then_some(node));
         }
         slow
     }

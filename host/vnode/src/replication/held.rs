@@ -63,7 +63,9 @@ impl Held {
                 Ok(reply) => held.bytes.extend_from_slice(reply),
                 Err(failure) => failure.write(&mut held.bytes),
             }
-            held.deadline = Some(request.arrived + request.consistency.within());
+            // Tags take turns, so a request can be much older than the one before it.
+            let deadline = request.arrived + request.consistency.within();
+            held.deadline = held.deadline.max(Some(deadline));
             held.replies.push(HeldReply {
                 end: held.bytes.len(),
                 wrote: wrote && has_written,
