@@ -51,6 +51,15 @@ fn supervise(
         Some((Verdict::Probe(probe), _)) if probe < budget => Some(probe),
         _ => None,
     };
+    // A call that an executor has just interrupted needs no second probe.
+    if let Some((probe, (id, had))) = probe.zip(runner.last_overrun)
+        && id == request.id
+        && had >= probe
+        && let Some(permit) = permit
+    {
+        permit.end(Ending::CutShort(had));
+        return refuse(runner, name);
+    }
     if is_whole && permit.is_some() {
         // Starting the guest does not count as time of the call, which reports a failed start.
         drop(runner.instance());

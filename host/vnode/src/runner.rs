@@ -96,6 +96,8 @@ pub(crate) struct GuestRunner {
     withheld: bool,
     /// Whether a [runaway](crate::runaways) was refused since this was last asked.
     has_met_runaway: bool,
+    /// The id of the last request that needed more than a part of its budget, and that part.
+    pub(crate) last_overrun: Option<(u64, Duration)>,
     traps: u64,
     restarts: u64,
     overruns: u64,
@@ -128,6 +130,7 @@ impl GuestRunner {
             resting: true,
             withheld: false,
             has_met_runaway: false,
+            last_overrun: None,
             traps: 0,
             restarts: 0,
             overruns: 0,

@@ -184,6 +184,7 @@ pub(crate) fn recover(
         Stopped::Guest(error) => {
             runner.drop_instance(&error, budget);
             if runner.needs_more_time(&error, budget) {
+                runner.last_overrun = Some((request.id, budget));
                 return Err(Retry::Slow);
             }
             runner.serving().note_failure(request.command);

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 /// The least budget of a probe. It is just below one tick of the engine.
 const PROBE_MIN: Duration = Duration::from_millis(4);
-/// From this many timeouts on, each is followed by a rest.
-const RESTS_FROM: u32 = 16;
+/// From this many timeouts or suspects on, each timeout is followed by a rest.
+const RESTS_FROM: usize = 16;
 /// Calls that have timed out before rest for this many budgets, and so get a tenth of one thread.
 const RUNAWAY_REST_BUDGETS: u32 = 9;
 const REST_MAX: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(super) struct Breaker {
     budget: Duration,
     suspects: BTreeMap<u64, Suspect>,
     pub(super) is_lane_taken: bool,
-    timeouts: u32,
+    timeouts: usize,
     last_timeout: Instant,
     /// When a call has last timed out that had done so before.
     last_relapse: Instant,
@@ -84,18 +84,20 @@ impl Breaker {
 
     pub(super) fn decide(&self, call: u64, now: Instant) -> Verdict {
         let has_rested = |since: Instant, budgets: u32| {
-            self.timeouts < RESTS_FROM || now >= since + REST_MAX.min(self.budget * budgets)
+            self.timeouts.max(self.suspects.len()) < RESTS_FROM
+                || now >= since + REST_MAX.min(self.budget * budgets)
         };
         let is_open = !self.is_lane_taken && has_rested(self.last_timeout, 1);
         let probe = PROBE_MIN.max(2 * self.longest);
         match self.suspects.get(&call) {
+            None if is_open => Verdict::Lane,
             // One bad call says nothing about the others, and a probe cannot tell a runaway from a
             // command that normally needs most of its budget.
             None if self.suspects.len() < 2 || probe >= self.budget => Verdict::Run,
             Some(Suspect::Runaway) if !has_rested(self.last_relapse, RUNAWAY_REST_BUDGETS) => {
                 Verdict::Refuse
             }
-            _ if is_open => Verdict::Lane,
+            Some(_) if is_open => Verdict::Lane,
             None => Verdict::Probe(probe),
             Some(Suspect::CutShort(had)) if probe >= 2 * *had => Verdict::Probe(probe),
             Some(_) => Verdict::Refuse,
@@ -146,7 +148,7 @@ mod tests {
         let (mut breaker, start) = after_timeouts(&[1; 16]);
         let mut runs = 0;
         for now in (0..100).map(|nth| start + nth * BUDGET) {
-            assert_eq!(breaker.decide(NEW, now), Run);
+            assert!(matches!(breaker.decide(NEW, now), Run | Lane));
             if breaker.decide(1, now) == Lane {
                 breaker.record(1, Ending::TimedOut, now + BUDGET);
                 runs += 1;
