@@ -9,16 +9,18 @@ use futures_util::future::join_all;
 use vnode_ring::{ClusterMap, NodeName};
 
 use crate::cluster::{Cluster, ClusterError};
-use crate::features::FeatureStore;
 use crate::join::{MemberFile, RemoteNode};
 use crate::raft::frames::{FrameError, io_error, missing, sync_directory};
 use crate::raft::log::{LOG_FILE, LogError};
 use crate::raft::machine::{self, OpenError};
+use crate::raft::snapshots::SnapshotError;
 use crate::raft::{ConsensusError, memory};
 use crate::rpc::{About, Answer, ControlRequest};
 use crate::standing::{self, Standing, StandingError, StandingFile};
 use crate::tls::Tls;
 
+/// An empty file that exists from a [`rebuild`] until the log has caught up.
+const REBUILT: &str = "rebuilt";
 /// How long [`Cluster::ask_members`] waits for each member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
@@ -46,17 +48,46 @@ pub fn is_unreadable(error: &io::Error) -> bool {
 pub fn is_damage(error: &ClusterError) -> bool {
     use ClusterError::{Consensus, Standing};
     match error {
-        Standing(StandingError::Frames(error))
-        | Consensus(ConsensusError::Open(OpenError::Log(LogError::Frames(error)))) => match error {
-            FrameError::Io { action, source, .. } => *action == "read" && is_unreadable(source),
-            _ => true,
-        },
-        Consensus(ConsensusError::Open(error)) => matches!(
-            error,
-            OpenError::Snapshots(_) | OpenError::LogMissing { .. }
-        ),
+        Standing(StandingError::Frames(error)) => is_of_contents(error),
+        Consensus(ConsensusError::Open(error)) => is_lost(error),
         _ => false,
     }
+}
+
+fn is_lost(error: &OpenError) -> bool {
+    match error {
+        OpenError::Log(LogError::Frames(error)) => is_of_contents(error),
+        OpenError::Snapshots(SnapshotError::Unreachable { source, .. }) => {
+            match source.as_deref() {
+                Some(SnapshotError::Frames(error)) => is_of_contents(error),
+                other => other.is_none(),
+            }
+        }
+        other => matches!(other, OpenError::LogMissing { .. }),
+    }
+}
+
+/// Whether an error shows that a file's contents are lost.
+pub(crate) fn is_of_contents(error: &FrameError) -> bool {
+    match error {
+        FrameError::Io { action, source, .. } => *action == "read" && is_unreadable(source),
+        _ => true,
+    }
+}
+
+/// Fails if the node's Raft log was rebuilt and has not caught up yet.
+pub(crate) fn require_own_log(directory: &Path) -> Result<(), StandingError> {
+    let why = "it was damaged and has not caught up since; run `host recover` on another survivor";
+    match directory.join(REBUILT).exists() {
+        true => Err(io_error("recover from", directory)(io::Error::other(why)).into()),
+        false => Ok(()),
+    }
+}
+
+/// Records that the Raft log has caught up, in case it was rebuilt.
+pub(crate) fn note_caught_up(directory: &Path) {
+    // The file rarely exists.
+    drop(fs::remove_file(directory.join(REBUILT)));
 }
 
 /// Fails if the membership state or the Raft log is missing, although other files show that it
@@ -136,10 +167,10 @@ fn replace_files(directory: &Path, standing: &Standing) -> Result<(), StandingEr
     let mut record = memory::file::read(directory, standing.number);
     record.note_restored();
     memory::file::write(directory, &record)?;
-    FeatureStore::remove_if_damaged(directory)?;
+    fs::write(directory.join(REBUILT), []).map_err(io_error("write to", directory))?;
     StandingFile::replace_in(directory, standing)?;
     let log = standing.log_in(directory);
-    if machine::open(&log).is_err() {
+    if machine::open(&log).is_err_and(|error| is_lost(&error)) {
         // Like the log of an earlier membership, it is removed once the new one has caught up.
         let aside = log.with_extension(format!("damaged-{}", standing.since));
         fs::rename(&log, aside).map_err(io_error("set aside", &log))?;
@@ -148,7 +179,7 @@ fn replace_files(directory: &Path, standing: &Standing) -> Result<(), StandingEr
 }
 
 impl Cluster {
-    /// Verifies the membership state, the feature levels and the Raft log, and rewrites the damaged
+    /// Verifies the membership state, the feature levels and Raft's files, and rewrites the damaged
     /// ones from memory. Returns their paths. Blocks.
     #[doc(hidden)]
     pub fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, ClusterError> {
@@ -158,8 +189,9 @@ impl Cluster {
         };
         let standing = self.standing().rewrite_if_damaged()?;
         let features = self.features.rewrite_if_damaged()?;
-        let log = self.consensus().rewrite_log_if_damaged()?;
-        Ok([standing, features, log].into_iter().flatten().collect())
+        let raft = self.consensus().rewrite_damaged_files();
+        let raft = raft.map_err(ConsensusError::from)?;
+        Ok(standing.into_iter().chain(features).chain(raft).collect())
     }
 
     /// Sends a request to the vnodes of all other members, and returns the answers that arrive,

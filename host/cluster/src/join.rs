@@ -669,6 +669,7 @@ impl Cluster {
         }
         if !standing.now().contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
+            crate::damage::note_caught_up(&self.directory);
             // Hold the lock while removing the old Raft logs, so that no new join can create a log
             // meanwhile.
             self.forget_others(standing.now());

@@ -19,7 +19,7 @@ pub mod network;
 mod plain_secrets;
 pub mod recover;
 pub mod runtime;
-mod snapshots;
+pub(crate) mod snapshots;
 mod state;
 mod supervisor;
 pub mod voters;
@@ -303,13 +303,17 @@ impl Consensus {
         }
     }
 
-    /// Rewrites the log file if it is damaged, and returns its path in that case.
-    pub(crate) fn rewrite_log_if_damaged(&self) -> Result<Option<PathBuf>, ConsensusError> {
-        // The file of an instance that has stopped may already belong to its successor.
+    /// Rewrites the log and the newest snapshot if they are damaged, and returns those paths.
+    pub(crate) fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, OpenError> {
+        // The files of an instance that has stopped may already belong to its successor.
         if self.failure().is_some() || self.raft.metrics().borrow().running_state.is_err() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        Ok(self.log.rewrite_if_damaged().map_err(OpenError::from)?)
+        let rewritten = [
+            self.snapshots.rewrite_if_damaged()?,
+            self.log.rewrite_if_damaged()?,
+        ];
+        Ok(rewritten.into_iter().flatten().collect())
     }
 
     /// Stops Raft and releases its directory.

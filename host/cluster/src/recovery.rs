@@ -63,6 +63,7 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
     };
     let mut standing = StandingFile::read_in(directory)?.ok_or_else(nothing)?;
     if !standing.contacts.is_empty() {
+        crate::damage::require_own_log(directory)?;
         let Some(before) = standing.log_era_before else {
             let alone = Standing::alone(&mut rand::make_rng()).after_leaving(&standing);
             StandingFile::replace_in(directory, &alone)?;

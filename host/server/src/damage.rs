@@ -47,6 +47,8 @@ struct State {
     repaired: Vec<String>,
     /// The directory with the stores that were set aside, while it exists.
     set_aside: Option<PathBuf>,
+    /// Why the node does not restart, although the other members can replace its rows.
+    obstacle: Option<&'static str>,
     can_restart: bool,
     is_restarting: bool,
 }
@@ -55,15 +57,21 @@ impl State {
     /// Whether the node is about to restart for a repair.
     fn will_restart(&self) -> bool {
         let verdict = self.damage.as_ref().map(|(_, verdict)| verdict.outcome);
-        self.can_restart && verdict == Some(Outcome::Repair)
+        self.can_restart && self.obstacle.is_none() && verdict == Some(Outcome::Repair)
     }
 
     fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some((damage, verdict)) = &self.damage {
-            let hint = match self.will_restart() {
-                true => "the node is about to restart and repair itself",
-                false => verdict.remedy(),
+            let hint = match verdict.outcome {
+                _ if self.will_restart() => "the node is about to restart and repair itself".into(),
+                Outcome::Repair => self.obstacle.unwrap_or(verdict.remedy()).to_owned(),
+                // Files that the node has open may still be readable, but only until it stops.
+                Outcome::OnlyCopy if damage.partitions.is_none() => format!(
+                    "try `host backup create` while the node runs; then {}",
+                    verdict.remedy()
+                ),
+                _ => verdict.remedy().to_owned(),
             };
             problems.push(Problem::new(
                 "storage_damaged",
@@ -86,7 +94,7 @@ impl State {
         }
         if let Some(path) = &self.set_aside {
             let text = format!("a damaged store was moved to {}", path.display());
-            let hint = "delete that directory once the node is ready and you miss no data";
+            let hint = "delete it once the node is ready; move it away if the disk lacks room";
             problems.push(Problem::new("storage_set_aside", text, hint));
         }
         problems
@@ -105,6 +113,11 @@ impl Findings {
             "repaired damage in the data directory; check the disk"
         );
         self.state.lock().repaired.push(cause);
+    }
+
+    /// Records that the node has started with damage, so that no member relies on its copies.
+    pub(crate) fn note_unrepaired(&self) {
+        self.state.lock().is_suspect = true;
     }
 
     /// Lets the node stop for a repair, because the caller will start it again.

@@ -285,6 +285,9 @@ impl Node {
         let (shared, about) = parts.assemble(&membership, stamps);
         shared.runtime().access.keyring.load(secrets_keys);
         shared.health().certificates.get_or_init(|| certificates);
+        if opened.is_damaged {
+            shared.health().damage.note_unrepaired();
+        }
         for cause in opened.repaired {
             shared.health().damage.note_repaired(cause);
         }

@@ -617,6 +617,12 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
                 why: "another process has locked the tables; stop that process first".into(),
             };
         }
+        fjall::Error::Storage(fjall::LsmError::ChecksumMismatch { .. }) => {
+            return StoreError::Corrupt {
+                path: path.to_path_buf(),
+                what: "a block has a wrong checksum".into(),
+            };
+        }
         fjall::Error::Storage(fjall::LsmError::Unrecoverable) => {
             return StoreError::Corrupt {
                 path: path.to_path_buf(),

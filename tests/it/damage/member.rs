@@ -19,19 +19,18 @@ fn filled(count: usize) -> Cluster {
 #[test]
 fn a_scrub_repairs_two_members_whose_copies_then_replace_the_third() {
     let mut cluster = filled(3);
-    Harm::WrongBytes.apply(&largest_table(&cluster.node(1).data));
-    Harm::Missing.apply(&largest_table(&cluster.node(2).data));
-    // Either node may have to wait for the other, which makes the command fail.
-    cluster.node(1).cli(&["scrub", "--wait"]);
-    for number in 1..=2 {
+    for (number, harm) in [(1, Harm::WrongBytes), (2, Harm::Missing)] {
+        harm.apply(&largest_table(&cluster.node(number).data));
+        // A background read may find the damage first, and the node then restarts too early to answer.
+        cluster.node(3).cli(&["scrub", "--wait"]);
         await_status(
             cluster.node(3),
             &format!("node{number}@test: the node has repaired"),
         );
+        cluster.node(3).must(&["cluster", "wait"]);
     }
     await_status(cluster.node(2), "a damaged store was moved");
     fs::remove_dir_all(cluster.node(2).data.join("damaged")).unwrap();
-    cluster.node(3).must(&["cluster", "wait"]);
     cluster.node(3).must(&["scrub", "--wait"]);
     await_status(cluster.node(3), "no problems");
     cluster.kill(3);

@@ -42,7 +42,7 @@ fn try_start(data: &Path) -> Result<Node, String> {
 }
 
 /// Whether a node must start without the contents of this file.
-fn is_dispensable(file: &str, harm: Harm) -> bool {
+fn is_dispensable(file: &str) -> bool {
     let always = [
         ".synced",
         "0.jnl",
@@ -51,11 +51,11 @@ fn is_dispensable(file: &str, harm: Harm) -> bool {
         "reserve",
         "replicas",
         "marks",
+        "features",
         "has-store",
         ".wasm",
     ];
     always.iter().any(|end| file.ends_with(end))
-        || file.ends_with("features") && harm == Harm::Missing
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn no_damage_to_any_file_gives_a_wrong_answer() {
     };
     for harm in Harm::ALL {
         let (dispensable, needed): (Vec<_>, Vec<_>) =
-            all.clone().partition(|file| is_dispensable(file, harm));
+            all.clone().partition(|file| is_dispensable(file));
         let node = start_without(&dispensable, harm).unwrap();
         eventually("every key", || (errors(&node, 0..FEW) == 0).then_some(()));
         drop(node);

@@ -9,7 +9,7 @@ use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::{FeatureLevel, Levels, Reports};
 use crate::raft::encoding::{decode, encode};
-use crate::raft::frames::{Frames, io_error, read_whole};
+use crate::raft::frames::{Frames, read_whole};
 use crate::standing::StandingError;
 
 /// The name of the file in the cluster directory that stores the feature levels. The file does not
@@ -37,7 +37,14 @@ pub(crate) struct FeatureStore {
 impl FeatureStore {
     pub(crate) fn open(directory: &Path) -> Result<FeatureStore, StandingError> {
         let path = directory.join(FILE);
-        let record = match read_whole(&path)?.as_deref() {
+        let frames = match read_whole(&path) {
+            Err(error) if crate::damage::is_of_contents(&error) => {
+                tracing::warn!(%error, "the feature level is lost, and will be agreed again");
+                None
+            }
+            frames => frames?,
+        };
+        let record = match frames.as_deref() {
             None => None,
             Some([(_, payload)]) => Some(decode("feature level", payload)?),
             Some(frames) => {
@@ -87,15 +94,6 @@ impl FeatureStore {
         };
         Frames::replace(&self.path, &encode("feature level", &record)?)?;
         Ok(Some(self.path.clone()))
-    }
-
-    /// Removes the file if it is damaged. The node then learns the levels from the other members.
-    pub(crate) fn remove_if_damaged(directory: &Path) -> Result<(), StandingError> {
-        let path = directory.join(FILE);
-        if read_whole(&path).is_err() {
-            std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
-        }
-        Ok(())
     }
 
     pub(super) fn version_of(&self, node: &NodeName) -> Option<String> {

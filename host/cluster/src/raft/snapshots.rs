@@ -143,6 +143,20 @@ impl Snapshots {
         Ok(())
     }
 
+    /// Rewrites the newest snapshot's file if it is damaged, and returns its path in that case.
+    pub(super) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, SnapshotError> {
+        let newest = self.lock();
+        let Some(snapshot) = &*newest else {
+            return Ok(None);
+        };
+        let path = self.directory.join(name(snapshot.meta.last_log_id));
+        if load(&path).is_ok() {
+            return Ok(None);
+        }
+        Frames::replace(&path, &encode("snapshot", snapshot)?)?;
+        Ok(Some(path))
+    }
+
     /// Removes the unwanted snapshots, except for the newest.
     pub(super) fn remove_older(
         &self,
@@ -237,6 +251,19 @@ mod tests {
         let expected = [6, 7, 8].map(|index| directory.path().join(name(Some(id(index)))));
         assert_eq!(kept, expected);
         assert_eq!(newest(directory.path(), Some(id(8))).unwrap(), Some(8));
+    }
+
+    #[test]
+    fn a_lost_snapshot_is_rewritten_from_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::open(directory.path(), None).unwrap();
+        snapshots.save(snapshot(4)).unwrap();
+        assert_eq!(snapshots.rewrite_if_damaged().unwrap(), None);
+        let path = directory.path().join(name(Some(id(4))));
+        fs::remove_file(&path).unwrap();
+        assert!(newest(directory.path(), Some(id(4))).is_err());
+        assert_eq!(snapshots.rewrite_if_damaged().unwrap(), Some(path));
+        assert_eq!(newest(directory.path(), Some(id(4))).unwrap(), Some(4));
     }
 
     #[test]

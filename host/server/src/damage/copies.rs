@@ -13,7 +13,7 @@ use vnode_runtime::peer::rpc::from_bytes;
 use vnode_runtime::scheduler::vnodes::with_vnode;
 use vnode_store::damage::Damage;
 
-use super::verdict::{Outcome, Ranges, Verdict};
+use super::verdict::{Confirmed, Outcome, Ranges, Verdict};
 use crate::health::{HealthReport, readiness};
 
 /// The pause before a damaged node asks again.
@@ -26,6 +26,8 @@ pub(crate) struct Copies {
     is_ready: bool,
     /// Whether the member is about to restart for a repair of its own.
     will_restart: bool,
+    /// See [`Confirmed::is_restored`].
+    is_restored: bool,
 }
 
 /// What the other members have said about a repair.
@@ -34,6 +36,8 @@ pub(super) struct Survey {
     /// Whether another member restarts for a repair first. The lower name goes first.
     pub(super) must_yield: bool,
     pub(super) are_all_ready: bool,
+    /// Whether the members that are ready form a majority without this node.
+    pub(super) can_spare: bool,
 }
 
 /// Asks the other members whether they can replace the damaged rows of the node of `view`.
@@ -47,13 +51,18 @@ pub(super) async fn survey(cluster: &Cluster, view: &View, damage: &Damage) -> S
             members.push((node, copies));
         }
     }
-    let whole = Vec::from_iter(members.iter().map(|(node, copies)| (*node, &copies.whole)));
-    let ready = members.iter().filter(|(_, copies)| copies.is_ready);
+    let whole = Vec::from_iter(members.iter().map(|(node, copies)| Confirmed {
+        node,
+        ranges: &copies.whole,
+        is_restored: copies.is_restored,
+    }));
+    let ready = members.iter().filter(|(_, copies)| copies.is_ready).count();
     Survey {
         verdict: Verdict::new(damage, (map, view.me()), &whole),
         must_yield: (members.iter())
             .any(|(node, copies)| copies.will_restart && (*node < view.me() || !copies.is_ready)),
-        are_all_ready: ready.count() + 1 >= map.members().len(),
+        are_all_ready: ready + 1 >= map.members().len(),
+        can_spare: ready > map.members().len() / 2,
     }
 }
 
@@ -84,6 +93,7 @@ pub(crate) async fn here(health: &HealthReport) -> Copies {
         whole: Ranges::new(),
         is_ready: readiness::is_ready(runtime),
         will_restart,
+        is_restored: runtime.cluster.rows_are_restored(),
     };
     if is_suspect || runtime.replica_state.is_quarantined() {
         return copies;
@@ -137,8 +147,9 @@ mod tests {
             whole: [("kv".into(), [PartitionId::from_id(7)].into())].into(),
             is_ready: true,
             will_restart: false,
+            is_restored: true,
         };
-        assert_eq!(to_bytes(&copies), b"\x01\x02kv\x01\x07\x01\x00");
+        assert_eq!(to_bytes(&copies), b"\x01\x02kv\x01\x07\x01\x00\x01");
         let scrub = NodeScrub {
             node: "n".into(),
             state: ScrubState::Clean,

@@ -37,19 +37,25 @@ impl Flag {
     }
 
     pub(crate) fn is_set(self, data: &Path) -> bool {
-        self.path(data).exists()
+        self.path(data).symlink_metadata().is_ok()
     }
 
     /// Durably sets or clears the flag.
     pub(crate) fn set(self, data: &Path, wanted: bool) -> Result<(), StoreError> {
         let path = self.path(data);
         let changed = match wanted {
-            _ if path.exists() == wanted => return Ok(()),
+            _ if self.is_set(data) == wanted => return Ok(()),
             true => fs::write(&path, []),
             false => fs::remove_file(&path),
         };
         (changed.and_then(|()| directory::sync(data))).map_err(failed("write", path))
     }
+}
+
+/// Whether the disk has room for a repair, which copies one table at a time. A store that is not
+/// exhausted has a headroom of several tables.
+pub(crate) fn has_room(engine: &Engine) -> bool {
+    !engine.is_exhausted()
 }
 
 /// Removes the damaged rows. A store of which no row can be trusted is set aside.

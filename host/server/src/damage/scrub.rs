@@ -15,8 +15,7 @@ use vnode_store::damage::Damage;
 use vnode_store::data_dir::DataDir;
 
 use super::copies::{self, ASK_EVERY};
-use super::repair::{Flag, SET_ASIDE};
-use super::verdict::Outcome;
+use super::repair::{Flag, SET_ASIDE, has_room};
 use crate::shared::Shared;
 
 /// When the first scrub begins, and the time from the end of one to the next.
@@ -31,6 +30,9 @@ const REQUESTED_PAUSE: Duration = Duration::from_millis(10);
 const QUIET_MIN: Duration = Duration::from_secs(5);
 /// How long a node waits for a member that has restarted for a repair before it.
 const YIELD_FOR: Duration = Duration::from_secs(60);
+
+const NEEDS_DISK: &str = "make the disk writable or free some space, and the node repairs itself";
+const NEEDS_MEMBERS: &str = "the node repairs itself once the other members are up and ready";
 
 /// Why a scrub runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,6 +87,10 @@ impl Scrubber {
                     damage = found;
                 }
                 next = (Instant::now() + EVERY, Reason::Daily);
+                if reason != Reason::Alarm && damage.is_some() {
+                    // From now on, the alarm shows whether anything but a scrub meets the damage.
+                    alarm.reset();
+                }
                 if reason == Reason::Alarm && damage.is_none() {
                     quiet_until = Instant::now() + quiet_for;
                     quiet_for = EVERY.min(quiet_for * 2);
@@ -224,16 +230,25 @@ impl Scrubber {
     /// drains the node for a repair.
     async fn act_on(&self, damage: Option<&Damage>, yields_until: &mut Instant) {
         let (node, view) = (&self.node, self.node.runtime().view());
-        let (mut judged, mut may_restart) = (None, false);
+        let (mut judged, mut may_restart, mut obstacle) = (None, false, None);
+        // The flag also keeps a restart from hiding damage that cannot be repaired yet.
+        let is_flagged = Flag::NeedsRepair.set(&self.path, damage.is_some()).is_ok();
         if let Some(damage) = damage {
             let survey = copies::survey(&node.cluster, &view, damage).await;
             if survey.must_yield {
                 *yields_until = Instant::now() + YIELD_FOR;
-            } else if survey.verdict.outcome == Outcome::Repair {
-                let flagged = Flag::NeedsRepair.set(&self.path, true);
-                may_restart = flagged.inspect_err(|error| self.fail(error)).is_ok()
-                    && (survey.are_all_ready || *yields_until <= Instant::now());
             }
+            let has_turn =
+                !survey.must_yield && (survey.are_all_ready || *yields_until <= Instant::now());
+            // Damage that no read meets is not worth the loss of the majority.
+            let is_worthwhile =
+                survey.are_all_ready || survey.can_spare || node.engine.alarm().is_raised();
+            obstacle = match () {
+                () if !is_flagged || !has_room(&node.engine) => Some(NEEDS_DISK),
+                () if has_turn && !is_worthwhile => Some(NEEDS_MEMBERS),
+                () => None,
+            };
+            may_restart = has_turn;
             judged = Some((damage.clone(), survey.verdict));
         }
         let hands_over = judged
@@ -246,8 +261,8 @@ impl Scrubber {
             tracing::error!(what, "the store is damaged; see `host status`");
         }
         state.has_scrubbed |= std::mem::take(&mut state.is_scrubbing);
-        (state.damage, state.is_suspect) = (judged, false);
-        if may_restart && state.can_restart {
+        (state.damage, state.is_suspect, state.obstacle) = (judged, false, obstacle);
+        if may_restart && state.will_restart() {
             state.is_restarting = true;
             node.drain.notify_one();
         }

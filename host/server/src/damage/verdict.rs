@@ -13,6 +13,14 @@ const LISTED_MAX: usize = 8;
 /// Ranges, by the storage name of their service.
 pub(crate) type Ranges = BTreeMap<String, BTreeSet<PartitionId>>;
 
+/// The whole copies that another member has confirmed.
+pub(crate) struct Confirmed<'a> {
+    pub(crate) node: &'a NodeName,
+    pub(crate) ranges: &'a Ranges,
+    /// Whether its strong copies may be outdated. As in a failover, two such copies are needed.
+    pub(crate) is_restored: bool,
+}
+
 /// What a damaged node does. The worst outcome of any range applies to the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outcome {
@@ -39,7 +47,7 @@ impl Verdict {
     pub(crate) fn new(
         damage: &Damage,
         (map, me): (&ClusterMap, &NodeName),
-        whole: &[(&NodeName, &Ranges)],
+        whole: &[Confirmed<'_>],
     ) -> Verdict {
         let mut verdict = Verdict::default();
         if damage.partitions.is_none() && map.services().is_empty() {
@@ -47,13 +55,16 @@ impl Verdict {
             verdict.outcome = Outcome::OnlyCopy;
         }
         for (service, ranges) in damaged_ranges(damage, map) {
+            let entry = map.services().stored_as(&service);
+            let is_strong = entry.is_some_and(|entry| entry.settings.mode == Mode::Strong);
             for range in ranges {
                 let holders = holders(map, &service, range).unwrap_or_else(|| vec![me]);
-                let confirms = |(node, ranges): &(&NodeName, &Ranges)| {
-                    let ranges = ranges.get(&service);
-                    holders.contains(node) && ranges.is_some_and(|all| all.contains(&range))
+                let confirms = |one: &&Confirmed<'_>| {
+                    let ranges = one.ranges.get(&service);
+                    holders.contains(&one.node) && ranges.is_some_and(|all| all.contains(&range))
                 };
-                if whole.iter().any(confirms) {
+                let copies = Vec::from_iter(whole.iter().filter(confirms));
+                if copies.len() > 1 || copies.iter().any(|one| !(is_strong && one.is_restored)) {
                     verdict.has_stand_in = true;
                 } else if !holders.is_empty() {
                     let is_alone = holders.iter().all(|holder| *holder == me);

@@ -34,6 +34,8 @@ pub(super) struct Opened {
     pub(super) membership: Membership,
     /// The damage that was repaired.
     pub(super) repaired: Vec<String>,
+    /// Whether the store is still damaged.
+    pub(super) is_damaged: bool,
 }
 
 /// The state in which the store was found.
@@ -50,10 +52,15 @@ pub(super) async fn open(
     (local, guests): (LocalNode, &[Arc<Guest>]),
     frontends: &Frontends,
 ) -> Result<Opened, NodeError> {
-    let (found, data, (size, _)) = (inspect(config, data_dir)?, data_dir.path(), local.ring);
+    let (found, data, (size, _)) = (
+        inspect(config, data_dir, frontends)?,
+        data_dir.path(),
+        local.ring,
+    );
     let has_served = data_dir.identity().format > FeatureLevel::V1.get().into()
         || !matches!(&found, Found::Whole(engine) if engine.partitions().is_empty());
     let (membership, rebuilt) = open_cluster(config, (local, guests), has_served).await?;
+    let was_damaged = matches!(found, Found::Damaged(..));
     let (engine, salvaged) = settle(found, (config, data_dir), &membership, frontends).await?;
     if let Some(service) = ahead_of_map(&engine, size, membership.first_view().map()) {
         let log = data_dir.cluster_path();
@@ -65,12 +72,14 @@ pub(super) async fn open(
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }
-    Flag::NeedsRepair.set(data, false)?;
+    let is_damaged = was_damaged && salvaged.is_none();
+    Flag::NeedsRepair.set(data, is_damaged)?;
     Flag::AcceptsLoss.set(data, false)?;
     Ok(Opened {
         engine,
         membership,
         repaired: rebuilt.into_iter().chain(salvaged).collect(),
+        is_damaged,
     })
 }
 
@@ -82,14 +91,25 @@ pub fn accept_loss(data_dir: &DataDir) -> Result<(), StoreError> {
     Flag::AcceptsLoss.set(data_dir.path(), true)
 }
 
-fn inspect(config: &Config, data_dir: &DataDir) -> Result<Found, StoreError> {
+fn inspect(
+    config: &Config,
+    data_dir: &DataDir,
+    frontends: &Frontends,
+) -> Result<Found, StoreError> {
     let (data, store) = (data_dir.path(), data_dir.store_path());
     if config.storage == StorageKind::Disk && is_gone(data, &store) {
         return Ok(Found::Gone);
     }
-    let engine = match open_store(config, data_dir) {
-        Ok(engine) if Flag::NeedsRepair.is_set(data) => engine,
-        Ok(engine) => return Ok(Found::Whole(engine)),
+    // A read error counts as damage only if it occurs twice.
+    let opened = match open_store(config, data_dir).or_else(|_| open_store(config, data_dir)) {
+        Ok(engine) if !Flag::NeedsRepair.is_set(data) => return Ok(Found::Whole(engine)),
+        opened => opened,
+    };
+    // Reading a large store takes long, and liveness probes must pass meanwhile.
+    let reason = frontends.answer_loading_for(("storage_damaged", "wait for the node to finish"));
+    reason.send_replace("this node is verifying and repairing its store".into());
+    let engine = match opened {
+        Ok(engine) => engine,
         Err(error) => return Ok(Found::Damaged(Engine::assess(&store, error)?, None)),
     };
     Ok(match engine.scrub(&mut |_| ControlFlow::Continue(()))? {
@@ -126,7 +146,7 @@ async fn settle(
             if verdict.outcome == Outcome::OnlyCopy && !accepts_loss {
                 return Err(refusal(&verdict.describe(&damage), verdict.remedy()));
             }
-            return Ok((open_store(config, data_dir)?, None));
+            return Ok((open_store(config, data_dir)?, Some(damage.cause)));
         }
     };
     let keeps_waiting = |verdict: &Verdict| {
@@ -150,7 +170,8 @@ async fn settle(
     };
     let verdict = await_verdict((membership.cluster(), &view), &damage, keeps_waiting).await;
     let what = verdict.describe(&damage);
-    if verdict.outcome != Outcome::Repair && !accepts_loss {
+    let is_allowed = verdict.outcome == Outcome::Repair || accepts_loss;
+    if !is_allowed || !engine.as_ref().is_none_or(repair::has_room) {
         // A store that opens serves its intact rows, which other damaged members may need.
         return Ok((
             engine.ok_or_else(|| refusal(&what, verdict.remedy()))?,

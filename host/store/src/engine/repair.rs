@@ -62,12 +62,14 @@ impl Engine {
         let total = Damage::of_error(error)?;
         let partial = || {
             let (catalog, _) = Parts::open(path)?;
-            recovery::recover(&path.join("journal"), &mut |_, _, _| Ok(()))?;
+            let journal = recovery::recover(&path.join("journal"), &mut |_, _, _| Ok(()))?;
             let tables = Tables::open(&path.join("tables"), &DiskSettings::default())?;
             let defects = tables.verify(&mut |_| ControlFlow::Continue(()))?;
             let mut damage = Damage::of_defects(defects, &catalog).unwrap_or(total);
             if let Some(earlier) = read_unfinished(path)? {
                 damage.partitions.get_or_insert_default().extend(earlier);
+            } else if let Ok(Some(gap)) = find_gap(&catalog, &tables, &journal) {
+                damage = Damage::total(format!("{} is damaged: {gap}", path.display()));
             }
             Ok(damage)
         };
@@ -147,13 +149,20 @@ pub(super) fn require_whole(
     tables: &Tables,
     journal: &Recovered,
 ) -> Result<(), StoreError> {
-    let damaged = |what| {
-        let path = store.to_path_buf();
-        Err(StoreError::Corrupt { path, what })
+    let what = match read_unfinished(store)? {
+        Some(_) => Some("a repair was interrupted".into()),
+        None => find_gap(catalog, tables, journal)?,
     };
-    if read_unfinished(store)?.is_some() {
-        return damaged("a repair was interrupted".into());
-    }
+    let path = store.to_path_buf();
+    what.map_or(Ok(()), |what| Err(StoreError::Corrupt { path, what }))
+}
+
+/// Describes the gap between the tables and the journal, if there is one.
+fn find_gap(
+    catalog: &Catalog,
+    tables: &Tables,
+    journal: &Recovered,
+) -> Result<Option<String>, StoreError> {
     let mut flushed = 0;
     for place in catalog.places() {
         flushed = flushed.max(tables.totals(place)?.commit);
@@ -163,11 +172,11 @@ pub(super) fn require_whole(
         flushed = tables.last_commit()?;
     }
     match (journal.base..=journal.commit).contains(&flushed) {
-        true => Ok(()),
-        false => damaged(format!(
+        true => Ok(None),
+        false => Ok(Some(format!(
             "a table or journal segment is missing: the tables end at commit {flushed}, but the \
              journal leads from commit {} to {}",
             journal.base, journal.commit
-        )),
+        ))),
     }
 }
