@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tests::resp::Reply;
+use tests::site::Site;
 use tests::{Node, arg};
 
 use super::moment;
@@ -49,8 +50,9 @@ fn indexes_work_after_restores_to_a_time_without_them_and_an_import_mixes_no_tab
     let before = moment(node, "parity shelf:s");
     let assert_works = |service: &str| {
         for isbn in BOOKS + 1..BOOKS + 6 {
-            let found = retry(node, &format!("{service}.BOOKS shelf:s a699")).text();
-            assert!(found.contains("t699"), "{found}");
+            let found =
+                Site::of(node).call(&format!("{service}/BOOKS"), &json!(["shelf:s", "a699"]));
+            assert_eq!(found.json()["value"]["books"][0]["title"], "t699");
             assert!(add(node, service, isbn, 699).is_error("CONFLICT"));
             assert_eq!(add(node, service, isbn, isbn).int(), isbn);
         }
@@ -60,6 +62,7 @@ fn indexes_work_after_restores_to_a_time_without_them_and_an_import_mixes_no_tab
         node,
         &format!("service restore parity --to {before} --as old"),
     );
+    host(node, "service set old --mount /old");
     assert_works("old");
     host(
         node,
