@@ -603,12 +603,6 @@ methods! {
     vnode_cluster::join::Reply { referrals }
     vnode_cluster::link::Link { call ended open tell }
     vnode_cluster::liveness::Liveness { hear leave sight start }
-    vnode_cluster::net::Detached { local_addr peer_addr }
-    vnode_cluster::net::OwnedReadHalf { reunite }
-    vnode_cluster::net::OwnedWriteHalf { ready set_zero_linger try_write writable }
-    vnode_cluster::net::TcpListener { accept from_std local_addr }
-    vnode_cluster::net::TcpStream { from_std into_split into_std local_addr peek peer_addr
-        set_nodelay try_write }
     vnode_cluster::peers::Peers { call is_broken is_open me new nodes remove serve set_address
         set_down tell }
     vnode_cluster::raft::Consensus { agreed_voters begin leader leads maps nodes number voters votes
