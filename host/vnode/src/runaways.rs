@@ -1,8 +1,9 @@
 //! Contains *runaways*: calls of a command or procedure that run into the time limit.
 //!
-//! Each one holds a thread, and usually a vnode, for a whole budget. So a command that has timed out
-//! gets a circuit breaker, which gives the whole budget to one suspect call at a time. The other
-//! suspects are refused with `BUSY` and have no effect, so tasks and live queries try them again.
+//! Each one holds a thread, and usually a vnode, for a whole budget. So a command that has timed
+//! out gets a circuit breaker, which gives the whole budget to one suspect call at a time. The
+//! other suspects are refused with `BUSY` and have no effect, so tasks and live queries try them
+//! again.
 
 mod breaker;
 

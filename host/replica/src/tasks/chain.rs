@@ -1,7 +1,7 @@
 //! Follows *chains*: tasks that cause each other without a pause, as in a loop of messages.
 //!
-//! A chain affects only scheduling and the status, so it is kept in memory. It starts again when its
-//! range gets another leader.
+//! A chain affects only scheduling and the status, so it is kept in memory. It starts again when
+//! its range gets another leader.
 
 use std::collections::BTreeMap;
 

@@ -103,9 +103,9 @@ impl Slots {
         })
     }
 
-    /// Starts an attempt to run a task, or queues it if its target has used up its share. For a tag,
-    /// this call waits while all slots are in use or its queue is full. The other targets are few,
-    /// so each of them may always have one task.
+    /// Starts an attempt to run a task, or queues it if its target has used up its share. For a
+    /// tag, this call waits while all slots are in use or its queue is full. The other targets are
+    /// few, so each of them may always have one task.
     pub(super) async fn start(self: &Arc<Self>, taken: Taken, is_repeat: bool) {
         let (target, version) = (self.target_of(&taken.stored), taken.stored.version);
         let waiting = || self.queue.lock().waiting_for(&target);

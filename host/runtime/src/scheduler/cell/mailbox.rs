@@ -112,8 +112,8 @@ impl Mailbox {
     /// A full mailbox refuses the heaviest tags first. It has a reserve beyond `max`, and a tag may
     /// use that while it has fewer commands queued than the reserve has places left. The commands
     /// that a turn gives back can fill those places, so a tag is also sure of an equal share of the
-    /// reserve. Requests of the strong replication protocol are always kept, since that protocol has
-    /// its own limit.
+    /// reserve. Requests of the strong replication protocol are always kept, since that protocol
+    /// has its own limit.
     fn append_each(&mut self, requests: &mut Requests, max: usize, has_tags: bool) -> Requests {
         let (mut refused, reserve) = (Requests::new(), max / 8);
         for request in requests.drain(..) {
