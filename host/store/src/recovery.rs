@@ -110,7 +110,8 @@ fn require_synced(directory: &Path, segment: u64, commit: u64) -> Result<(), Sto
             &segment_path(directory, segment),
             format!(
                 "the file is missing or cut short: the journal ends at commit {commit}, and was \
-                 synced up to commit {synced} (deleting journal.synced gives up only those commits)"
+                 synced up to commit {synced} (deleting journal.synced gives up only those \
+                 commits)"
             ),
         )),
     }

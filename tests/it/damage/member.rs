@@ -21,7 +21,7 @@ fn a_scrub_repairs_two_members_whose_copies_then_replace_the_third() {
     let mut cluster = filled(3);
     for (number, harm) in [(1, Harm::WrongBytes), (2, Harm::Missing)] {
         harm.apply(&largest_table(&cluster.node(number).data));
-        // A background read may find the damage first, and the node then restarts too early to answer.
+        // A background read may find the damage first, so the node may be restarting already.
         cluster.node(3).cli(&["scrub", "--wait"]);
         await_status(
             cluster.node(3),

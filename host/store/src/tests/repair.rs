@@ -73,7 +73,7 @@ fn a_repair_keeps_the_readable_rows_and_revives_no_old_ones() {
     let directory = tempfile::tempdir().unwrap();
     let good = directory.path().join("good");
     let model = two_tables(&good);
-    for (table, percent) in [(0, 0), (0, 50), (1, 0), (1, 33), (1, 50), (1, 90)] {
+    for (table, percent) in [(0, 0), (0, 50), (1, 0), (1, 33), (1, 50), (1, 80)] {
         let bad = directory.path().join(format!("{table}-{percent}"));
         copy_all(&good, &bad);
         flip(

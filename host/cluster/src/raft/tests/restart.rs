@@ -44,7 +44,9 @@ fn snapshots(directory: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| !path.ends_with(LOG_FILE)).collect();
+    let mut paths: Vec<_> = paths
+        .filter(|path| !path.with_extension("").ends_with(LOG_FILE))
+        .collect();
     paths.sort();
     paths
 }
