@@ -50,9 +50,15 @@ fn indexes_work_after_restores_to_a_time_without_them_and_an_import_mixes_no_tab
     let before = moment(node, "parity shelf:s");
     let assert_works = |service: &str| {
         for isbn in BOOKS + 1..BOOKS + 6 {
-            let found =
-                Site::of(node).call(&format!("{service}/BOOKS"), &json!(["shelf:s", "a699"]));
-            assert_eq!(found.json()["value"]["books"][0]["title"], "t699");
+            let found = Site::of(node).call(
+                &format!("{service}/BOOKS"),
+                &json!(["shelf:s", "a699", null]),
+            );
+            assert_eq!(
+                found.json()["value"]["books"][0]["title"],
+                "t699",
+                "{found:?}"
+            );
             assert!(add(node, service, isbn, 699).is_error("CONFLICT"));
             assert_eq!(add(node, service, isbn, isbn).int(), isbn);
         }
