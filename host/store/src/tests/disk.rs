@@ -327,6 +327,7 @@ fn store_opens_after_an_interrupted_first_start() {
     // Simulates a first start that was interrupted while creating the tables, before the journal.
     fs::remove_file(directory.path().join("tables/version")).unwrap();
     fs::remove_dir_all(directory.path().join("journal")).unwrap();
+    fs::remove_file(directory.path().join("journal.synced")).unwrap();
     let engine = open(directory.path(), Durability::Never);
     put(&mut *engine.open("kv", 0).unwrap(), 1, b"k", b"v");
     engine.close().unwrap();
