@@ -70,7 +70,10 @@ pub(super) fn until(
                 moving,
                 others: more,
             }) => {
-                others = more;
+                // A node that has just left no longer lists itself as leaving.
+                if !more.is_empty() {
+                    others = more;
+                }
                 (why, moving)
             }
             Err(error) if error.is_transient() => match others.pop() {

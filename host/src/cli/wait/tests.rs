@@ -120,7 +120,12 @@ fn cluster_wait_polls_another_member_after_the_polled_node_leaves() {
         json!({"as_seen_by": "a", "ring_size": 64, "ready": false, "members": members})
     };
     let other = FakeNode::with(&[cluster(true, &[("b", "valid")]), moves(&[])]);
-    let node = FakeNode::with(&[leaving(other.url()), moves(&[("a", "b", 1)])]);
+    let node = FakeNode::with(&[
+        leaving(other.url()),
+        moves(&[("a", "b", 1)]),
+        cluster(false, &[("b", "valid")]),
+        moves(&[]),
+    ]);
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     let left = format!(
@@ -129,7 +134,10 @@ fn cluster_wait_polls_another_member_after_the_polled_node_leaves() {
     );
     assert_eq!(
         output,
-        format!("1 of 64 partitions are still moving: a -> b 1; a is leaving\n{left}\nsettled\n")
+        format!(
+            "1 of 64 partitions are still moving: a -> b 1; a is leaving\n\
+             the last cluster change has not reached every member yet\n{left}\nsettled\n"
+        )
     );
     assert_eq!(other.requests().len(), 2);
 }
