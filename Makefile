@@ -89,8 +89,8 @@ timed-%:
 
 compile: guests
 	@echo "== host and all tests"
-	@$(CARGO) build $(TESTED) --bins --tests
-	@$(CARGO) build $(TESTED) $(SUITES)
+	@$(CARGO) build $(TESTED) --bins $(SUITES)
+	@RUSTC_WRAPPER=$(CURDIR)/tests/unoptimised-units.sh $(CARGO) build $(TESTED) --tests
 
 lint: guests tools
 	@echo "== format and lints"
