@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::guests::{TempGuest, foreign, liar};
+use crate::guests::{TempGuest, liar, rust};
 use tests::{arg, root};
 
 /// Runs `host check`, and returns its output and whether it succeeded.
@@ -83,8 +83,14 @@ fn host_check_reports_each_guest_contract_violation_under_the_matching_check() {
 }
 
 #[test]
-fn a_python_guest_with_procedures_and_workflows_passes_host_check() {
-    foreign("python", "parity-python").inspect(|file| passes(file));
+fn host_check_runs_no_procedure_as_a_command() {
+    let (text, good) = check(&rust("desk"));
+    let commands = |name: &str| -> u32 {
+        let (_, detail) = text.split_once(name).unwrap();
+        detail.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    assert!(good, "{text}");
+    assert!(commands("arguments") < commands("descriptor"), "{text}");
 }
 
 #[test]
