@@ -27,56 +27,7 @@ use crate::damage::Findings;
 use crate::supervisor::Supervisor;
 use crate::web::WebListener;
 
-/// A health problem that needs an operator's attention.
-pub struct Problem {
-    /// A stable identifier for the kind of problem.
-    pub code: &'static str,
-    /// The name of the affected node or service; empty if the problem concerns this node.
-    about: String,
-    /// A description of the problem, with names and numbers.
-    pub text: String,
-    /// The suggested remedy.
-    pub hint: String,
-    /// Whether the problem prevents this node from serving commands at all.
-    stops: bool,
-    /// When the problem was first seen, in milliseconds since the Unix epoch.
-    pub since_ms: u64,
-}
-
-impl Problem {
-    pub(crate) fn new(
-        code: &'static str,
-        text: impl Into<String>,
-        hint: impl Into<String>,
-    ) -> Problem {
-        Problem {
-            code,
-            about: String::new(),
-            text: text.into(),
-            hint: hint.into(),
-            stops: false,
-            since_ms: 0,
-        }
-    }
-
-    pub(crate) fn about(self, name: &str) -> Problem {
-        let about = name.to_owned();
-        Problem { about, ..self }
-    }
-
-    fn stopping(self, stops: bool) -> Problem {
-        Problem { stops, ..self }
-    }
-}
-
-/// Summarizes a node's problems as `ok`, `degraded` or `down`.
-pub fn verdict(problems: &[Problem]) -> &'static str {
-    match problems {
-        [] => "ok",
-        some if some.iter().any(|problem| problem.stops) => "down",
-        _ => "degraded",
-    }
-}
+pub use crate::problem::{Problem, verdict};
 
 /// When each problem was first seen, in Unix milliseconds. The key is the problem's code and the
 /// name of the affected node or service.

@@ -17,6 +17,7 @@ mod observe;
 mod open_files;
 mod otlp;
 mod peer_address;
+mod problem;
 mod rpc;
 mod shared;
 pub mod stats;
