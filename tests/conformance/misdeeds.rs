@@ -256,6 +256,11 @@ fn endless_coverage_command_fails_at_the_time_or_size_limit() {
     );
     let reply = client.run("HOSTILE.LOOPALL");
     assert!(reply.is_error("TIMEOUT"), "{reply:?}");
+    tests::eventually("the breaker to refuse a page", || {
+        let reply = client.run("HOSTILE.LOOPALL");
+        assert!(reply.is_error("TIMEOUT"), "{reply:?}");
+        format!("{reply:?}").contains("was not run").then_some(())
+    });
     assert_eq!(client.run("HOSTILE.SET key value"), Reply::ok());
     assert_eq!(client.run("KV.SET key value"), Reply::ok());
 }

@@ -1,14 +1,15 @@
-//! Runs a single command within the time that its [breaker](crate::runaways) allows.
+//! Runs a command or a coverage page within the time that its [breaker](crate::runaways) allows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_wasm::thread_cpu_time;
+use vnode_store::Commit;
+use vnode_wasm::{CoveragePage, TypedCommand, thread_cpu_time};
 
 use crate::failure::Failure;
-use crate::op::Invocation;
+use crate::op::{Invocation, codec};
 use crate::request::Request;
-use crate::runaways::{self, Ending, Verdict};
+use crate::runaways::{self, Ending, Permit, Verdict};
 use crate::runner::GuestRunner;
 use crate::stats::Ended;
 use crate::trial::Trial;
@@ -95,4 +96,42 @@ fn refuse(runner: &mut GuestRunner, name: &str) -> Invoked {
     runner.note_runaway();
     let (partition, why) = (runner.partition(), runaways::refusal(name));
     Ok((Err(Failure::Full { partition, why }), Some(Ended::Busy)))
+}
+
+/// Like [`typed::cover`], but may refuse a page that has timed out before. A page is never cut
+/// short, since that would fail the pages of all ranges. Also returns the command's number.
+pub(crate) fn cover(
+    (runner, trial): (&mut GuestRunner, &mut Trial),
+    command: &TypedCommand,
+    cursor: Option<&[u8]>,
+    budget: Duration,
+) -> Result<(CoveragePage, Option<Commit>, u16), Failure> {
+    let (version, (name, _)) = (Arc::clone(runner.version()), codec::detach(&command.name));
+    let number = runner.service().command_number(name).unwrap_or(u16::MAX);
+    let call = || {
+        let range = command.scope.range.number().to_le_bytes();
+        let args = command.args.iter().map(Vec::as_slice);
+        runaways::digest(args.chain([&range[..]]).chain(cursor))
+    };
+    let permit = version.runaways.admit(number, call);
+    if !trial.is_active() && permit.as_ref().map(Permit::verdict) == Some(Verdict::Refuse) {
+        // Unlike `BUSY`, this does not promise that the other ranges are unchanged.
+        return Err(Failure::Refused {
+            code: "TIMEOUT".into(),
+            message: format!(
+                "{name} keeps exceeding its time limit (command_budget) in range {}, and was not \
+                 run there; try it again later",
+                command.scope.range
+            ),
+        });
+    }
+    let covered = typed::cover((runner, trial), command, number, cursor, budget);
+    match (&covered, permit) {
+        (Err(failure), _) if failure.ended() == Ended::Timeout => {
+            version.runaways.note_timeout(number, call(), budget);
+        }
+        (_, Some(permit)) => permit.end(Ending::Returned(Duration::ZERO)),
+        (_, None) => {}
+    }
+    covered.map(|(page, commit)| (page, commit, number))
 }

@@ -222,15 +222,15 @@ fn reject(
     Ok((staged?.0, None))
 }
 
-/// Runs one page of a coverage command and commits its writes. Also returns the command's number.
+/// Runs one page of a coverage command and commits its writes.
 pub(crate) fn cover(
     (runner, trial): (&mut GuestRunner, &mut Trial),
     command: &TypedCommand,
+    number: u16,
     cursor: Option<&[u8]>,
     budget: Duration,
-) -> Result<(CoveragePage, Option<Commit>, u16), Failure> {
+) -> Result<(CoveragePage, Option<Commit>), Failure> {
     let ((name, caller), partition) = (codec::detach(&command.name), runner.partition());
-    let number = runner.service().command_number(name).unwrap_or(u16::MAX);
     let done = command.with_ref(|command| {
         let job = Job {
             page: Some(cursor),
@@ -243,7 +243,7 @@ pub(crate) fn cover(
             if runner.has_candidate() {
                 page.version = runner.version().version().to_string();
             }
-            Ok((page, commit, number))
+            Ok((page, commit))
         }
         Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
         Ok(Done::Store(error)) => {

@@ -10,9 +10,9 @@ use vnode_store::Commit;
 use vnode_wasm::TypedCommand;
 
 use super::Vnode;
+use crate::contained;
 use crate::failure::Failure;
 use crate::request::{Consistency, Given, Replies, ReplyTo, Request, Work};
-use crate::typed;
 
 impl Vnode {
     /// Runs one page of a coverage command, with `budget` as the time limit.
@@ -28,7 +28,7 @@ impl Vnode {
             return Err(Failure::Moving { partition });
         }
         let (page, commit, number) =
-            typed::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
+            contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
         let consistency = self.guest_version().consistency(number);
         let ack = match self.replication.is_strong() {
             true => Some(self.confirm(replies)),
