@@ -6,6 +6,7 @@
 //! lease expires, or by the range's next leader.
 //!
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
+//!   `suspects` tells them which tasks will probably fail.
 //! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
 //! - `clearance` holds a request back while its secret or its permission is missing.
 //! - `trouble` reports the tasks that keep failing or renewing themselves.
@@ -27,6 +28,7 @@ mod node_state;
 mod rights;
 mod slots;
 mod step;
+mod suspects;
 mod trouble;
 #[doc(hidden)]
 pub mod workflows;

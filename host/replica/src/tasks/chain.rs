@@ -14,9 +14,13 @@ use super::{Action, TaskId};
 const PAUSE_MIN_MS: u64 = 10;
 /// A chain of this many tasks yields to other work.
 const LONG_HOPS: u32 = 8;
-/// A chain counts as endless once it has one of these lengths, at that age. The second is for many
-/// loops that slow each other down.
-const ENDLESS_HOPS_AND_MS: [(u32, u64); 2] = [(500, 5_000), (100, 60_000)];
+/// A chain counts as endless once it has one of these lengths, at that age, beside that many others
+/// that wait. The more loops there are, the more they slow each other down.
+const ENDLESS_HOPS_MS_AND_OTHERS: [(u32, u64, usize); 3] = [
+    (500, 5_000, 0),
+    (100, 60_000, 0),
+    (2 * LONG_HOPS, 5_000, 100),
+];
 /// All chains start again at this number, which also forgets the tasks that were cancelled.
 const CHAINS_MAX: usize = 1 << 17;
 
@@ -54,10 +58,11 @@ impl Chain {
         self.hops >= LONG_HOPS
     }
 
-    /// Whether the status reports it.
-    pub fn is_endless(self, now_ms: u64) -> bool {
+    /// Whether the status reports it, while `waiting` other long chains wait for a slot.
+    pub fn is_endless(self, now_ms: u64, waiting: usize) -> bool {
         let age_ms = now_ms.saturating_sub(self.since_ms);
-        (ENDLESS_HOPS_AND_MS.iter()).any(|(hops, ms)| self.hops >= *hops && age_ms >= *ms)
+        (ENDLESS_HOPS_MS_AND_OTHERS.into_iter())
+            .any(|(hops, ms, others)| self.hops >= hops && age_ms >= ms && waiting >= others)
     }
 }
 
@@ -92,6 +97,14 @@ mod tests {
     use crate::tasks::Invocation;
 
     #[test]
+    fn a_shorter_chain_is_endless_among_many_others() {
+        let chain = |hops| Chain { hops, since_ms: 0 };
+        assert!(chain(20).is_endless(5_000, 2_000));
+        assert!(!chain(20).is_endless(5_000, 10));
+        assert!(!chain(10).is_endless(5_000, 2_000));
+    }
+
+    #[test]
     fn only_many_tasks_without_a_pause_yield_and_only_a_lasting_chain_is_endless() {
         // The timers' number and delay, the time from one to the next, and (long, endless).
         for (timers, delay_ms, step_ms, expected) in [
@@ -119,7 +132,7 @@ mod tests {
                 now_ms += step_ms;
             }
             assert_eq!(
-                (chain.is_long(), chain.is_endless(now_ms)),
+                (chain.is_long(), chain.is_endless(now_ms, 0)),
                 expected,
                 "{timers}"
             );

@@ -67,7 +67,12 @@ impl From<Failure> for Failed {
 }
 
 /// Makes one attempt to run a task. `is_repeat` means that an earlier attempt may have been made.
-pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_repeat: bool) {
+pub(super) async fn run(
+    runtime: &Runtime,
+    service: &Service,
+    taken: &Taken,
+    is_repeat: bool,
+) -> TaskOutcome {
     let StoredTask { version, task } = &taken.stored;
     let attempts_max = service.settings().limits.delivery_attempts;
     let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| {
@@ -122,6 +127,7 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, taken: &Taken, is_
         // If this request is lost, the task is retried when its lease expires.
         drop(request(runtime, service, range, &[&settle, &encode(&delay_ms)]).await);
     }
+    outcome
 }
 
 /// Describes an attempt for its span. URLs, arguments and error texts may contain secrets.

@@ -7,12 +7,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use vnode::service::Service;
+use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_replica::tasks::{Action, Chain, Kind, StoredTask, TaskVersion};
+use vnode_workflow::tasks::Attempt;
 
 use super::attempt::{self, Taken};
 use super::fair_queue::{Added, FairQueue, Priority, Shares};
+use super::suspects::{Likeness, Suspects};
 use super::{RETRY_AFTER_MS, leads, request_tasks, trouble};
 use crate::Runtime;
 use crate::observe::overloads::Cause;
@@ -55,15 +57,17 @@ enum Target {
     Tag(u64),
     /// The endpoint with this URL prefix.
     Endpoint(Arc<str>),
-    /// Any tag, for the timers or messages that keep failing.
+    /// Any tag, for the timers or messages that keep failing, or differ from those only by key.
     Failing,
+    /// Any tag, for the other timers or messages of a command that keeps failing.
+    Suspect,
     /// Any tag, for the timers or messages of long chains.
     Renewing,
 }
 
 impl Priority for Target {
     fn yields(&self) -> bool {
-        matches!(self, Target::Failing | Target::Renewing)
+        matches!(self, Target::Failing | Target::Suspect | Target::Renewing)
     }
 }
 
@@ -82,6 +86,7 @@ pub(super) struct Slots {
     service: Arc<Service>,
     kind: Kind,
     queue: Mutex<Queue>,
+    suspects: Mutex<Suspects>,
     /// Held while a range waits for a free slot, so that the ranges take turns.
     turn: tokio::sync::Mutex<()>,
     has_freed: Notify,
@@ -98,6 +103,7 @@ impl Slots {
             service: Arc::clone(service),
             kind,
             queue: Mutex::new(FairQueue::new(shares)),
+            suspects: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             has_freed: Notify::new(),
         })
@@ -129,12 +135,32 @@ impl Slots {
         }
     }
 
+    /// The target of a timer or message that must yield.
+    fn yielding_target_of(&self, StoredTask { version, task }: &StoredTask) -> Option<Target> {
+        let suspicion = self.suspects.lock().find(&task.action);
+        // Each attempt of a workflow's step is another task.
+        let step = Attempt::of(version.id.queue, &task.action);
+        let is_retry = self.kind == Kind::Message && step.is_some_and(|step| !step.is_first());
+        match suspicion {
+            _ if is_retry || task.rejections >= YIELD_AFTER_REJECTIONS => Some(Target::Failing),
+            Some((Likeness::Arguments, _)) => Some(Target::Failing),
+            Some((Likeness::Command, _)) => Some(Target::Suspect),
+            None => {
+                let chain = self.service.agenda.chains.get(version.id);
+                chain
+                    .is_some_and(Chain::is_long)
+                    .then_some(Target::Renewing)
+            }
+        }
+    }
+
     fn target_of(&self, stored: &StoredTask) -> Target {
-        let chain = || self.service.agenda.chains.get(stored.version.id);
-        let may_yield = self.kind != Kind::Http;
+        if self.kind != Kind::Http
+            && let Some(target) = self.yielding_target_of(stored)
+        {
+            return target;
+        }
         match &stored.task.action {
-            _ if may_yield && stored.task.rejections >= YIELD_AFTER_REJECTIONS => Target::Failing,
-            _ if may_yield && chain().is_some_and(Chain::is_long) => Target::Renewing,
             Action::Timer { .. } => Target::Tag(stored.version.id.hash),
             Action::Message { service, run } => {
                 let key = run.args.first().map_or(&[][..], Vec::as_slice);
@@ -156,7 +182,7 @@ impl Slots {
             let mut attempt = pin!(slots.attempt(version, queued));
             match &target {
                 Target::Tag(_) => attempt.await,
-                Target::Failing | Target::Renewing => {
+                Target::Failing | Target::Suspect | Target::Renewing => {
                     if timeout(STALLED_AFTER, &mut attempt).await.is_err() {
                         let before = std::mem::replace(&mut target, Target::Tag(version.id.hash));
                         slots.pass_on(|queue| queue.reassign(&before, &target));
@@ -195,13 +221,30 @@ impl Slots {
         let Some(mut taken) = taken else {
             return;
         };
-        taken.chain = trouble::follow_chain(&self.runtime, &self.service, &taken.stored);
+        let chains = || self.queue.lock().waiting_for(&Target::Renewing);
+        taken.chain = trouble::follow_chain(&self.runtime, &self.service, &taken.stored, chains);
         let task = &taken.stored.task;
         let late_ms = now_ms.saturating_sub(task.set_ms.max(task.due_ms.unwrap_or(0)));
         if self.kind != Kind::Http && task.attempts == 0 && late_ms > DELAYED_MS {
             self.runtime.note_overload(Cause::Tasks(self.service.index));
         }
-        attempt::run(&self.runtime, &self.service, &taken, is_repeat).await;
+        let outcome = attempt::run(&self.runtime, &self.service, &taken, is_repeat).await;
+        self.learn(&taken.stored, outcome);
+    }
+
+    /// Records what an attempt says about similar tasks.
+    fn learn(&self, stored: &StoredTask, outcome: TaskOutcome) {
+        let (mut suspects, action) = (self.suspects.lock(), &stored.task.action);
+        match outcome {
+            TaskOutcome::Done => suspects.note_success(action),
+            TaskOutcome::Deferred => {}
+            TaskOutcome::Rejected => {
+                suspects.note_failure(action);
+                if let Some((_, group)) = suspects.find(action) {
+                    trouble::note_group(&self.service, stored, group);
+                }
+            }
+        }
     }
 
     /// Reads a task that has waited for a slot. Returns `None` if the task has changed or cannot be

@@ -33,14 +33,27 @@ pub(super) fn note_attempt(service: &Service, stored: &StoredTask, has_failed: b
     streaks.note((queue, &describe(stored)), now, pause);
 }
 
+/// Records a failure in a group of similar tasks that all fail. In a large group, each single task
+/// gets its turn too rarely for a streak of its own.
+pub(super) fn note_group(service: &Service, stored: &StoredTask, group: u64) {
+    let streaks = &service.failing_tasks;
+    streaks.note(
+        ((group, 0), &describe(stored)),
+        Instant::now(),
+        Duration::ZERO,
+    );
+}
+
 /// Reports a task that starts if its chain is endless. Returns the chain for its command.
+/// `waiting` counts the long chains that wait for a slot.
 pub(super) fn follow_chain(
     runtime: &Runtime,
     service: &Service,
     stored: &StoredTask,
+    waiting: impl FnOnce() -> usize,
 ) -> Option<Chain> {
     let chain = service.agenda.chains.take(stored.version.id)?;
-    if chain.is_endless(runtime.clock.now_ms()) {
+    if chain.is_endless(runtime.clock.now_ms(), waiting()) {
         runtime.note_overload(Cause::Loop(service.index, describe(stored)));
     }
     // One run of a workflow has a limit on its steps, so only continuing as new counts.
