@@ -17,7 +17,7 @@ use vnode_replica::tasks::{
 };
 use vnode_ring::strong::encode;
 
-use super::clearance::Unanswered;
+use super::clearance::{Unanswered, check_receiver};
 use super::{
     cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of, trouble,
 };
@@ -184,6 +184,7 @@ async fn attempt(
     match &task.action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
+            check_receiver(runtime, service, to)?;
             let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let (ticket, cause) = taken.ticket(runtime, (service, receiver));
             let origin = Origin::Message(task.is_sequenced.then_some(ticket));
