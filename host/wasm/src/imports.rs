@@ -139,6 +139,7 @@ impl contract::store::Host for VnodeState {
                     value: value.to_vec(),
                 });
             })?;
+            rows.iter().for_each(|row| state.allow_scanned(&row.key));
             Ok(Page { rows, next })
         })
     }

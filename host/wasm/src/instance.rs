@@ -349,7 +349,7 @@ impl Instance {
         budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
-        self.begin(command, budget);
+        let is_confined = self.begin(command, budget);
         if let Err(refusal) = self.state().enter_database() {
             return Ok(Err(refusal));
         }
@@ -358,12 +358,12 @@ impl Instance {
         {
             return workflows.serve((self.store.data_mut(), command), budget, out);
         }
-        self.state().confine(command);
+        self.state().set_confined(is_confined);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let called = call(&mut self.store, budget, 1, |store| {
             self.handlers.command.call(store, (command,))
         });
-        self.state().lift_confinement();
+        self.state().set_confined(false);
         let (answer,) = called?;
         let nodes = match answer {
             Ok(nodes) => nodes,
@@ -453,7 +453,8 @@ impl Instance {
         result
     }
 
-    fn begin(&mut self, command: &CommandRef<'_>, budget: Duration) {
+    /// Prepares the state for a command, and returns whether to confine the command to its tags.
+    fn begin(&mut self, command: &CommandRef<'_>, budget: Duration) -> bool {
         let state = self.store.data_mut();
         state.allow(budget);
         // Seeds `wasi:random` with the request id. The command then gets the same random bytes as
@@ -462,9 +463,7 @@ impl Instance {
             seed: command.request_id,
             ..command.scope
         });
-        if self.uses_effects {
-            state.allow_effects(command);
-        }
+        state.record_tags(command, self.uses_effects)
     }
 }
 

@@ -4,7 +4,7 @@
 use tests::resp::{Client, line};
 use tests::{Cluster, Starter, eventually};
 
-use super::{primary, run, serving, shown, single};
+use super::{primary, run, serving, sharded, shown, single};
 use crate::strong::{SMALL, await_in_sync, retry};
 
 #[test]
@@ -146,6 +146,16 @@ fn fill(client: &mut Client, prefix: &str, options: &str) -> usize {
         .inspect(|reply| assert!(reply == "OK" || reply == "OOM", "{reply}"))
         .filter(|reply| reply == "OOM")
         .count()
+}
+
+#[test]
+fn a_sharded_service_evicts_the_keys_that_earlier_commands_have_sampled() {
+    let cluster = sharded(1);
+    let client = &mut cluster.node(1).client();
+    let settings = "CONFIG SET maxmemory 800kb; CONFIG SET maxmemory-policy allkeys-lru";
+    assert_eq!(run(client, settings), "OK");
+    assert_eq!(fill(client, "a", ""), 0);
+    assert!(client.run("DBSIZE").int() < 1500);
 }
 
 #[test]

@@ -1,56 +1,92 @@
-//! Confines a command to the tags of its own keys.
+//! Confines a command to the tags of its own keys, and of the rows that its scans return.
 //!
 //! Whether another tag shares the command's range depends on its hash and on the ring size. A check
 //! of the range alone would let a guest's mistake commit for a few keys and fail for the others.
 
+use std::collections::BTreeSet;
+
+use vnode_protocol::descriptor::CommandKind;
 use vnode_ring::HashId;
 
 use super::VnodeState;
 use crate::CommandRef;
 
-/// The tags that the running command may access.
+/// The tags that the running command may access, by their hashes.
 #[derive(Default)]
 pub(super) struct Confinement {
+    /// Whether the guest is running a command that is confined.
     is_active: bool,
-    /// The hashes of the tags, sorted.
-    tags: Vec<u64>,
+    /// The tags of the command's keys, sorted.
+    own: Vec<u64>,
+    scanned: BTreeSet<u64>,
 }
 
 impl VnodeState {
-    /// Confines a command that has just begun. With single placement every key stays accessible.
-    pub(crate) fn confine(&mut self, command: &CommandRef<'_>) {
-        if self.placement.hash == HashId::Single {
-            return;
-        }
+    /// Records the tags of a command that has just begun. They determine what it may access, where
+    /// its effects are stored, and which tags it may block on. Returns whether to confine it.
+    pub(crate) fn record_tags(&mut self, command: &CommandRef<'_>, uses_effects: bool) -> bool {
         let guest = self.values.guest();
-        let Some(spec) = command.spec(guest.descriptor()) else {
-            return;
-        };
-        let prefix = spec.keys.as_ref().map_or("", |keys| &keys.prefix);
-        let word = |position| command.word(position);
-        let syntax = guest.syntax(&spec.name);
-        let tags = &mut self.confinement.tags;
-        tags.clear();
-        for key in syntax.keys(spec, command.args.len() + 1, word) {
-            tags.push(match prefix {
-                "" => self.last_tag.of(&self.placement, key),
-                _ => self.placement.hash_of(&[prefix.as_bytes(), key].concat()),
-            });
+        // A data server checks its scripts' keys itself, and evicts keys that it sampled earlier.
+        let is_confined = self.placement.hash != HashId::Single && guest.server().is_none();
+        if !is_confined && !uses_effects {
+            return false;
         }
-        tags.sort_unstable();
-        self.confinement.is_active = true;
+        self.deferrals.owner = None;
+        self.deferrals.awaitable.clear();
+        let Some(spec) = command.spec(guest.descriptor()) else {
+            return false;
+        };
+        let words = command.args.len() + 1;
+        let word = |position| command.word(position);
+        let keys = || guest.syntax(&spec.name).keys(spec, words, word);
+        let mut hash = |key: &[u8]| self.last_tag.of(&self.placement, key);
+        if is_confined {
+            let prefix = spec.keys.as_ref().map_or("", |keys| &keys.prefix);
+            self.confinement.own.clear();
+            for key in keys() {
+                self.confinement.own.push(match prefix {
+                    "" => hash(key),
+                    _ => hash(&[prefix.as_bytes(), key].concat()),
+                });
+            }
+            self.confinement.own.sort_unstable();
+        }
+        if uses_effects {
+            let is_write = spec.kind == CommandKind::Write;
+            if is_write {
+                let fixed = spec.key_positions(words).next().and_then(word);
+                self.deferrals.owner = fixed.or_else(|| keys().next()).map(&mut hash);
+            }
+            if (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name) {
+                self.deferrals.awaitable.extend(keys().map(hash));
+            }
+        }
+        is_confined
     }
 
-    /// Allows access to every tag of the range.
+    /// Begins or ends the confinement to the recorded tags.
     #[inline]
-    pub(crate) fn lift_confinement(&mut self) {
-        self.confinement.is_active = false;
+    pub(crate) fn set_confined(&mut self, is_confined: bool) {
+        self.confinement.is_active = is_confined;
+        if !self.confinement.scanned.is_empty() {
+            self.confinement.scanned.clear();
+        }
+    }
+
+    /// Lets the running command use a key that its scan has returned.
+    pub(crate) fn allow_scanned(&mut self, key: &[u8]) {
+        if self.confinement.is_active {
+            let hash = self.last_tag.of(&self.placement, key);
+            self.confinement.scanned.insert(hash);
+        }
     }
 
     /// Whether the running command may access the tag with this hash, which is in its range.
     #[inline]
     pub(super) fn may_access_tag(&self, hash: u64) -> bool {
-        let Confinement { is_active, tags } = &self.confinement;
-        !is_active || tags.binary_search(&hash).is_ok() || hash == self.range_hash()
+        !self.confinement.is_active
+            || self.confinement.own.binary_search(&hash).is_ok()
+            || hash == self.range_hash()
+            || self.confinement.scanned.contains(&hash)
     }
 }

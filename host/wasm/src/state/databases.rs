@@ -206,6 +206,7 @@ impl VnodeState {
             rows.push(row.to_vec())
         })?;
         for row in rows {
+            self.allow_scanned(&row);
             self.put(&row, None, Lifetime::Unlimited)?;
         }
         Ok(next)

@@ -13,8 +13,8 @@ use vnode_replica::{ReplicaError, Watcher};
 use vnode_store::StoreError;
 
 use super::VnodeState;
+use crate::Refusal;
 use crate::app::SECRET_HEADER;
-use crate::{CommandRef, Refusal};
 
 /// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
@@ -74,9 +74,9 @@ pub enum EffectError {
 #[derive(Default)]
 pub(super) struct Deferrals {
     /// The hash of the command's first key; `None` if the command may not have effects.
-    owner: Option<u64>,
+    pub(super) owner: Option<u64>,
     /// The hashes of the command's keys; empty unless the command may block.
-    awaitable: Vec<u64>,
+    pub(super) awaitable: Vec<u64>,
     wait_ms: Option<u64>,
     /// The arguments of the later runs of a command that waits, if they change.
     wait_args: Option<Vec<Vec<u8>>>,
@@ -159,29 +159,6 @@ pub(crate) fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
 }
 
 impl VnodeState {
-    /// Records the tags of a command that has just begun. They determine where its effects are
-    /// stored and which tags it may block on.
-    pub(crate) fn allow_effects(&mut self, command: &CommandRef<'_>) {
-        self.deferrals.owner = None;
-        self.deferrals.awaitable.clear();
-        let guest = self.values.guest();
-        let Some(spec) = command.spec(guest.descriptor()) else {
-            return;
-        };
-        let words = command.args.len() + 1;
-        let word = |position| command.word(position);
-        let keys = || guest.syntax(&spec.name).keys(spec, words, word);
-        let mut hash = |key| self.last_tag.of(&self.placement, key);
-        let is_write = spec.kind == CommandKind::Write;
-        if is_write {
-            let fixed = spec.key_positions(words).next().and_then(word);
-            self.deferrals.owner = fixed.or_else(|| keys().next()).map(&mut hash);
-        }
-        if (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name) {
-            self.deferrals.awaitable.extend(keys().map(hash));
-        }
-    }
-
     pub(crate) fn set_timer(
         &mut self,
         name: Vec<u8>,

@@ -143,8 +143,6 @@ impl VnodeState {
         (database, values): (Option<u8>, bool),
         visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        // The command may go on to use the keys that it finds.
-        self.lift_confinement();
         let (first, last) = self.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
         // Clamp the cursor to the command's range, because a guest may pass any cursor.

@@ -71,6 +71,12 @@ guest_sdk::commands! {
             match operation {
                 "get" => store::get(key).map(drop),
                 "put" => store::put(key, "1"),
+                "scan" => {
+                    for row in store::scan(None, 100, store::Projection::Keys)?.rows {
+                        store::get(&row.key)?;
+                    }
+                    store::put(key, "1")
+                }
                 "delete" => store::delete(key).map(drop),
                 "list" => Range::prefix(key).rows().map(drop),
                 _ => Range::prefix(key).delete().map(drop),
