@@ -79,7 +79,7 @@ impl Command {
             Command::Show => ("WORKFLOW.SHOW", Read, 2, "id", "The log of a workflow"),
             Command::List => ("WORKFLOW.LIST", Coverage, 1, "", "All workflows"),
             Command::Unfinished => ("WORKFLOW.UNFINISHED", Coverage, 1, "", "The logs of unfinished workflows"),
-            Command::Step => ("WORKFLOW.STEP", Write, -5, "id step attempt result [delay]", "Record an attempt"),
+            Command::Step => ("WORKFLOW.STEP", Write, -5, "id step attempt result [delay [unsent]]", "Record an attempt"),
             Command::Wake => ("WORKFLOW.WAKE", Write, -2, "id [stuck]", "Continue a workflow"),
         }
     }

@@ -17,8 +17,6 @@ pub mod tasks;
 #[cfg(test)]
 mod tests;
 mod turn;
-#[doc(hidden)]
-pub mod unsent;
 
 pub use self::code::{Action, Call, Code, Fault, Moment, Progress, Retry, Step};
 pub use self::execution::{Attempts, Execution, Snapshot, advance};

@@ -449,11 +449,26 @@ impl Log {
                     .into(),
             ),
         };
-        let entry = self.entries.get_mut(at);
-        if let Some(entry) =
-            entry.filter(|one| one.phase == Phase::InFlight && one.attempts == attempt)
-        {
+        if let Some(entry) = self.in_flight((at, attempt)) {
             entry.phase = phase;
         }
+    }
+
+    /// Undoes an attempt whose request was not sent. The step waits as it does between attempts, so
+    /// it can still be cancelled or time out.
+    pub(crate) fn take_back(&mut self, attempt: (usize, u32), why: &str, until_ms: u64) {
+        let phase = match self.head.is_finished() {
+            true => Phase::Abandoned,
+            false => Phase::Waiting { until_ms },
+        };
+        if let Some(entry) = self.in_flight(attempt) {
+            (entry.phase, entry.attempts) = (phase, entry.attempts.saturating_sub(1));
+            entry.last_error = Some(format!("not sent: {why}"));
+        }
+    }
+
+    fn in_flight(&mut self, (at, attempt): (usize, u32)) -> Option<&mut Entry> {
+        let entry = self.entries.get_mut(at);
+        entry.filter(|one| one.phase == Phase::InFlight && one.attempts == attempt)
     }
 }

@@ -11,6 +11,8 @@ use crate::commands::Command;
 use crate::{Action, Call, Head, Log};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
+/// The last argument of a command that takes an attempt back.
+const UNSENT: &[u8] = b"unsent";
 
 /// The task of an attempt that [`advance`](crate::advance()) has begun in a workflow of `service`.
 pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Option<Deferred> {
@@ -126,6 +128,15 @@ impl<'a> Attempt<'a> {
             args: args.collect(),
         }
     }
+
+    /// The command that takes the attempt back, because its request must wait for an operator. It
+    /// needs feature level 4.
+    #[doc(hidden)]
+    pub fn unsent(self, why: &str, retry_after_ms: u64) -> Invocation {
+        let mut command = self.ended(why.into(), retry_after_ms);
+        command.args.push(UNSENT.into());
+        command
+    }
 }
 
 /// Applies the arguments that follow the id in the command of [`Attempt::ended`].
@@ -138,6 +149,18 @@ pub fn record(log: &mut Log, args: &[&[u8]]) -> Option<()> {
         result,
         number(retry_after_ms)?,
     );
+    Some(())
+}
+
+/// Like [`record`], but also accepts the arguments of [`Attempt::unsent`].
+#[doc(hidden)]
+pub fn record_at(log: &mut Log, args: &[&[u8]], now_ms: u64) -> Option<()> {
+    let [at, attempt, why, retry_after_ms, UNSENT] = *args else {
+        return record(log, args);
+    };
+    let until_ms = now_ms.saturating_add(number(retry_after_ms)?);
+    let why = String::from_utf8_lossy(why);
+    log.take_back((number(at)?, number(attempt)?), &why, until_ms);
     Some(())
 }
 

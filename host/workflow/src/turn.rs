@@ -186,9 +186,6 @@ impl<'a, C: Code> Turn<'a, C> {
             .map(|(number, _)| *number)
             .filter(|_| !is_cancelled);
         self.for_each_step(|step, _, entry| {
-            if matches!(step.action, Action::Http(_)) {
-                crate::unsent::take_back(entry, now_ms);
-            }
             entry.phase = match (&entry.phase, &step.action) {
                 (Phase::Waiting { .. } | Phase::Abandoned, Action::Sleep(ms)) => Phase::Waiting {
                     until_ms: entry.begun_ms.saturating_add(*ms),

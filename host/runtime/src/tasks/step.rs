@@ -36,13 +36,17 @@ pub(super) async fn run(
     workflows::target(runtime, service, Command::Step)?;
     let (result, retry_after_ms) = match action {
         Action::Http { request, .. } => {
-            send(
-                runtime,
-                service,
-                (request, attempt),
-                is_repeat || !attempt.is_first(),
-            )
-            .await
+            let is_repeat = is_repeat || !attempt.is_first();
+            match send(runtime, service, (request, attempt), is_repeat).await {
+                Ok(answer) => answer,
+                Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
+                Err(Unanswered::Blocked(why, delay_ms)) if has_level_4(runtime) => {
+                    return Ok(Some(attempt.unsent(&why, delay_ms)));
+                }
+                Err(Unanswered::Blocked(why, delay_ms)) => {
+                    return Err(Failed::Blocked(why, delay_ms));
+                }
+            }
         }
         _ => match call(runtime, service, taken, attempt.call()).await {
             Ok(result) => (result, 0),
@@ -115,10 +119,14 @@ async fn call(
 /// the SDKs retry the step.
 fn approve_continuation(runtime: &Runtime) -> Vec<u8> {
     let why = "a workflow can continue as new only from feature level 4 on";
-    match runtime.cluster.feature_level() >= FeatureLevel::V4 {
+    match has_level_4(runtime) {
         true => b"+OK\r\n".to_vec(),
         false => error("NOTACTIVE", why),
     }
+}
+
+fn has_level_4(runtime: &Runtime) -> bool {
+    runtime.cluster.feature_level() >= FeatureLevel::V4
 }
 
 /// Returns the result of a request, and the least delay before another attempt.
@@ -127,22 +135,17 @@ async fn send(
     service: &Service,
     (request, attempt): (&HttpRequest, Attempt<'_>),
     is_repeat: bool,
-) -> (Vec<u8>, u64) {
+) -> Result<(Vec<u8>, u64), Unanswered> {
     let stream = stream_of(runtime, service, (0, 0));
     let key = format!("{stream:016x}{}", attempt.key().escape_ascii());
-    match http::send(runtime, service, request, key).await {
-        Err(Unanswered::Blocked(why, delay_ms)) => (vnode_workflow::unsent::result(&why), delay_ms),
-        Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
-        Ok(response) if http::is_transient(response.status, is_repeat) => (
-            error("HTTPFAILED", &response.failure()),
-            response.retry_after_ms,
-        ),
-        Ok(response) => {
-            let mut result = Vec::new();
-            write::array(&mut result, 2);
-            write::int(&mut result, response.status.into());
-            write::bulk(&mut result, &response.body);
-            (result, 0)
-        }
+    let response = http::send(runtime, service, request, key).await?;
+    if http::is_transient(response.status, is_repeat) {
+        let failure = error("HTTPFAILED", &response.failure());
+        return Ok((failure, response.retry_after_ms));
     }
+    let mut result = Vec::new();
+    write::array(&mut result, 2);
+    write::int(&mut result, response.status.into());
+    write::bulk(&mut result, &response.body);
+    Ok((result, 0))
 }

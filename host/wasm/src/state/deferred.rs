@@ -83,13 +83,22 @@ pub(super) struct Deferrals {
     ran_for: Option<TaskVersion>,
     /// The message that caused the command.
     cause: Option<Cause>,
-    /// Whether a publication was refused since [`VnodeState::forget_congestion`].
-    met_congestion: bool,
+    /// How the node's load has affected the result since [`VnodeState::forget_interference`].
+    interference: Option<Interference>,
     /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
     /// have different tags.
     pub(super) pending: Vec<(u64, Deferred)>,
     /// The effects of the last commit.
     committed: Vec<Deferred>,
+}
+
+/// A cause outside the guest and its rows that has changed a command's result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Interference {
+    /// A publication was refused, because its subscribers are too far behind.
+    Congestion,
+    /// A workflow ran out of time, and continues in a later command.
+    Pause,
 }
 
 impl Deferrals {
@@ -250,31 +259,38 @@ impl VnodeState {
         check_size("a channel's name", channel, CHANNEL_BYTES_MAX)?;
         check_size("a published message", message, MESSAGE_BYTES_MAX)?;
         if self.replica.is_congested(&publication.channel) {
-            self.deferrals.met_congestion = true;
+            self.deferrals.interference = Some(Interference::Congestion);
             return Ok(false);
         }
         self.defer(Deferred::Publish(publication), channel + message)?;
         Ok(true)
     }
 
-    /// Keeps the running command out of comparisons, as congestion does, because its result depends
-    /// on how fast it has run.
-    pub(crate) fn mark_incomparable(&mut self) {
-        self.deferrals.met_congestion = true;
+    /// Records that the running command has paused a workflow for lack of time.
+    pub(crate) fn note_pause(&mut self) {
+        self.deferrals
+            .interference
+            .get_or_insert(Interference::Pause);
     }
 
-    /// Begins a command or a transaction that has not been refused a publication yet.
+    /// Begins a command or a transaction that the node's load has not affected yet.
     #[doc(hidden)]
     #[inline]
-    pub fn forget_congestion(&mut self) {
-        self.deferrals.met_congestion = false;
+    pub fn forget_interference(&mut self) {
+        self.deferrals.interference = None;
     }
 
-    /// Whether the last command was refused a publication. Its result then depends on the
-    /// subscribers, so it cannot be compared with that of another guest version.
+    /// Whether the last command was refused a publication.
     #[doc(hidden)]
     pub fn has_met_congestion(&self) -> bool {
-        self.deferrals.met_congestion
+        self.deferrals.interference == Some(Interference::Congestion)
+    }
+
+    /// Whether the last command's result is independent of the node's load, and so can be compared
+    /// with that of another guest version.
+    #[doc(hidden)]
+    pub fn is_comparable(&self) -> bool {
+        self.deferrals.interference.is_none()
     }
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {

@@ -206,7 +206,7 @@ impl Serving<'_> {
             (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
             (Command::Terminate, [b"force"]) => log.cancel() && self.terminate(log)?,
             (Command::Terminate, _) => self.terminate(log)?,
-            (Command::Step, _) => tasks::record(log, args).is_some(),
+            (Command::Step, _) => tasks::record_at(log, args, self.now_ms).is_some(),
             _ => true,
         })
     }
@@ -274,7 +274,7 @@ impl Serving<'_> {
     ) -> Result<(), Refusal> {
         let log = &execution.log;
         if execution.is_paused() {
-            self.state.mark_incomparable();
+            self.state.note_pause();
         }
         self.state.put_workflow(before, log)?;
         for at in attempts.withdrawn {

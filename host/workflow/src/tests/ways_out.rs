@@ -241,7 +241,6 @@ fn unread_events_never_keep_out_an_awaited_one() {
 
 #[test]
 fn a_cancellation_reaches_the_code_wherever_it_waits() {
-    let unsent = unsent::result("its secret is missing");
     // The script, the result of the attempt in flight, and what the code sees.
     for (text, result, seen) in [
         ("e:go", None, "-CANCELLED"),
@@ -250,7 +249,6 @@ fn a_cancellation_reaches_the_code_wherever_it_waits() {
         ("h:a c:b", Some(OK), "+OK -CANCELLED"),
         ("h:last", Some(OK), "-CANCELLED"),
         ("h:retried", Some(NO), "-CANCELLED"),
-        ("h:unsent", Some(&*unsent), "-CANCELLED"),
         ("n:id", None, "-CANCELLED"),
         ("c:a! n:id!", Some(OK), "+OK -CANCELLED"),
     ] {
@@ -272,6 +270,19 @@ fn a_cancellation_reaches_the_code_wherever_it_waits() {
         live.end(OK);
         assert_eq!(live.state(), "cancelled", "{text}");
     }
+}
+
+#[test]
+fn an_unsent_request_uses_no_attempt_and_can_be_cancelled() {
+    let mut live = Live::start("h:a catch c:undo");
+    let args = ["0", "1", "no secret", "70", "unsent"].map(str::as_bytes);
+    live.command(|log| tasks::record_at(log, &args, 5)).unwrap();
+    assert_eq!(
+        (live.rows[0].attempts, live.log().head.wake_ms),
+        (0, Some(75))
+    );
+    live.command(Log::cancel);
+    assert_eq!(live.in_flight(), ["undo"]);
 }
 
 #[test]
