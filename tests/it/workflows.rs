@@ -24,10 +24,10 @@ fn await_part(node: &Node, id: &str, pointer: &str, wanted: &str) -> Value {
     })
 }
 
-fn await_stuck_report(node: &Node) {
-    eventually("a health problem", || {
+fn await_report(node: &Node, words: &str) {
+    eventually(words, || {
         let problems = node.json("/v1/status")["problems"].to_string();
-        problems.contains("workflows_stuck").then_some(())
+        problems.contains(words).then_some(())
     });
 }
 
@@ -52,6 +52,27 @@ fn terminating_a_workflow_withdraws_its_attempts() {
 }
 
 #[test]
+fn cancelling_a_workflow_withdraws_a_call_that_has_not_been_applied() {
+    let cluster = parity();
+    let node = cluster.node(1);
+    host(node, "effects pause parity");
+    retry(node, "EVOLVE e");
+    host(node, "workflow cancel parity e");
+    host(node, "effects resume parity");
+    await_part(node, "e", "/state", "cancelled");
+    assert_eq!(retry(node, "ADJUST stock:e 0").int(), 0);
+}
+
+#[test]
+fn a_removed_service_is_reported_even_if_its_workflow_only_awaits_an_event() {
+    let cluster = parity();
+    let node = cluster.node(1);
+    retry(node, "FRAGILE f");
+    host(node, "service remove parity");
+    await_report(node, "effects_halted");
+}
+
+#[test]
 fn a_rollback_that_strands_a_workflow_needs_force_and_is_then_reported() {
     let cluster = cluster_of(2, "parity-old", &in_memory());
     let (node, new) = (cluster.node(1), guest("parity-rust"));
@@ -69,8 +90,15 @@ fn a_rollback_that_strands_a_workflow_needs_force_and_is_then_reported() {
     await_part(node, "long", "/steps/20/name", "go");
 
     node.refuses(&["guest", "rollback"], &["EVOLVE \"e\"", "--force"]);
+    retry(node, "EVOLVE ended");
+    await_part(node, "ended", "/steps/2/name", "go");
     host(node, "guest rollback --force");
-    await_stuck_report(node);
+    await_report(node, "host workflow terminate parity ID");
+    await_part(node, "ended", "/state", "stuck");
+    assert_has(
+        &host(node, "workflow terminate parity ended"),
+        "was terminated",
+    );
     for id in ["e", "long"] {
         assert_eq!(
             retry(node, &format!("WORKFLOW.SIGNAL {id} go now")).int(),
@@ -130,7 +158,7 @@ fn a_bug_leaves_a_workflow_stuck_until_it_is_fixed() {
     retry(node, "FRAGILE f");
     assert_eq!(retry(node, "WORKFLOW.SIGNAL f go crash").int(), 1);
     await_part(node, "f", "/state", "stuck");
-    await_stuck_report(node);
+    await_report(node, "workflows_stuck");
     retry(node, "FRAGILE hopeless");
     node.refuses(
         &["workflow", "terminate", "parity", "hopeless"],
@@ -217,7 +245,19 @@ fn a_workflow_waits_while_its_service_is_at_its_storage_quota() {
     let cluster = parity();
     let node = cluster.node(1);
     host(node, "service set parity --delivery-attempts 1");
+    let provider = Endpoint::start(|_, _| 200);
+    host(
+        node,
+        &format!("service set parity --allow-http {}", provider.url),
+    );
+    retry(node, "ADJUST stock:tea 2");
+    for id in ["cancelled", "terminated"] {
+        retry(node, &format!("ORDER {id} tea {}", provider.url));
+        await_part(node, id, "/steps/2/state", "waiting");
+    }
     host(node, "effects pause parity");
+    // The pending call of this workflow creates a row.
+    retry(node, "EVOLVE e");
     node.client().call(&["JOT", "note:a", &"x".repeat(100_000)]);
     retry(node, "GAMBLE g 1");
     host(node, "quota set parity --storage 1KiB");
@@ -234,7 +274,12 @@ fn a_workflow_waits_while_its_service_is_at_its_storage_quota() {
     eventually("several refusals", || {
         (deferred()? > before + 1.0).then_some(())
     });
+    host(node, "workflow cancel parity cancelled");
+    host(node, "workflow terminate parity terminated --force");
     host(node, "quota set parity --storage 0");
+    await_part(node, "cancelled", "/state", "cancelled");
+    assert_eq!(retry(node, "ADJUST stock:tea 0").int(), 1);
+    await_part(node, "e", "/steps/1/state", "completed");
     await_part(node, "g", "/result", "slept DEADLINE true nobody");
 }
 

@@ -121,8 +121,9 @@ impl RowStore {
         self.store.as_ref()
     }
 
-    pub(crate) fn set_gate(&mut self, gate: Arc<StorageGate>) {
-        self.gate = gate;
+    /// Replaces the quota's gate, and returns the old one.
+    pub(crate) fn set_gate(&mut self, gate: Arc<StorageGate>) -> Arc<StorageGate> {
+        mem::replace(&mut self.gate, gate)
     }
 
     /// Fails if the service is at its storage quota.

@@ -54,6 +54,18 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn change_web(&self, service: &str, event: WebEvent) -> Result<(), DeployError> {
+        if let WebEvent::Changed(change) = &event
+            && let Some(callable) = change.callable.as_ref().filter(|_| self.has_apps())
+        {
+            let suspension = self
+                .runtime
+                .view()
+                .map()
+                .suspension_before(service, callable);
+            if let Some(suspension) = suspension {
+                self.change_app(service, suspension).await?;
+            }
+        }
         let event = Extension::Web(service.to_owned(), event);
         match self.runtime.registry.service(service) {
             Some(_) => self.control(service, event).await,

@@ -157,6 +157,9 @@ pub enum Trigger {
     /// A read of a live query. The vnode reports the tag's next change to the node, and says
     /// whether the reply may be shared between users.
     Query(Watcher),
+    /// Withdraws a workflow's call. It gets the call's reply if that has been applied, and
+    /// otherwise stores a receipt with which the call fails. It needs feature level 4.
+    Withdrawal(Ticket),
 }
 
 /// Commands that commit together.

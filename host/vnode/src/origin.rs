@@ -36,7 +36,9 @@ impl Trigger {
                 return Err(Failure::NotActive("a backup has paused messages".into()));
             }
             Trigger::Task(task) => (!replica.has_task(task)?).then(|| encode_receipt(&Ok(()))),
-            Trigger::Message(..) | Trigger::Step(..) if replica.is_stale(begun_ms) => {
+            Trigger::Message(..) | Trigger::Step(..) | Trigger::Withdrawal(_)
+                if replica.is_stale(begun_ms) =>
+            {
                 let why = "the delivery attempt is too old; check the clocks if this continues";
                 return Err(Failure::NotActive(why.into()));
             }
@@ -45,6 +47,13 @@ impl Trigger {
                 .as_ref()
                 .map(encode_receipt),
             Trigger::Step(ticket, _) => replica.earlier_reply(hash, &ticket)?.map(encode_result),
+            Trigger::Withdrawal(ticket) => {
+                let reply = replica.earlier_reply(hash, &ticket)?;
+                Some(encode_result(reply.ok_or_else(|| Failure::Refused {
+                    code: "CANCELLED".into(),
+                    message: "the workflow was cancelled".into(),
+                })?))
+            }
         })
     }
 
@@ -68,7 +77,7 @@ impl Trigger {
                 return Ok(timeout_ms.is_none());
             }
             Trigger::Task(task) => state.complete_task(task),
-            Trigger::Message(_, None) => {}
+            Trigger::Message(_, None) | Trigger::Withdrawal(_) => {}
             Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => state.set_cause(cause),
         }
         *reply = self.stage_receipt(
@@ -91,7 +100,7 @@ impl Trigger {
             Trigger::Task(task) if task.id.kind == Kind::Timer => Source::Timer,
             Trigger::Task(_) => Source::Response,
             Trigger::Message(..) => Source::Message,
-            Trigger::Step(..) => Source::Workflow,
+            Trigger::Step(..) | Trigger::Withdrawal(_) => Source::Workflow,
         }
     }
 
@@ -102,7 +111,7 @@ impl Trigger {
         (hash, now_ms): (u64, u64),
         result: Result<Vec<u8>, String>,
     ) -> Result<Vec<u8>, ReplicaError> {
-        if let Trigger::Step(ticket, _) = self {
+        if let Trigger::Step(ticket, _) | Trigger::Withdrawal(ticket) = self {
             replica.stage_reply((hash, &ticket), &result, now_ms)?;
             return Ok(encode_result(result));
         }

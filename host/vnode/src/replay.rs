@@ -19,6 +19,7 @@ use vnode_wasm::random::seed;
 use vnode_wasm::{
     CommandRef, Guest, Instance, Lifetime, Placement, Refusal, Scope, Values, VnodeState,
 };
+use vnode_workflow::tasks::is_timer as is_workflow_timer;
 
 use crate::job::Job;
 use crate::outcome::Outcome;
@@ -210,6 +211,8 @@ impl Replay {
     fn recorded(&mut self, call: &Call, records: &[Record]) -> Result<Outcome, Refusal> {
         let mut outcome = Outcome::of_reply(Ok(call.reply.clone()));
         outcome.deferred.clone_from(&call.effects);
+        // A workflow's timer follows from its head, and releases differ in when they set it.
+        outcome.deferred.retain(|effect| !is_workflow_timer(effect));
         let (budget, state) = (self.budget(), self.state()?);
         state.allow(budget);
         for change in records.iter().flat_map(|record| &record.rows) {
@@ -245,6 +248,7 @@ impl Replay {
             Err(stopped) => (failed("TRAP", &stopped.1), stopped.0),
         };
         state.roll_back();
+        outcome.deferred.retain(|effect| !is_workflow_timer(effect));
         // A row that the command created and deleted again is not in the record.
         outcome.effects.retain(|key, values| {
             let hash = state.placement().hash_of(key);

@@ -17,7 +17,8 @@ pub enum Command {
     Terminate,
     /// Replies with the state and the result.
     Status,
-    /// Replies with the encoded [`Log`](crate::Log).
+    /// Replies with the encoded [`Log`](crate::Log), or from feature level 4 on with its head and
+    /// one step.
     Show,
     /// Replies with the encoded [`Head`](crate::Head) of each workflow.
     List,
@@ -76,7 +77,7 @@ impl Command {
             Command::Retry => ("WORKFLOW.RETRY", Write, 2, "id", "Continue a stuck or failed workflow"),
             Command::Terminate => ("WORKFLOW.TERMINATE", Write, -2, "id [force]", "End a workflow at once"),
             Command::Status => ("WORKFLOW.STATUS", Read, 2, "id", "The state and result of a workflow"),
-            Command::Show => ("WORKFLOW.SHOW", Read, 2, "id", "The log of a workflow"),
+            Command::Show => ("WORKFLOW.SHOW", Read, -2, "id [step]", "The log of a workflow"),
             Command::List => ("WORKFLOW.LIST", Coverage, 1, "", "All workflows"),
             Command::Unfinished => ("WORKFLOW.UNFINISHED", Coverage, 1, "", "The logs of unfinished workflows"),
             Command::Step => ("WORKFLOW.STEP", Write, -5, "id step attempt result [delay [unsent]]", "Record an attempt"),

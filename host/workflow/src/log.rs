@@ -21,6 +21,10 @@ const STUCK_MAX_MS: u64 = 600_000;
 /// The result of a cancelled step.
 pub(crate) const CANCELLED: &[u8] = b"-CANCELLED the workflow was cancelled\r\n";
 
+/// The `last_error` of a call in flight that is to be withdrawn. Real errors begin with a code, and
+/// older hosts only display the field.
+const WITHDRAWING: &str = "being withdrawn, because the workflow was cancelled";
+
 /// One workflow. The head and each entry are a row, so that a step rewrites little.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Log {
@@ -251,6 +255,21 @@ impl Entry {
         }
     }
 
+    /// Whether the dispatcher is to withdraw the step's call instead of making it.
+    #[doc(hidden)]
+    pub fn is_withdrawing(&self) -> bool {
+        self.last_error.as_deref() == Some(WITHDRAWING)
+    }
+
+    pub(crate) fn begin_withdrawal(&mut self) {
+        self.last_error = Some(WITHDRAWING.into());
+    }
+
+    fn end_attempt(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.last_error.take_if(|error| *error == WITHDRAWING);
+    }
+
     /// Identifies the step within its workflow, whatever steps new code adds.
     pub(crate) fn digest(&self) -> u64 {
         digest(&self.occurrence.to_le_bytes(), self.name.as_bytes())
@@ -363,7 +382,7 @@ impl Log {
         for (at, entry) in self.entries.iter_mut().enumerate() {
             withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
             if entry.result().is_none() {
-                entry.phase = Phase::Abandoned;
+                entry.end_attempt(Phase::Abandoned);
             }
         }
         withdrawn
@@ -450,7 +469,7 @@ impl Log {
             ),
         };
         if let Some(entry) = self.in_flight((at, attempt)) {
-            entry.phase = phase;
+            entry.end_attempt(phase);
         }
     }
 

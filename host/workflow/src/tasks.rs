@@ -11,6 +11,8 @@ use crate::commands::Command;
 use crate::{Action, Call, Head, Log};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
+/// The start of the year 9999.
+const NEVER_MS: u64 = 253_370_764_800_000;
 /// The last argument of a command that takes an attempt back.
 const UNSENT: &[u8] = b"unsent";
 
@@ -58,18 +60,27 @@ pub fn is_own(queue: u64, action: &tasks::Action) -> bool {
     }
 }
 
-/// Sets or removes the timer that wakes a workflow.
+/// Whether an effect sets or removes the timer of a workflow.
+#[doc(hidden)]
+pub fn is_timer(effect: &Deferred) -> bool {
+    match effect {
+        Deferred::Add(_, tasks::Action::Timer { name, .. }) | Deferred::Cancel(name) => {
+            name.starts_with(TIMER_PREFIX)
+        }
+        _ => false,
+    }
+}
+
+/// Sets the timer that wakes a workflow. One that waits for no time has a timer too, so that every
+/// report of a service's pending tasks includes it.
 pub fn timer(head: &Head) -> Deferred {
     let name = [TIMER_PREFIX, &vnode_replica::workflow_key(head.id(), None)].concat();
-    let Some(at_ms) = head.wake_ms else {
-        return Deferred::Cancel(name);
-    };
     let mut args = vec![head.id().to_vec()];
     args.extend(head.is_stuck().then(|| b"stuck".to_vec()));
     let command = Command::Wake.name().into();
     let timer = tasks::Action::Timer {
         name,
-        at_ms,
+        at_ms: head.wake_ms.unwrap_or(NEVER_MS),
         every_ms: None,
         run: Invocation { command, args },
     };
@@ -104,6 +115,15 @@ impl<'a> Attempt<'a> {
     /// What the attempt of a call runs, and who has started the workflow.
     pub fn call(self) -> Option<(Call, Option<String>)> {
         decode(self.detail)
+    }
+
+    /// The command that reads the workflow's head and this step. It needs feature level 4.
+    #[doc(hidden)]
+    pub fn excerpt(self) -> Invocation {
+        Invocation {
+            command: Command::Show.name().into(),
+            args: self.place.iter().take(2).cloned().collect(),
+        }
     }
 
     /// Whether it is the step's first.

@@ -37,6 +37,7 @@ fn a_workflow_keeps_the_rights_of_its_start_and_gains_none_that_its_user_has_los
         assert_has(&said, "unfinished workflow");
     }
     start(&root.add(node, "reused", narrow), "w-namesake");
+    start(&root.add(node, "limited", wide), "w-wider");
     let narrowed = root.add(node, "narrowed", wide);
     start(&narrowed, "w-narrowed");
     root.must(node, &format!("user set narrowed {narrow}"));
@@ -50,6 +51,7 @@ fn a_workflow_keeps_the_rights_of_its_start_and_gains_none_that_its_user_has_los
         ("w-limited", "failed"),
         ("w-reused", "completed"),
         ("w-namesake", "failed"),
+        ("w-wider", "completed"),
         ("w-narrowed", "completed"),
         ("w-later", "failed"),
     ] {
@@ -63,6 +65,58 @@ fn await_problem(node: &Node, user: &User, words: &str, exists: bool) {
         let status = user.http(node, "GET /v1/status", "").json();
         (status["problems"].to_string().contains(words) == exists).then_some(())
     });
+}
+
+#[test]
+fn a_run_that_starts_after_its_users_removal_waits_until_that_user_is_reinstated() {
+    let cluster = cluster_of(1, "parity-rust", &in_memory());
+    let (node, root) = (cluster.node(1), User::first(cluster.node(1)));
+    let ada = root.add(node, "ada", "--role write");
+    assert_eq!(ada.resp(node).run("TALLY t 0").int(), 1);
+    root.must(node, "user remove ada");
+    for vote in [1, 2, 0] {
+        root.resp(node)
+            .run(&format!("WORKFLOW.SIGNAL t vote {vote}"));
+    }
+    await_problem(node, &root, "the removed user ada", true);
+
+    let added = root.cli(
+        node,
+        "user add ada --role admin --password-stdin",
+        "a-newcomer\n",
+    );
+    assert_has(&text(&added), "that user's rights: role write");
+    root.must(node, "user set ada --role write");
+    assert_eq!(outcome(node, &root, "t"), "completed");
+}
+
+#[test]
+fn a_step_waits_while_its_service_may_no_longer_call_another() {
+    let cluster = cluster_of(1, "steps", &in_memory());
+    let node = cluster.node(1);
+    deploy(node, "wallet", &[]);
+    User::ANONYMOUS.must(node, "effects pause steps");
+    assert_eq!(node.client().run("PAY early").int(), 1);
+    let root = User::first(node);
+    let may_call = |names| root.must(node, &format!("service set steps --may-call {names}"));
+    let await_report = |exists| await_problem(node, &root, "may no longer call wallet", exists);
+    root.must(node, "effects resume steps");
+    await_report(true);
+    may_call("wallet");
+    assert_eq!(outcome(node, &root, "early"), "completed");
+    await_report(false);
+
+    // The repetition forgets what adding the first user has suspended.
+    may_call("wallet");
+    may_call("none");
+    for id in ["cancelled", "failed"] {
+        assert_eq!(root.resp(node).call(&["PAY", id]).int(), 1);
+    }
+    await_report(true);
+    root.must(node, "workflow cancel steps cancelled");
+    assert_eq!(outcome(node, &root, "cancelled"), "cancelled");
+    may_call("none");
+    assert_eq!(outcome(node, &root, "failed"), "failed");
 }
 
 #[test]
@@ -115,5 +169,5 @@ fn a_restored_workflow_waits_for_a_user_that_the_cluster_does_not_know() {
     await_problem(node, &root, "there is no user ada", true);
     root.add(node, "ada", "--role write");
     assert_eq!(outcome(node, &root, "t"), "completed");
-    await_problem(node, &root, "workflows_blocked", false);
+    await_problem(node, &root, "calls_blocked", false);
 }

@@ -94,8 +94,9 @@ fn removing_a_guest_command_reports_the_pending_messages_that_call_it() {
     await_problem(node, "effects_stranded", false);
 
     assert_prints(node, &["service", "remove", "clerk"], "call clerk.ADD");
-    deploy(node, "clerk-two", &[]);
     node.must(&["effects", "resume", "courier"]);
+    await_problem(node, "waiting, because the service clerk is removed", true);
+    deploy(node, "clerk-two", &[]);
     eventually("the pending messages to be delivered", || {
         (counts(node) == [0, 0]).then_some(())
     });

@@ -53,6 +53,21 @@ impl Replica {
             .stage_caused((hash, ran_for), lineage, deferred, now_ms)
     }
 
+    /// Runs `stage` as if the service had no storage quota.
+    #[doc(hidden)]
+    pub fn without_quota<T>(&mut self, stage: impl FnOnce(&mut Replica) -> T) -> T {
+        let gate = self.rows.set_gate(Arc::default());
+        let staged = stage(self);
+        self.rows.set_gate(gate);
+        staged
+    }
+
+    /// Makes the dispatcher check whether the calls that workflows have begun by now are withdrawn.
+    #[doc(hidden)]
+    pub fn note_cancellation(&self, now_ms: u64) {
+        self.indexes.tasks.agenda().note_cancellation(now_ms);
+    }
+
     /// Sets the span that the messages and requests staged from now on continue.
     #[doc(hidden)]
     pub fn set_trace(&mut self, trace: Option<EncodedContext>) {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -47,6 +47,8 @@ pub struct Agenda {
     backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
     tallies: Mutex<BTreeMap<PartitionId, Tally>>,
     stores_identities: AtomicBool,
+    /// The time of the last command on a cancelled workflow.
+    cancelled_ms: AtomicU64,
     changed: Mutex<Vec<(u64, Watcher)>>,
     has_changed: Notify,
     /// The ranges that have had no [records](super::cleanup) since their last cleanup began.
@@ -81,6 +83,16 @@ impl Agenda {
     #[doc(hidden)]
     pub fn note_records(&self, range: PartitionId) {
         self.clean.lock().remove(&range);
+    }
+
+    pub(crate) fn note_cancellation(&self, now_ms: u64) {
+        self.cancelled_ms.fetch_max(now_ms, Ordering::Relaxed);
+    }
+
+    /// Whether this node may have cancelled one of the service's workflows since this time.
+    #[doc(hidden)]
+    pub fn has_cancellation_since(&self, time_ms: u64) -> bool {
+        self.cancelled_ms.load(Ordering::Relaxed) >= time_ms
     }
 
     /// The schedule of one kind of tasks.

@@ -1,7 +1,7 @@
 //! What feature level 4 records about each service: its encrypted secrets, the eras of its tokens,
-//! and the endpoints that it may no longer call.
+//! and the endpoints and services that it may no longer call.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct App {
     pub sessions: Sessions,
     /// The prefixes that were removed from its allowlist. Requests for them wait.
     pub suspended: Endpoints,
+    /// The services that it once could call, in lower case. Its workflows' calls to them wait while
+    /// they are not allowed.
+    pub suspended_calls: BTreeSet<String>,
 }
 
 /// A change of one service. New variants go at the end.
@@ -38,6 +41,8 @@ pub enum AppEvent {
     Rewound(Rewind),
     /// Requests for a prefix begin or cease to wait while it is not allowed.
     EndpointSuspended(String, bool),
+    /// Replaces [`App::suspended_calls`].
+    CallsSuspended(BTreeSet<String>),
 }
 
 /// The states by service name, in lower case.
@@ -69,6 +74,27 @@ impl ClusterMap {
         found.map(|(_, app)| &**app)
     }
 
+    /// The event that must precede a change of the services that `service` may call. Calls to those
+    /// that it drops then wait. Repeating the list lets them fail.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn suspension_before(
+        &self,
+        service: &str,
+        callable: &BTreeSet<String>,
+    ) -> Option<AppEvent> {
+        let none = BTreeSet::new();
+        let allowed = self
+            .web_settings(service)
+            .map_or(&none, |web| &web.callable);
+        let old = self.app(service).map_or(&none, |app| &app.suspended_calls);
+        let mut new = old | &(allowed - callable);
+        let hosted = self.services().hosted();
+        let exists = |name: &str| hosted.iter().any(|(one, _)| one.eq_ignore_ascii_case(name));
+        new.retain(|name| allowed != callable && exists(name));
+        (new != *old).then_some(AppEvent::CallsSuspended(new))
+    }
+
     pub(super) fn apply_app_event(
         &mut self,
         service: &str,
@@ -85,6 +111,9 @@ impl ClusterMap {
             }
             AppEvent::Rewound(rewind) => {
                 self.change_app(service, |app| app.sessions.rewind(rewind))
+            }
+            AppEvent::CallsSuspended(names) => {
+                self.change_app(service, |app| app.suspended_calls = names);
             }
             // A full list must not keep an operator from denying an endpoint. Its requests then
             // become dead letters.

@@ -59,8 +59,9 @@ pub enum Extension {
     Restored(Switch, BTreeMap<String, AppSettings>),
     /// An entity of a service has been erased at this time.
     Erased(String, u64),
-    /// The workflows that a user has started before this time keep these rights.
-    GrantKept(String, Grant, u64),
+    /// The workflows that a user has started before this time keep these rights. `None` ends the
+    /// period in which a removed user's name was free.
+    GrantKept(String, Option<Grant>, u64),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -118,12 +119,7 @@ impl ClusterMap {
             Extension::KeyAnnounced(node, key) => self.announce_key(node, key),
             Extension::Restored(switch, settings) => self.switch_with_settings(switch, settings)?,
             Extension::Erased(service, at_ms) => self.note_erasure(service, at_ms),
-            Extension::GrantKept(user, grant, until_ms) => {
-                self.extended
-                    .level4
-                    .former_grants
-                    .keep(user, grant, until_ms);
-            }
+            Extension::GrantKept(user, grant, until_ms) => self.keep_grant(user, grant, until_ms),
         }
         Ok(())
     }

@@ -7,16 +7,27 @@ use serde::{Deserialize, Serialize};
 use super::ClusterMap;
 use crate::access::{Grant, USERS_MAX};
 
-/// The rights that a user had before being changed or removed.
+/// The rights that a user name had during one period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FormerGrant {
     /// The user's name.
     pub user: String,
-    /// The rights.
-    pub grant: Grant,
-    /// When the user lost them.
+    /// The rights; `None` from a user's removal until the name was used again.
+    pub grant: Option<Grant>,
+    /// When the period ended.
     pub until_ms: u64,
+}
+
+/// What one run of a workflow may do.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunRights<'a> {
+    /// Its user's grant at its start, and the same user's last one. Either may allow a call.
+    pub grants: [&'a Grant; 2],
+    /// Whether it may start a child or continue as new. It may not while another user has its
+    /// user's name, because the new run would get that user's rights.
+    pub may_start_runs: bool,
 }
 
 /// The latest [`USERS_MAX`] former grants, oldest first.
@@ -25,7 +36,7 @@ pub(super) struct FormerGrants(Arc<Vec<FormerGrant>>);
 
 impl FormerGrants {
     /// Adds a grant, or moves the end of the user's newest one if that is the same.
-    pub(super) fn keep(&mut self, user: String, grant: Grant, until_ms: u64) {
+    pub(super) fn keep(&mut self, user: String, grant: Option<Grant>, until_ms: u64) {
         let all = Arc::make_mut(&mut self.0);
         let newest = all.iter().rposition(|one| one.user == user);
         if let Some(at) = newest.filter(|at| all.get(*at).is_some_and(|one| one.grant == grant)) {
@@ -38,14 +49,56 @@ impl FormerGrants {
         });
         all.drain(..all.len().saturating_sub(USERS_MAX));
     }
+
+    fn of(&self, user: &str) -> impl Iterator<Item = &FormerGrant> {
+        self.0.iter().rev().filter(move |one| one.user == user)
+    }
+
+    fn rights<'a>(
+        &'a self,
+        (user, current): (&str, Option<&'a Grant>),
+        started_ms: u64,
+    ) -> Option<RunRights<'a>> {
+        // The periods of the name, newest first.
+        let former = self.of(user).map(|one| one.grant.as_ref());
+        let periods = Vec::from_iter(std::iter::once(current).chain(former));
+        let ended = self.of(user).take_while(|one| started_ms < one.until_ms);
+        let (since, before) = periods.split_at_checked(1 + ended.count())?;
+        let until_removal = since.iter().rev().map_while(|grant| *grant);
+        let last = (until_removal.last()).or_else(|| before.iter().find_map(|grant| *grant))?;
+        // Giving a new user the removed one's grant reinstates the removed one.
+        let mut of_current_user = since.iter().map_while(|grant| *grant);
+        let is_same_user = of_current_user.any(|grant| grant == last);
+        let at_start = since.last()?.or(is_same_user.then_some(last))?;
+        Some(RunRights {
+            grants: [at_start, last],
+            may_start_runs: is_same_user || current.is_none(),
+        })
+    }
 }
 
 impl ClusterMap {
-    /// The former grants of a user, newest first.
+    /// The former grants of a user name, newest first.
     #[doc(hidden)]
     pub fn former_grants(&self, user: &str) -> impl Iterator<Item = &FormerGrant> {
-        let all = self.extended.level4.former_grants.0.iter().rev();
-        all.filter(move |one| one.user == user)
+        self.extended.level4.former_grants.of(user)
+    }
+
+    /// The rights of a workflow's run. There are none if it has started after its user's removal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn run_rights(&self, user: &str, started_ms: u64) -> Option<RunRights<'_>> {
+        let current = self.users().get(user).map(|one| &one.grant);
+        let former = &self.extended.level4.former_grants;
+        former.rights((user, current), started_ms)
+    }
+
+    pub(super) fn keep_grant(&mut self, user: String, grant: Option<Grant>, until_ms: u64) {
+        // An attempt to add a user who exists must not look like a removal.
+        if grant.is_some() || self.users().get(&user).is_none() {
+            let former = &mut self.extended.level4.former_grants;
+            former.keep(user, grant, until_ms);
+        }
     }
 }
 
@@ -53,6 +106,32 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::access::Role;
+
+    #[test]
+    fn a_run_has_only_the_rights_of_the_user_who_started_it() {
+        use Role::{Admin, Read, Write};
+        // The user is narrowed at 10 and removed at 20. The name is free until 30.
+        let mut grants = FormerGrants::default();
+        for (role, until_ms) in [(Some(Write), 10), (Some(Read), 20), (None, 30)] {
+            grants.keep("ada".into(), role.map(Grant::unlimited), until_ms);
+        }
+        for (current, started_ms, wanted) in [
+            (None, 5, Some(([Write, Read], true))),
+            (None, 15, Some(([Read, Read], true))),
+            (None, 25, None),
+            (None, 35, None),
+            (Some(Admin), 5, Some(([Write, Read], false))),
+            (Some(Admin), 25, None),
+            (Some(Admin), 35, Some(([Admin, Admin], true))),
+            (Some(Read), 5, Some(([Write, Read], true))),
+            (Some(Read), 25, Some(([Read, Read], true))),
+        ] {
+            let grant = current.map(Grant::unlimited);
+            let rights = grants.rights(("ada", grant.as_ref()), started_ms);
+            let found = rights.map(|one| (one.grants.map(|grant| grant.role), one.may_start_runs));
+            assert_eq!(found, wanted, "{current:?} {started_ms}");
+        }
+    }
 
     #[test]
     fn a_repeated_grant_gets_the_new_time_and_the_oldest_ones_make_room() {
@@ -63,11 +142,11 @@ mod tests {
             (Role::Write, 9),
             (Role::Write, 7),
         ] {
-            grants.keep("ada".into(), Grant::unlimited(role), until_ms);
+            grants.keep("ada".into(), Some(Grant::unlimited(role)), until_ms);
         }
         assert!(grants.0.iter().map(|one| one.until_ms).eq([3, 5, 7]));
         for nth in 1..USERS_MAX {
-            grants.keep(nth.to_string(), Grant::unlimited(Role::Read), 8);
+            grants.keep(nth.to_string(), None, 8);
         }
         assert_eq!((grants.0.len(), grants.0[0].until_ms), (USERS_MAX, 7));
     }

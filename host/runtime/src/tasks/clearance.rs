@@ -1,7 +1,8 @@
 //! Checks a guest's HTTP request just before it is sent, and puts its secrets in, so that no row
 //! holds them. A request that lacks something which an operator can supply waits for it, and so
-//! does the call of a workflow.
+//! do messages and the calls of workflows.
 
+use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
 use vnode_replica::tasks::HttpRequest;
@@ -10,6 +11,7 @@ use vnode_wasm::app::SECRET_HEADER;
 use super::attempt::Failed;
 use super::is_own_name;
 use crate::Runtime;
+use crate::router::permissions;
 use crate::secrets::{self, Unusable};
 
 /// Why a request has no response.
@@ -54,25 +56,59 @@ pub(super) fn clear(
     Ok(request)
 }
 
-/// Makes a workflow's call wait for a service that is removed, but may return with its rows.
+/// Makes a message or a call wait for a service that is removed, but may return with its rows.
 pub(super) fn check_receiver(runtime: &Runtime, own: &Service, name: &str) -> Result<(), Failed> {
     let Some(why) = removal(runtime, name).filter(|_| !is_own_name(own, name)) else {
         return Ok(());
     };
-    let obstacle = Obstacle::Service(name.into());
-    Err(Failed::Blocked(
-        why,
-        own.blocked.note(obstacle, runtime.clock.now_ms()),
-    ))
+    Err(wait(runtime, own, Obstacle::Service(name.into()), why))
+}
+
+/// Makes a workflow's call wait for a service that `own` may no longer call. The inner error
+/// refuses a call that was never allowed.
+pub(super) fn check_callable(
+    runtime: &Runtime,
+    own: &Service,
+    receiver: &Service,
+) -> Result<Result<(), Failure>, Failed> {
+    let Err(refusal) = permissions::check_callable(runtime, own, receiver) else {
+        return Ok(Ok(()));
+    };
+    match suspension(runtime, own, receiver) {
+        Some(why) => Err(wait(
+            runtime,
+            own,
+            Obstacle::Callee(receiver.name().into()),
+            why,
+        )),
+        None => Ok(Err(refusal)),
+    }
 }
 
 /// Makes a workflow's call wait for its user, who may be of the cluster that a backup came from.
 pub(super) fn await_user(runtime: &Runtime, own: &Service, name: &str) -> Failed {
-    let obstacle = Obstacle::User(name.into());
-    Failed::Blocked(
-        no_user(name),
-        own.blocked.note(obstacle, runtime.clock.now_ms()),
-    )
+    wait(runtime, own, Obstacle::User(name.into()), no_user(name))
+}
+
+/// Makes a workflow's call wait until its user is added again with the same rights.
+pub(super) fn await_removed_user(runtime: &Runtime, own: &Service, name: &str) -> Failed {
+    let obstacle = Obstacle::RemovedUser(name.into());
+    wait(runtime, own, obstacle, removed_user(name))
+}
+
+fn wait(runtime: &Runtime, own: &Service, obstacle: Obstacle, why: String) -> Failed {
+    Failed::Blocked(why, own.blocked.note(obstacle, runtime.clock.now_ms()))
+}
+
+fn suspension(runtime: &Runtime, own: &Service, receiver: &Service) -> Option<String> {
+    let (view, name) = (runtime.view(), receiver.name().to_ascii_lowercase());
+    let is_suspended = view.map().app(own.name())?.suspended_calls.contains(&name);
+    is_suspended.then(|| format!("{} may no longer call {name}", own.name()))
+}
+
+fn removed_user(name: &str) -> String {
+    let name = name.escape_debug();
+    format!("the rights of the removed user {name} do not pass to child workflows or new runs")
 }
 
 fn removal(runtime: &Runtime, name: &str) -> Option<String> {
@@ -100,6 +136,12 @@ pub fn obstacles(runtime: &Runtime, service: &Service) -> Vec<(Obstacle, String)
                 suspended_prefix(runtime, service, prefix)? + " is no longer an allowed URL"
             }
             Obstacle::Service(name) => removal(runtime, name)?,
+            Obstacle::Callee(name) => {
+                let receiver = runtime.registry.service(name)?;
+                permissions::check_callable(runtime, service, receiver).err()?;
+                suspension(runtime, service, receiver)?
+            }
+            Obstacle::RemovedUser(name) => removed_user(name),
             Obstacle::User(name)
                 if !runtime.access.is_on() || runtime.access.caller(name).is_some() =>
             {

@@ -8,17 +8,19 @@ use vnode::origin::{Trigger, chained, result_of};
 use vnode::service::Service;
 use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
-use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation};
+use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation, Ticket};
+use vnode_ring::service::Mode;
 use vnode_workflow::commands::Command;
 use vnode_workflow::tasks::Attempt;
-use vnode_workflow::{Call, SENSITIVE, error};
+use vnode_workflow::{Call, Entry, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
-use super::clearance::{Unanswered, check_receiver};
+use super::clearance::{Unanswered, check_callable, check_receiver};
 use super::{http, rights, stream_of, trouble, workflows};
 use crate::Runtime;
-use crate::router::{permissions, read, retry};
+use crate::router::{read, retry};
 
 /// Runs a task if it is an attempt of a step, and returns the command that records its result. An
 /// error means that the result is unknown, so that the same attempt must be made again.
@@ -48,7 +50,7 @@ pub(super) async fn run(
                 }
             }
         }
-        _ => match call(runtime, service, taken, attempt.call()).await {
+        _ => match call(runtime, service, (taken, attempt), is_repeat).await {
             Ok(result) => (result, 0),
             Err(failed @ (Failed::Deferred(_) | Failed::Blocked(..))) => return Err(failed),
             Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
@@ -61,17 +63,16 @@ pub(super) async fn run(
 async fn call(
     runtime: &Runtime,
     own: &Service,
-    taken: &Taken,
-    call: Option<(Call, Option<String>)>,
+    (taken, attempt): (&Taken, Attempt<'_>),
+    is_repeat: bool,
 ) -> Result<Vec<u8>, Failed> {
-    if call
-        .as_ref()
-        .is_some_and(|(call, _)| call.is_continuation())
-    {
+    let damaged = || Failed::Rejected("the stored call cannot be decoded".into());
+    let (call, caller) = attempt.call().ok_or_else(damaged)?;
+    if call.is_continuation() {
+        rights::check_continuation(runtime, (own, attempt), caller.as_deref()).await?;
         return Ok(approve_continuation(runtime));
     }
-    let (Call { service, run }, caller) =
-        call.ok_or_else(|| Failed::Rejected("the call is damaged".into()))?;
+    let Call { service, run } = call;
     let receiver = service.map_or(Ok(own), |name| {
         check_receiver(runtime, own, &name)?;
         receiver(runtime, own, &name)
@@ -82,19 +83,20 @@ async fn call(
     let target = table.find(receiver.index.into(), &run.command);
     let found = target.and_then(|target| Some((target, table.spec(target)?)));
     let found = found.filter(|(_, spec)| spec.takes(plain.len()));
-    let permitted = match (permissions::check_callable(runtime, own, receiver), found) {
-        (Ok(()), Some((target, _))) => rights::check(runtime, (own, taken), target, &plain).await?,
-        (callable, _) => callable,
-    };
-    if let Err(failure) = permitted {
-        return Ok(error(failure.code(), &failure.to_string()));
+    let read = found.filter(|(_, spec)| spec.kind == CommandKind::Read);
+    // A causal service keeps no receipts, so it cannot tell whether a write has been applied.
+    let withdraws = (read.is_some() || receiver.mode() == Mode::Strong)
+        && is_withdrawing(runtime, own, (taken, attempt), is_repeat).await?;
+    if !withdraws {
+        let command = found.map(|(target, _)| (target, &plain));
+        if let Err(refusal) = check(runtime, (own, attempt), receiver, command).await? {
+            return Ok(error(refusal.code(), &refusal.to_string()));
+        }
     }
-    let version = found.zip(table.guest_version(receiver.index.into()));
-    if version.is_some_and(|((_, spec), one)| one.guest.manifest().policy(&spec.name).is_sensitive)
-    {
-        return Ok(error("ERR", SENSITIVE));
-    }
-    if let Some((target, _)) = found.filter(|(_, spec)| spec.kind == CommandKind::Read) {
+    if let Some((target, _)) = read {
+        if withdraws {
+            return Ok(error("CANCELLED", "the workflow was cancelled"));
+        }
         let reply = read::once(runtime, None, (target, plain), None).await;
         return match retry::is_unanswered(&reply) {
             true => Err(Failure::of_answer(&reply).into()),
@@ -102,17 +104,65 @@ async fn call(
         };
     }
     let key = found.and_then(|(target, spec)| table.keys(target, spec, &plain).next());
-    let (ticket, cause) = taken.ticket(runtime, (own, receiver));
-    let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
-    let words = Trigger::Step(ticket, cause)
-        .words(args_of(&run))
-        .sent_by(caller.as_ref());
+    let trigger = trigger(taken.ticket(runtime, (own, receiver)), withdraws);
+    let words = trigger.words(args_of(&run)).sent_by(caller.as_ref());
     let words = chained(words, taken.chain);
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
     let target = target.map_or_else(|| find(runtime, receiver, &run), Ok)?;
     let sent_at = taken.sent_at(runtime, (own, receiver))?;
     let reply = invoke(runtime, (own, receiver, target), &run, to, sent_at).await?;
-    Ok(result_of(&reply)?.to_vec())
+    let result = result_of(&reply)?;
+    // The step waits for room in its own service, where a compensation would be refused too.
+    if receiver.index == own.index && result.starts_with(b"-OOM ") {
+        trouble::note_attempt(own, &taken.stored, true);
+        return Err(Failure::of_answer(result).into());
+    }
+    Ok(result.to_vec())
+}
+
+/// Checks a call of `receiver`, whose `command` may not exist. The inner error is the call's
+/// refusal, and the outer one means that it must wait.
+async fn check(
+    runtime: &Runtime,
+    (own, attempt): (&Service, Attempt<'_>),
+    receiver: &Service,
+    command: Option<(GuestCommand, &CommandArgs)>,
+) -> Result<Result<(), Failure>, Failed> {
+    let callable = check_callable(runtime, own, receiver)?;
+    let Some((target, words)) = command.filter(|_| callable.is_ok()) else {
+        return Ok(callable);
+    };
+    if runtime.registry.command_table().policy(target).is_sensitive {
+        let (code, message) = ("ERR".into(), SENSITIVE.into());
+        return Ok(Err(Failure::Refused { code, message }));
+    }
+    rights::check(runtime, (own, attempt), target, words).await
+}
+
+/// Whether a cancellation has asked for the call to be withdrawn. The log is read only if that may
+/// have happened: on this node since the attempt began, or on an earlier primary.
+async fn is_withdrawing(
+    runtime: &Runtime,
+    own: &Service,
+    (taken, attempt): (&Taken, Attempt<'_>),
+    is_repeat: bool,
+) -> Result<bool, Failure> {
+    let is_possible = is_repeat || own.agenda.has_cancellation_since(taken.stored.task.set_ms);
+    if !is_possible || !has_level_4(runtime) {
+        return Ok(false);
+    }
+    let log = workflows::excerpt(runtime, own, attempt).await?;
+    Ok(log.entries.iter().any(Entry::is_withdrawing))
+}
+
+fn trigger((mut ticket, cause): (Ticket, Option<Cause>), withdraws: bool) -> Trigger {
+    if withdraws {
+        // A receiver runs a failed call again for a higher attempt, so leave none.
+        ticket.attempt = u32::MAX;
+        return Trigger::Withdrawal(ticket);
+    }
+    let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
+    Trigger::Step(ticket, cause)
 }
 
 /// Lets a workflow continue as new, once every member can read the head of a later run. Until then

@@ -17,8 +17,10 @@ use vnode_ring::strong::decode;
 use vnode_wasm::Guest;
 use vnode_wasm::workflow::Workflows;
 use vnode_workflow::commands::Command;
+use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Fault, Head, Log};
 
+use super::attempt::args_of;
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 use crate::router::options::RequestOptions;
@@ -57,9 +59,7 @@ pub async fn run(
         CommandArgs::copy(std::iter::once(command.name().as_bytes()).chain(args.iter().copied()));
     let target = target(runtime, service, command)?;
     let reply = call::run(runtime, target, words, RequestOptions::default()).await;
-    parse(&reply)
-        .filter(|_| !reply.starts_with(b"-"))
-        .ok_or_else(|| Failure::of_answer(&reply))
+    value_of(&reply)
 }
 
 /// The log of a workflow.
@@ -67,23 +67,16 @@ pub async fn show(runtime: &Arc<Runtime>, service: &Service, id: &[u8]) -> Resul
     unpack(run(runtime, service, Command::Show, &[id]).await?)
 }
 
-/// When a workflow was started.
-pub(super) async fn started_ms(
+/// The head of an attempt's workflow, with only the attempt's step. Needs feature level 4.
+pub(super) async fn excerpt(
     runtime: &Runtime,
     service: &Service,
-    id: &[u8],
-) -> Result<u64, Failure> {
-    let words = CommandArgs::copy([Command::Show.name().as_bytes(), id]);
-    let reply = read::once(
-        runtime,
-        None,
-        (target(runtime, service, Command::Show)?, words),
-        None,
-    )
-    .await;
-    let log = parse(&reply).filter(|_| !reply.starts_with(b"-"));
-    let log: Log = unpack(log.ok_or_else(|| Failure::of_answer(&reply))?)?;
-    Ok(log.head.started_ms)
+    attempt: Attempt<'_>,
+) -> Result<Log, Failure> {
+    let (run, target) = (attempt.excerpt(), target(runtime, service, Command::Show)?);
+    let words = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
+    let reply = read::once(runtime, None, (target, words), None).await;
+    unpack(value_of(&reply)?)
 }
 
 /// Visits the heads of all workflows, a page at a time.
@@ -197,6 +190,11 @@ impl Pages {
             _ => Err(damaged()),
         }
     }
+}
+
+fn value_of(reply: &[u8]) -> Result<Value, Failure> {
+    let value = parse(reply).filter(|_| !reply.starts_with(b"-"));
+    value.ok_or_else(|| Failure::of_answer(reply))
 }
 
 fn parse(reply: &[u8]) -> Option<Value> {

@@ -35,14 +35,15 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             let text = format!("{} of {name} cannot continue", count(stuck, "workflow"));
             let hint = format!(
                 "`host workflow list {name} --state stuck` says why; they continue once a version \
-                 that can replay them is deployed"
+                 that can replay them is deployed, and `host workflow terminate {name} ID` ends one"
             );
             problems.push(Problem::new("workflows_stuck", text, hint).about(name));
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {
             let hint = format!(
-                "deploy a version that has the command, or the pending tasks that call it will \
-                 become dead letters; `host effects pause {name}` suspends the tasks until then"
+                "deploy a version that has the command; workflows and messages to a removed \
+                 service wait for it, but other tasks become dead letters unless `host effects \
+                 pause {name}` suspends them"
             );
             problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
         }

@@ -1,4 +1,4 @@
-//! Health problems of secrets and their key, and the HTTP requests that wait for an operator.
+//! Health problems of secrets and their key, and the work that waits for an operator.
 
 use vnode::service::blocked::Obstacle;
 use vnode_ring::{NodeName, View};
@@ -24,7 +24,10 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
                 Obstacle::Secret(_) | Obstacle::Endpoint(_) => {
                     ("requests_blocked", "HTTP requests")
                 }
-                Obstacle::Service(_) | Obstacle::User(_) => ("workflows_blocked", "workflows"),
+                Obstacle::Service(_) => ("calls_blocked", "messages or workflows"),
+                Obstacle::Callee(_) | Obstacle::User(_) | Obstacle::RemovedUser(_) => {
+                    ("calls_blocked", "workflows")
+                }
             };
             let text = format!("{what} of {name} are waiting, because {why}");
             let hint = match obstacle {
@@ -33,7 +36,15 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
                     "they are sent after `host service set {name} --allow-http URL`; to let them \
                      fail instead, repeat the --deny-http"
                 ),
-                Obstacle::Service(_) => "deploy it again, or purge it to let the steps fail".into(),
+                Obstacle::Service(_) => "deploy it again, or purge it to let them fail".into(),
+                Obstacle::Callee(_) => format!(
+                    "allow it with `host service set {name} --may-call SERVICE`; to let their \
+                     steps fail instead, set --may-call to its present value"
+                ),
+                Obstacle::RemovedUser(_) => format!(
+                    "they continue once a user of that name has the same rights again; `host \
+                     workflow terminate {name} ID --force` ends one"
+                ),
                 Obstacle::User(_) => "add the user who started them with `host user add`".into(),
             };
             problems.push(Problem::new(code, text, hint).about(name));

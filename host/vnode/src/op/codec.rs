@@ -439,6 +439,7 @@ mod tests {
             (Trigger::Waiter(Watcher::EVERY), &[0xfd, 0, 0][..]),
             (Trigger::Step(ticket, Cause(5)), &[0xfd, 3, 1, 2, 3, 4, 5]),
             (Trigger::Query(Watcher::EVERY), &[0xfd, 4, 0]),
+            (Trigger::Withdrawal(ticket), &[0xfd, 5, 1, 2, 3, 4]),
         ] {
             assert_eq!(trigger.words([].into_iter()).get(0), name);
             assert_eq!(EncodedOrigin(name).decode(), Some(trigger));

@@ -1,4 +1,4 @@
-//! Remembers what a service's HTTP requests and workflows' calls wait for, and paces their checks.
+//! Remembers what a service's HTTP requests, messages and calls wait for, and paces their checks.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,14 @@ pub enum Obstacle {
     Secret(String),
     /// This prefix was removed from the allowlist.
     Endpoint(String),
-    /// A workflow calls this service, which has been removed.
+    /// A message or a workflow calls this service, which has been removed.
     Service(String),
+    /// A workflow calls this service, which its own service may no longer call.
+    Callee(String),
     /// A workflow was started by this user, whose rights the cluster does not know.
     User(String),
+    /// A workflow of this removed user has started a child or a new run, or is about to.
+    RemovedUser(String),
 }
 
 /// The obstacles that this node has met, each with the time of its last scheduled check.

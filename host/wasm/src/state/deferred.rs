@@ -9,7 +9,7 @@ use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
 };
-use vnode_replica::{ReplicaError, Watcher};
+use vnode_replica::{Replica, ReplicaError, Watcher};
 use vnode_store::StoreError;
 
 use super::VnodeState;
@@ -85,6 +85,8 @@ pub(super) struct Deferrals {
     cause: Option<Cause>,
     /// How the node's load has affected the result since [`VnodeState::forget_interference`].
     interference: Option<Interference>,
+    /// Whether the workflow that was stored last is cancelled.
+    pub(super) is_cancelling: bool,
     /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
     /// have different tags.
     pub(super) pending: Vec<(u64, Deferred)>,
@@ -369,6 +371,12 @@ impl VnodeState {
             return self.replica.commit();
         }
         let deferred = self.deferred();
+        // An operator must be able to end a workflow while its service is at the storage quota.
+        let is_exempt = mem::take(&mut self.deferrals.is_cancelling)
+            && deferred.iter().all(|effect| match effect {
+                Deferred::Add(queue, action) => vnode_workflow::tasks::is_own(*queue, action),
+                Deferred::Cancel(_) | Deferred::Publish(_) => true,
+            });
         let task_owner = ran_for.map(|task| (task.id.hash, Vec::new()));
         let mut by_owner = BTreeMap::from_iter(task_owner);
         for (owner, effect) in mem::take(&mut self.deferrals.pending) {
@@ -376,10 +384,14 @@ impl VnodeState {
         }
         for (owner, effects) in by_owner {
             let of = (owner, ran_for.filter(|task| task.id.hash == owner));
-            match self
-                .replica
-                .stage_caused(of, cause, &effects, self.scope.now_ms)
-            {
+            let stage = |replica: &mut Replica| {
+                replica.stage_caused(of, cause, &effects, self.scope.now_ms)
+            };
+            let staged = match is_exempt {
+                true => self.replica.without_quota(stage),
+                false => stage(&mut self.replica),
+            };
+            match staged {
                 Ok(()) => {}
                 Err(ReplicaError::Store(error)) => return Err(error),
                 Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),

@@ -33,6 +33,13 @@ impl VnodeState {
         Ok(Log { head, entries })
     }
 
+    /// Reads only the step at one position, if there is one.
+    pub(crate) fn workflow_excerpt(&mut self, head: Head, at: usize) -> Result<Log, Refusal> {
+        let entry = self.workflow_row(head.id(), Some(at))?.and_then(decode);
+        let entries = Vec::from_iter(entry);
+        Ok(Log { head, entries })
+    }
+
     /// Whether the stored entries at these positions are those of `log`.
     pub(crate) fn has_entries(&mut self, log: &Log, positions: &[usize]) -> Result<bool, Refusal> {
         for at in positions {
@@ -47,6 +54,10 @@ impl VnodeState {
     /// Writes the rows in which `after` differs from `before`.
     pub(crate) fn put_workflow(&mut self, before: &Snapshot, after: &Log) -> Result<(), Refusal> {
         let id = after.head.id();
+        self.deferrals.is_cancelling = after.head.is_cancelled();
+        if after.head.is_cancelled() {
+            self.replica.note_cancellation(self.scope.now_ms);
+        }
         if before.head != after.head {
             self.put_workflow_row((id, None), Some(&encode(&after.head)))?;
         }

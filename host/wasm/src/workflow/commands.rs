@@ -129,7 +129,14 @@ impl Serving<'_> {
                 return Ok(());
             }
             (Some(Command::Show), Some(head)) => {
-                write::bulk(out, &encode(&self.state.workflow_log(head)?));
+                let step = args
+                    .first()
+                    .and_then(|at| str::from_utf8(at).ok()?.parse().ok());
+                let log = match step {
+                    Some(at) => self.state.workflow_excerpt(head, at)?,
+                    None => self.state.workflow_log(head)?,
+                };
+                write::bulk(out, &encode(&log));
                 return Ok(());
             }
             (Some(shared), Some(head)) => self.change(head, shared, args)?,
@@ -175,7 +182,7 @@ impl Serving<'_> {
         );
         let workflow = Suspended::unstarted(log);
         let before = workflow.execution.snapshot();
-        self.advance(workflow, &before, false)
+        self.advance(workflow, &before, true)
     }
 
     fn change(&mut self, head: Head, command: Command, args: &[&[u8]]) -> Result<bool, Stop> {
@@ -238,12 +245,13 @@ impl Serving<'_> {
         self.workflows.shared = self.workflows.shared.take().or(spare);
     }
 
-    /// Advances a workflow, and stores its changes and tasks. A timer that `has_fired` is gone.
+    /// Advances a workflow, and stores its changes and tasks. It `lacks_timer` when it starts, and
+    /// when its timer has just fired.
     fn advance(
         &mut self,
         mut workflow: Suspended,
         before: &Snapshot,
-        has_fired: bool,
+        lacks_timer: bool,
     ) -> Result<(), Stop> {
         let is_quiet = self.state.quiet || self.state.replica().is_dry_run();
         let lines = self.state.log.clone().filter(|_| !is_quiet);
@@ -261,7 +269,7 @@ impl Serving<'_> {
         }
         self.workflows.has_timed_out |= run.failure == Some(GuestError::Deadline);
         (workflow.instance, workflow.touched) = (run.instance, before.touched(&execution.log));
-        self.store((before, execution), attempts, has_fired)?;
+        self.store((before, execution), attempts, lacks_timer)?;
         self.close(workflow);
         Ok(())
     }
@@ -270,7 +278,7 @@ impl Serving<'_> {
         &mut self,
         (before, execution): (&Snapshot, &Execution),
         attempts: Attempts,
-        has_fired: bool,
+        lacks_timer: bool,
     ) -> Result<(), Refusal> {
         let log = &execution.log;
         if execution.is_paused() {
@@ -286,7 +294,7 @@ impl Serving<'_> {
                 .try_for_each(|task| self.state.defer(task, 0))?;
         }
         let timer = |head: &Head| head.wake_ms.map(|at_ms| (at_ms, head.is_stuck()));
-        if timer(&log.head) != timer(&before.head).filter(|_| !has_fired) {
+        if lacks_timer || timer(&log.head) != timer(&before.head) {
             self.state.defer(tasks::timer(&log.head), 0)?;
         }
         Ok(())

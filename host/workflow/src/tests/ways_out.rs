@@ -247,6 +247,7 @@ fn a_cancellation_reaches_the_code_wherever_it_waits() {
         ("s:99", None, "-CANCELLED"),
         ("c:a c:b", Some(OK), "+OK -CANCELLED"),
         ("h:a c:b", Some(OK), "+OK -CANCELLED"),
+        ("c:withdrawn", Some(NO), "-CANCELLED"),
         ("h:last", Some(OK), "-CANCELLED"),
         ("h:retried", Some(NO), "-CANCELLED"),
         ("n:id", None, "-CANCELLED"),
@@ -283,6 +284,16 @@ fn an_unsent_request_uses_no_attempt_and_can_be_cancelled() {
     );
     live.command(Log::cancel);
     assert_eq!(live.in_flight(), ["undo"]);
+}
+
+#[test]
+fn a_cancellation_withdraws_the_calls_in_flight_that_are_not_shielded() {
+    let mut live = Live::start("c:a&c:b!&h:c");
+    let marks = |live: &Live| Vec::from_iter(live.rows.iter().map(Entry::is_withdrawing));
+    live.command(Log::cancel);
+    assert_eq!(marks(&live), [true, false, false]);
+    live.end(OK);
+    assert_eq!(marks(&live), [false; 3]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::Turn;
 use crate::log::{CANCELLED, Cancellation};
-use crate::{Action, Code, Entry, Fault, Phase, Step};
+use crate::{Action, Code, Entry, Fault, Kind, Phase, Step};
 
 impl<C: Code> Turn<'_, C> {
     /// Fails the awaited steps, once the code has the result of each attempt that has begun. It
@@ -11,7 +11,7 @@ impl<C: Code> Turn<'_, C> {
         if self.replay.log.head.course.cancellation != Cancellation::Requested {
             return Ok(());
         }
-        self.withdraw_continuations();
+        self.withdraw_calls();
         let is_busy = |(_, step, entry): (u32, &Step, &Entry)| {
             is_cancellable(step) && !matches!(entry.phase, Phase::Waiting { .. })
         };
@@ -31,13 +31,23 @@ impl<C: Code> Turn<'_, C> {
         Ok(())
     }
 
-    /// A cancellation need not wait for the attempt to continue as new, which has no effect.
-    fn withdraw_continuations(&mut self) {
+    /// Takes back the calls that have not been applied. Only its receiver knows that of a call in
+    /// flight, so the dispatcher asks it. The attempt to continue as new has no effect to wait for.
+    fn withdraw_calls(&mut self) {
         let (until_ms, mut withdrawn) = (self.now_ms, Vec::new());
         self.for_each_step(|step, at, entry| {
             if step.action.continuation().is_some() {
                 withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
                 entry.phase = Phase::Waiting { until_ms };
+            } else if entry.kind == Kind::Call && is_cancellable(step) {
+                match &entry.phase {
+                    Phase::InFlight => entry.begin_withdrawal(),
+                    Phase::Attempted {
+                        result,
+                        retry_after_ms: Some(_),
+                    } if result.starts_with(b"-") => entry.phase = Phase::Waiting { until_ms },
+                    _ => {}
+                }
             }
         });
         self.withdrawn.extend(withdrawn);

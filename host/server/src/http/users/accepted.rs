@@ -10,6 +10,7 @@ use vnode_api::text::count;
 use vnode_api::users::UserChanged;
 use vnode_cluster::FeatureLevel;
 use vnode_ring::access::UserEvent;
+use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::extension::Extension;
 use vnode_runtime::tasks::workflows;
 
@@ -20,15 +21,18 @@ use crate::shared::Shared;
 
 /// How long nodes may go on accepting workflows under the old rights, unless they confirm earlier.
 const ENFORCED_WITHIN_MS: u64 = 30_000;
-/// The time limit for counting a user's workflows, which only serves a warning.
+/// The time limit for counting unfinished workflows.
 const COUNT_WITHIN: Duration = Duration::from_secs(2);
 
-/// Like [`apply`], for an event that may take rights away.
+/// Like [`apply`], for an event that changes which rights a name has.
 pub(super) async fn apply_keeping_grant(
     node: &Shared,
     name: &str,
     event: UserEvent,
 ) -> Result<Json<UserChanged>, Problem> {
+    if matches!(event, UserEvent::Added(..)) {
+        return add(node, name, event).await;
+    }
     let users = node.runtime().access.users();
     let lost = users
         .get(name)
@@ -37,11 +41,7 @@ pub(super) async fn apply_keeping_grant(
             UserEvent::Changed(new, _) => new.as_ref().is_some_and(|new| new != *old),
             _ => true,
         });
-    let services = Vec::from_iter(
-        node.runtime()
-            .services()
-            .filter(|one| may_have_workflows(one)),
-    );
+    let services = with_workflows(node);
     let Some(grant) = lost.filter(|_| !services.is_empty()) else {
         return apply(node, name, event).await;
     };
@@ -51,11 +51,11 @@ pub(super) async fn apply_keeping_grant(
         (true, UserEvent::Changed(..)) => {
             "such workflows keep its former rights, but their later children and runs do not"
         }
-        (true, _) => "such workflows keep its rights until they end; see `host workflow cancel`",
+        (true, _) => "such workflows keep its rights, but their later children and runs wait",
     };
     let keep_for = |period_ms: u64| {
         let until_ms = node.runtime().clock.now_ms() + period_ms;
-        let kept = Extension::GrantKept(name.into(), grant.clone(), until_ms);
+        let kept = Extension::GrantKept(name.into(), Some(grant.clone()), until_ms);
         node.cluster.propose(kept.into())
     };
     if can_keep {
@@ -70,27 +70,75 @@ pub(super) async fn apply_keeping_grant(
              rights: {error}"
         ));
     }
-    let unfinished = unfinished(node, &services, name).await.into_iter();
-    changed
-        .warnings
-        .extend(unfinished.map(|which| format!("{name} has {which}; {fate}")));
+    warn_of_workflows(node, name, fate, &mut changed).await;
     Ok(changed)
 }
 
-fn may_have_workflows(service: &Service) -> bool {
-    let mut versions = service.guest_versions().into_iter();
-    versions.any(|one| one.guest.manifest().has_workflows())
+/// Adds a user, whose rights the workflows of a removed user with that name do not get.
+async fn add(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserChanged>, Problem> {
+    if !node.runtime().access.is_on() && node.cluster.feature_level() >= FeatureLevel::V4 {
+        suspend_calls(node).await?;
+    }
+    let view = node.runtime().view();
+    let removed = (view.map().former_grants(name)).find_map(|one| one.grant.as_ref());
+    let Some(removed) = removed else {
+        return apply(node, name, event).await;
+    };
+    let vacancy = Extension::GrantKept(name.into(), None, node.runtime().clock.now_ms());
+    let proposed = node.cluster.propose(vacancy.into()).await;
+    proposed.map_err(propose_problem)?;
+    let is_reinstated = matches!(&event, UserEvent::Added(grant, _) if grant == removed);
+    let mut changed = apply(node, name, event).await?;
+    if !is_reinstated {
+        let fate = format!(
+            "such workflows belong to a removed user, and their children and new runs wait until \
+             {name} has that user's rights: role {}, services {:?}, prefixes {:?}, channels {:?}",
+            removed.role, removed.services, removed.prefixes, removed.channels
+        );
+        warn_of_workflows(node, name, &fate, &mut changed).await;
+    }
+    Ok(changed)
 }
 
-/// Describes the unfinished workflows of a user in each service that may have any.
-async fn unfinished(node: &Shared, services: &[&Arc<Service>], user: &str) -> Vec<String> {
+/// Makes running workflows wait for `--may-call`, which begins to apply with the first user.
+async fn suspend_calls(node: &Shared) -> Result<(), Problem> {
+    for (service, _) in unfinished(node, None).await {
+        let all = node.runtime().services();
+        let names = all.map(|one| one.name().to_ascii_lowercase()).collect();
+        let event = Extension::App(service, AppEvent::CallsSuspended(names));
+        let proposed = node.cluster.propose(event.into()).await;
+        proposed.map_err(propose_problem)?;
+    }
+    Ok(())
+}
+
+async fn warn_of_workflows(node: &Shared, user: &str, fate: &str, changed: &mut UserChanged) {
+    for (service, number) in unfinished(node, Some(user)).await {
+        let warning = format!("{user} has {number} in {service}; {fate}");
+        changed.warnings.push(warning);
+    }
+}
+
+/// The services that may have workflows.
+fn with_workflows(node: &Shared) -> Vec<&Arc<Service>> {
+    let services = node.runtime().services().filter(|service| {
+        let mut versions = service.guest_versions().into_iter();
+        !service.is_retired()
+            && !service.is_staged()
+            && versions.any(|one| one.guest.manifest().has_workflows())
+    });
+    services.collect()
+}
+
+/// The services with unfinished workflows of one user or of anyone, and their number in words.
+async fn unfinished(node: &Shared, user: Option<&str>) -> Vec<(String, String)> {
     let (deadline, mut all) = (Instant::now() + COUNT_WITHIN, Vec::new());
-    for service in services {
+    for service in with_workflows(node) {
         let mut found = 0_usize;
         let listing = workflows::list(node.runtime(), service, |page| {
             let own = page
                 .iter()
-                .filter(|head| head.caller.as_deref() == Some(user));
+                .filter(|head| user.is_none() || head.caller.as_deref() == user);
             found += own.filter(|head| !head.is_finished()).count();
         });
         let number = match (timeout_at(deadline, listing).await, found) {
@@ -98,7 +146,7 @@ async fn unfinished(node: &Shared, services: &[&Arc<Service>], user: &str) -> Ve
             (Ok(Ok(())), found) => count(found, "unfinished workflow"),
             _ => "an unknown number of unfinished workflows".into(),
         };
-        all.push(format!("{number} in {}", service.name()));
+        all.push((service.name().to_owned(), number));
     }
     all
 }
