@@ -1,4 +1,4 @@
-"""A call that may write is made, discarded, or reported."""
+"""A call that may write is reported if the code throws it away."""
 
 from collections.abc import Callable
 from typing import Any
@@ -61,7 +61,9 @@ def running(body: Callable[[], object]) -> TestNode:
         lambda: workflow.http("get", "GET", "https://example.com"),
     ],
 )
-def test_a_dropped_call_is_reported(create: Callable[[], Invocation[Any]], line: str) -> None:
+def test_a_call_is_reported_unless_it_is_kept(
+    create: Callable[[], Invocation[Any]], line: str
+) -> None:
     node = running(create)
     if line.startswith(("METHOD", "PLAIN")):
         with pytest.raises(RuntimeError, match="was never made"):
@@ -71,9 +73,24 @@ def test_a_dropped_call_is_reported(create: Callable[[], Invocation[Any]], line:
         assert "was never made" in str(node.logs)
     assert node.call("TOTAL n:a") == 0
 
-    node = running(lambda: create().discard())
+    def prepare() -> None:
+        prepared = create()
+        if line == "never":
+            prepared.send()
+
+    node = running(prepare)
     node.call(line)
     assert not node.logs
+
+
+def test_a_call_that_is_a_whole_statement_fails_even_once_the_code_is_optimised() -> None:
+    def body() -> None:
+        Counter("b").add()
+
+    node = running(body)
+    for _ in range(100):
+        with pytest.raises(RuntimeError, match="ADD was never made"):
+            node.call("PLAIN n:a")
 
 
 def test_used_calls_and_unused_reads_pass() -> None:

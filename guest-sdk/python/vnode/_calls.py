@@ -49,10 +49,6 @@ class Deferred(Generic[T_co]):
     def __bool__(self) -> NoReturn:
         raise TypeError("this call has no value yet; await it")
 
-    def discard(self) -> None:
-        """Drops it on purpose, so that it is not reported as forgotten."""
-        _unused.mark_used(self)
-
 
 class Pending(Deferred[T_co]):
     """A call that a procedure makes by awaiting it."""
@@ -89,8 +85,8 @@ class Invocation(Pending[T_co], Call):
 
     def on(self, service: str) -> Self:
         """The same call, addressed to another service."""
-        moved = type(self)(self.name, self.args, self.decode, str(service))
-        return must_use(moved) if _unused.mark_used(self) else moved
+        _unused.mark_used(self)
+        return must_use(type(self)(self.name, self.args, self.decode, str(service)))
 
     def send(self) -> None:
         """Sends the call as a message when the running command commits."""
@@ -98,7 +94,7 @@ class Invocation(Pending[T_co], Call):
 
 
 def must_use(call: C) -> C:
-    """Has this call reported if the running code ends without having used it."""
+    """Reports this call if the running code throws it away."""
     return _unused.expect_use(call, call.name)
 
 

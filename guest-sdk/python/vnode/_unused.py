@@ -1,10 +1,13 @@
-"""Detects calls that code has created and then neither sent nor awaited.
+"""Detects a call whose value is thrown away at once, as in the statement `Account(to).credit(1)`.
 
-A command then fails. A procedure or a workflow only logs an error: its other calls have committed,
-and it may have prepared a compensation that it did not need.
+A command then fails. A procedure or a workflow only logs an error, because its other calls have
+committed. Code that keeps a call, for example in a variable, is free not to make it.
 """
 
+import sys
 from collections.abc import Callable
+from opcode import opmap
+from types import FrameType
 from typing import TypeAlias, TypeVar
 
 T = TypeVar("T")
@@ -17,14 +20,32 @@ _running: Calls | None = None
 
 
 def expect_use(call: T, name: str) -> T:
-    if _running is not None:
+    """Records a new call if the guest's code is about to throw it away."""
+    if _running is not None and _is_thrown_away(sys._getframe(1)):
         _running[call] = name
     return call
 
 
-def mark_used(call: object) -> bool:
-    """Returns whether the call was still unused."""
-    return _running is not None and _running.pop(call, None) is not None
+def _is_thrown_away(frame: FrameType | None) -> bool:
+    """Follows a value out of the SDK, and through the functions that only return it."""
+    while frame is not None and frame.f_globals.get("__package__") == __package__:
+        frame = frame.f_back
+    while frame is not None and _next_opcode(frame) == opmap["RETURN_VALUE"]:
+        frame = frame.f_back
+    return frame is not None and _next_opcode(frame) == opmap["POP_TOP"]
+
+
+def _next_opcode(frame: FrameType) -> int:
+    code, cache = frame.f_code.co_code, opmap["CACHE"]
+    for at in range(frame.f_lasti + 2, len(code), 2):
+        if code[at] != cache:
+            return code[at]
+    return cache
+
+
+def mark_used(call: object) -> None:
+    if _running is not None:
+        _running.pop(call, None)
 
 
 def track(calls: Calls, function: Callable[..., T], *args: object) -> T:
@@ -48,5 +69,5 @@ def run_command(function: Callable[..., T], *args: object) -> T:
 def describe(calls: Calls) -> str:
     return (
         f"the call of {next(iter(calls.values()))} was never made: a command must .send() it, a "
-        "procedure await it, and a workflow await it as a step; .discard() drops it on purpose"
+        "procedure await it, and a workflow await it as a step"
     )

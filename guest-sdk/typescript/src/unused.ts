@@ -1,9 +1,10 @@
-// Detects calls that code has created and then neither sent nor awaited.
+// Warns of calls that code has created and then neither sent nor awaited.
 //
-// A command then fails. A procedure or a workflow only logs an error: its other calls have
-// committed, and it may have prepared a compensation that it did not need.
+// The code does not fail: at run time, a forgotten call looks like one that was prepared and not
+// needed. The lint rule `no-floating-promises` tells them apart.
 
 import type { Invocation } from './host.ts';
+import * as log from './log.ts';
 
 /** The unused calls of one run of a command, a procedure or a workflow. */
 export interface UnusedCalls {
@@ -33,20 +34,19 @@ export function track<T>(unused: UnusedCalls, action: () => T): T {
   }
 }
 
-export function unusedCallError({ calls }: UnusedCalls): Error | undefined {
+export function warnOfUnused({ calls }: UnusedCalls): void {
   const call = calls?.values().next().value;
-  if (!call) return undefined;
-  return new Error(
+  if (!call) return;
+  log.warn(
     `the call of ${call.command} was never made: a command must .send() it, a procedure await ` +
       'it, and a workflow pass it to step.call; .discard() drops it on purpose',
   );
 }
 
-/** Runs a command's handler, and fails if that leaves a call unused. */
+/** Runs a command's handler, and warns if that leaves a call unused. */
 export function runCommand<T>(handler: () => T): T {
   const unused = {};
   const value = track(unused, handler);
-  const error = unusedCallError(unused);
-  if (error) throw error;
+  warnOfUnused(unused);
   return value;
 }

@@ -36,7 +36,7 @@ function running(body: () => unknown) {
   );
 }
 
-test('a dropped call that may write fails a command, and is logged by other code', () => {
+test('an unused call that may write is logged, and its code still succeeds', () => {
   const lines = [['METHOD', 'e:a'], ['PLAIN', 'n:a'], ['ROUTINE'], ['FLOW', 'w']] as const;
   for (const create of [
     () => Counter('b').add(),
@@ -48,13 +48,9 @@ test('a dropped call that may write fails a command, and is logged by other code
   ]) {
     for (const [name, ...args] of lines) {
       const host = running(create);
-      if (name === 'METHOD' || name === 'PLAIN') {
-        assert.throws(() => host.call(name, ...args), /was never made/);
-      } else {
-        host.call(name, ...args);
-        assert.match(host.logs.join(), /was never made/, name);
-      }
-      assert.equal(host.call('TOTAL', 'n:a'), 0);
+      host.call(name, ...args);
+      assert.match(host.logs.join(), /was never made/, name);
+      assert.equal(host.call('TOTAL', 'n:a'), name === 'PLAIN' ? 1 : 0);
 
       const discarding = running(() => create().discard());
       discarding.call(name, ...args);
@@ -68,6 +64,7 @@ test('a sent call and an unused read pass', () => {
   host.call('METHOD', 'e:a');
   host.advance(0);
   assert.equal(host.call('TOTAL', 'n:b'), 1);
+  assert.deepEqual(host.logs, []);
 });
 
 test('the bytes of a reply reach a procedure unchanged', () => {

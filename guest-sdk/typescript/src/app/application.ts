@@ -48,7 +48,7 @@ function byName<T extends { signature: { name: string } }>(items: T[]): Map<stri
   return new Map(items.map((item) => [item.signature.name, item]));
 }
 
-function failingOnUnusedCalls(spec: Spec): Spec {
+function warningOfUnusedCalls(spec: Spec): Spec {
   return { ...spec, run: (words) => runCommand(() => spec.run(words)) };
 }
 
@@ -96,7 +96,7 @@ export function app(declaration: AppDeclaration): Service {
 
   return {
     ...base,
-    specs: [...base.specs, ...typed.map(({ spec }) => spec)].map(failingOnUnusedCalls),
+    specs: [...base.specs, ...typed.map(({ spec }) => spec)].map(warningOfUnusedCalls),
     app: {
       procedures: byName(procedures),
       workflows: byName(workflows),

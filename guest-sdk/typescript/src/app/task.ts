@@ -2,7 +2,7 @@
 
 import type { Binary } from '../binary.ts';
 import { enter, running, type Host } from '../host.ts';
-import { track, unusedCallError, type UnusedCalls } from '../unused.ts';
+import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
 import { runToRest } from './promise.ts';
 import { toError, type Decode } from './results.ts';
 
@@ -57,8 +57,7 @@ export abstract class Task<T> {
       new Promise<T>((resolve) => resolve(this.body())).then(
         (value) => {
           this.outcome = { value };
-          const error = unusedCallError(this.unused);
-          if (error) this.host.log('error', error.message);
+          warnOfUnused(this.unused);
         },
         (thrown: unknown) => (this.outcome = { thrown }),
       );
