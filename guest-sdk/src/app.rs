@@ -119,17 +119,17 @@ impl App {
         }
     }
 
-    /// The `COMMANDS` of each [`entity!`](crate::entity).
+    /// Sets the entities, given the `COMMANDS` of each [`entity!`](crate::entity).
     pub const fn entities(self, entities: &'static [Commands]) -> App {
         App { entities, ..self }
     }
 
-    /// The constant of each [`procedures!`](crate::procedures).
+    /// Sets the procedures, given the constant of each [`procedures!`](crate::procedures).
     pub const fn procedures(self, procedures: &'static [&'static [Procedure]]) -> App {
         App { procedures, ..self }
     }
 
-    /// The constant of each [`workflows!`](crate::workflows).
+    /// Sets the workflows, given the constant of each [`workflows!`](crate::workflows).
     pub const fn workflows(self, workflows: &'static [&'static [Workflow]]) -> App {
         App { workflows, ..self }
     }
@@ -140,7 +140,7 @@ impl App {
         App { policies, ..self }
     }
 
-    /// The result of [`routes!`](crate::routes).
+    /// Sets the routes, as listed by [`routes!`](crate::routes).
     pub const fn routes(self, routes: &'static [Route]) -> App {
         App { routes, ..self }
     }
@@ -191,7 +191,7 @@ impl App {
         all.find(|one| one.procedure.policy.name.eq_ignore_ascii_case(name))
     }
 
-    /// The access rules of all commands, procedures and workflows that have any, but not of routes.
+    /// The declared access rules of commands, procedures and workflows. Routes have their own.
     pub(crate) fn all_policies(&self) -> impl Iterator<Item = &'static Policy> {
         let entities = self.entities.iter().flat_map(|entity| entity.policies);
         let procedures = self.all_procedures().map(|procedure| &procedure.policy);
@@ -263,7 +263,7 @@ impl Policy {
         Policy { visibility, ..self }
     }
 
-    /// An argument is a password or a token, so no log may keep the arguments.
+    /// Keeps the arguments out of all logs, because one is a password or a token.
     pub const fn sensitive(self) -> Policy {
         let is_sensitive = true;
         Policy {

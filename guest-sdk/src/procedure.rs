@@ -17,7 +17,7 @@ use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::effects::{self, Call};
 use crate::{Error, Reply, Result, resp};
 
-/// A call that has not been made yet. Awaiting it makes it.
+/// A lazy call: it runs only when it is awaited or sent.
 #[must_use = "a call does nothing until it is awaited or sent"]
 #[derive(Debug)]
 pub struct Pending<T> {
@@ -31,7 +31,7 @@ enum State {
     Made(Slot),
 }
 
-/// Calls any command of this service, or with [`Pending::on`] of another.
+/// Calls any command of this service by name. [`Pending::on`] selects another service.
 pub fn call(call: Call) -> Pending<Reply> {
     Pending::command(Ok(call), resp::read)
 }
@@ -81,7 +81,7 @@ impl<T> Pending<T> {
                 args,
             }))) => Ok((service, Call { command, args })),
             State::New(Err(error)) => Err(error),
-            _ => Err("only a command that has not been awaited can run later, or as a step".into()),
+            _ => Err("a message, timer or step needs a command's call that was not awaited".into()),
         }
     }
 }
@@ -92,7 +92,7 @@ impl<T> Future for Pending<T> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T>> {
         let slot = match std::mem::replace(
             &mut self.state,
-            State::New(Err(Error::err("the call has finished"))),
+            State::New(Err(Error::err("the call was polled after it had finished"))),
         ) {
             State::New(call) => Slot::request(call?)?,
             State::Made(slot) => slot,
@@ -113,7 +113,8 @@ pub(crate) fn decode_result<T>(result: &[u8], decode: fn(&[u8]) -> Result<T>) ->
     }
 }
 
-/// Awaits two futures at once. Both finish even if one fails; the first one's error counts.
+/// Awaits two futures at once. Both finish even if one fails. If both fail, returns the error of
+/// `a`.
 pub async fn join<A, B>(
     a: impl Future<Output = Result<A>>,
     b: impl Future<Output = Result<B>>,
@@ -131,7 +132,7 @@ pub async fn join<A, B>(
 }
 
 /// Awaits any number of futures at once, and returns their values in order. All finish even if one
-/// fails; the first error counts.
+/// fails, and the first error in that order is returned.
 pub async fn join_all<T, F: Future<Output = Result<T>>>(
     futures: impl IntoIterator<Item = F>,
 ) -> Result<Vec<T>> {

@@ -94,7 +94,7 @@ pub fn http(name: &str, request: Http) -> Step<Response> {
     })
 }
 
-/// Waits, at no cost.
+/// Waits on a durable timer.
 pub fn sleep(name: &str, time: Duration) -> Step<()> {
     Step::new(name, Ok(wit::Action::Sleep(milliseconds(time))), |_| Ok(()))
 }
@@ -136,7 +136,7 @@ pub fn continue_as_new<T>(next: Pending<bool>) -> Step<T> {
 pub enum Winner<A, B> {
     /// The first future has finished first.
     First(A),
-    /// The second one has.
+    /// The second future has finished first.
     Second(B),
 }
 
@@ -154,7 +154,7 @@ pub async fn race<A, B>(
     .await
 }
 
-/// Sends an event to a workflow, which keeps it until it asks for it. The result is false if the
+/// Sends an event to a workflow, where it is queued until awaited. The result is false if the
 /// workflow has finished.
 pub fn signal<T: Serialize + DeserializeOwned>(
     id: &str,
@@ -171,7 +171,7 @@ pub fn cancel(id: &str) -> Pending<bool> {
     Pending::command(Ok(Call::new("WORKFLOW.CANCEL").arg(id)), decode_reply)
 }
 
-/// How far a workflow with a result of type `T` has come. A live query may read it.
+/// Reads the state of a workflow, and its result of type `T`. A live query may call this.
 pub fn status<T: DeserializeOwned>(id: &str) -> Pending<Status<T>> {
     Pending::command(Ok(Call::new("WORKFLOW.STATUS").arg(id)), decode_reply)
 }

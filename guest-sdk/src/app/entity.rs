@@ -48,7 +48,7 @@ pub struct Commands {
 pub struct SpecTable([CommandSpec; COMMANDS_MAX], usize);
 
 impl SpecTable {
-    /// The list.
+    /// The commands in the table.
     pub const fn as_slice(&self) -> &[CommandSpec] {
         self.0.split_at(self.1).0
     }

@@ -33,7 +33,9 @@ impl<E: Export> wit::Guest for E {
                 task.deliver(results);
                 advance(id, task)
             }
-            None => replied(Err("the procedure is not waiting".into())),
+            None => replied(Err(
+                "the host resumed a procedure that is not suspended".into()
+            )),
         }
     }
 
@@ -53,7 +55,7 @@ fn advance(id: u64, mut task: Task<'static, wit::Step>) -> wit::Step {
     }
 }
 
-/// The task of a procedure, which has not run yet.
+/// Creates the task of a procedure, without polling it.
 pub(crate) fn start(app: App, name: &str, input: wit::Input) -> Task<'static, wit::Step> {
     let task = match input {
         wit::Input::Args(args) => {

@@ -345,7 +345,7 @@ macro_rules! workflows {
 /// A route needs a signed-in user unless it is `for anyone`. A handler is an
 /// `async fn(Request) -> Result<Response>`. Metrics and rollouts know `users::login` as the
 /// procedure `WEB.USERS.LOGIN`, a name that must not exceed 32 characters. The types in
-/// parentheses tell OpenAPI of the JSON in the request and in the response.
+/// parentheses describe the JSON bodies of the request and the response for OpenAPI.
 #[macro_export]
 macro_rules! routes {
     ($($method:ident $path:literal $(($($types:tt)*))? => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {

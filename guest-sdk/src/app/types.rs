@@ -24,11 +24,11 @@ pub type Describe = fn(&mut SchemaGenerator) -> Signature;
 pub struct Of<T>(PhantomData<T>);
 
 impl<T> Of<T> {
-    /// The only value.
+    /// The marker value for `T`.
     pub const NEW: Of<T> = Of(PhantomData);
 }
 
-/// See [`Of`].
+/// Gives the schema of a type that implements `JsonSchema`; see [`Of`].
 pub trait Known {
     /// The type's schema.
     fn schema(&self, generator: &mut SchemaGenerator) -> String;
@@ -40,7 +40,7 @@ impl<T: JsonSchema> Known for &Of<T> {
     }
 }
 
-/// See [`Of`].
+/// The fallback for a type that does not implement `JsonSchema`; see [`Of`].
 pub trait Unknown {
     /// The schema of any value.
     fn schema(&self, _: &mut SchemaGenerator) -> String {

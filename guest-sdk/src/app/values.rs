@@ -1,4 +1,4 @@
-//! How typed values travel as the arguments and replies of commands.
+//! Encodes and decodes the typed arguments and replies of commands.
 //!
 //! An argument is JSON, except that a string is its bare text. A reply that a client may see is
 //! made of RESP values. One that stays inside the service is JSON in a verbatim string, which is
@@ -118,7 +118,7 @@ pub(crate) fn to_json(reply: &Reply) -> Value {
         Reply::BigNumber(digits) => digits
             .parse::<u64>()
             .map_or_else(|_| text(reply).into(), Value::from),
-        // As serde writes a `Vec<u8>`. Decoding these bytes as a string then fails.
+        // Use serde's form of a `Vec<u8>`, so that decoding the bytes as a string fails.
         Reply::Bulk(bytes) if str::from_utf8(bytes).is_err() => bytes.iter().copied().collect(),
         Reply::Simple(_) | Reply::Bulk(_) | Reply::Verbatim(..) => text(reply).into(),
         Reply::Array(items) | Reply::Set(items) => items.iter().map(to_json).collect(),
@@ -129,7 +129,7 @@ pub(crate) fn to_json(reply: &Reply) -> Value {
     }
 }
 
-/// Whether `T` is written as a string. It asks `T` to deserialize, and sees what it requests.
+/// Whether serde represents `T` as a string, judged by the deserializer method that `T` calls.
 fn is_text<T: DeserializeOwned>() -> bool {
     matches!(T::deserialize(Probe), Err(Requested::Text))
 }

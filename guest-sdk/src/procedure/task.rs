@@ -1,4 +1,4 @@
-//! The executor of procedures. It polls a future until that waits only for the host.
+//! Polls a procedure until all its pending futures await host calls.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use crate::Result;
 use crate::app_bindings::exports::vnode::host::app::Call;
 
 thread_local! {
-    /// The calls of the round that is running; `None` outside a procedure.
+    /// The host calls that the current poll has requested; `None` outside a procedure.
     static ROUND: RefCell<Option<Vec<(Call, Slot)>>> = const { RefCell::new(None) };
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn is_running() -> bool {
     ROUND.with_borrow(Option::is_some)
 }
 
-/// Where the result of one call arrives.
+/// Passes the result of one host call to the future that awaits it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slot(Rc<RefCell<Arrival>>);
 
@@ -71,7 +71,7 @@ pub(crate) struct Executor<'a, T> {
     is_woken: Arc<Flag>,
 }
 
-/// How far a task has come.
+/// The outcome of one round: the host calls to make, or the procedure's result.
 pub(crate) enum Progress<T> {
     Waiting(Vec<Call>),
     Finished(T),
@@ -112,7 +112,8 @@ impl<'a, T> Task<'a, T> {
         }
     }
 
-    /// Runs one round. Fails if the future waits for something that will never happen.
+    /// Runs one round. Fails if the future is pending without a host call, since nothing would
+    /// wake it.
     pub(crate) fn poll(&mut self) -> Result<Progress<T>> {
         ROUND.set(Some(Vec::new()));
         let output = self.executor.run();

@@ -20,7 +20,7 @@ thread_local! {
 struct Steps {
     /// The slot of each step, by number.
     slots: Vec<Slot>,
-    /// What the host has not been told yet.
+    /// The changes to report to the host when the current call returns.
     begun: Vec<wit::Step>,
     abandoned: Vec<u32>,
 }

@@ -10,9 +10,9 @@ use crate::app_bindings::exports::vnode::host::workflows as wit;
 use crate::effects::milliseconds;
 use crate::procedure::{Slot, decode_result};
 
-/// Something that a workflow waits for. Awaiting it begins it.
+/// A call, request, sleep or event whose result the host logs. It begins when it is awaited.
 ///
-/// Its name matches it with the workflow's log, so keep the name while such workflows are running.
+/// A replay finds the logged result by name, so do not rename a step while workflows use it.
 /// A loop may use a name again.
 #[must_use = "a step does nothing until it is awaited"]
 #[derive(Debug)]
@@ -100,7 +100,10 @@ impl<T> Future for Step<T> {
         if let Some(step) = self.new.take() {
             self.awaited = Some(run::begin(step?)?);
         }
-        let (_, slot) = self.awaited.as_ref().ok_or("the step has finished")?;
+        let (_, slot) = self
+            .awaited
+            .as_ref()
+            .ok_or("the step was polled after it had finished")?;
         let Some(result) = slot.take(context.waker()) else {
             return Poll::Pending;
         };

@@ -59,7 +59,7 @@ pub struct Progress {
 /// Why a workflow cannot continue with this code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The code does not do what the log says that it has done.
+    /// The code's steps differ from those in the log.
     #[error("it diverges at step {step}: {why}")]
     Diverged {
         /// The logged step, as [`Entry::label`](crate::Entry::label) shows it.
@@ -82,11 +82,11 @@ pub struct Step {
     pub name: String,
     /// What it does.
     pub action: Action,
-    /// Replaces the action's default.
+    /// Replaces the action's default retry policy.
     pub retry: Option<Retry>,
     /// How long after its beginning it fails.
     pub timeout_ms: Option<u64>,
-    /// Whether cancellation passes it by.
+    /// Whether it is exempt from cancellation.
     pub is_shielded: bool,
 }
 
@@ -101,7 +101,7 @@ pub enum Action {
     Sleep(u64),
     /// Takes an event of this name.
     Event(String),
-    /// Tells the workflows that had passed this place in older code from the others.
+    /// Answers false if the workflow had passed this point in older code, and true otherwise.
     Patch,
 }
 

@@ -26,7 +26,7 @@ pub fn advance(
     Ok(attempts.begun)
 }
 
-/// See the module's description. It must always be advanced with the same [`Code`].
+/// A log and the code's position in it. It must always be advanced with the same [`Code`].
 #[doc(hidden)]
 pub struct Execution {
     /// The workflow.

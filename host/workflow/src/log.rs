@@ -49,7 +49,7 @@ pub struct Head {
     pub started_ms: u64,
     /// How long it is kept once it has finished.
     pub retention_ms: u64,
-    /// Whether it runs.
+    /// Whether it is running, stuck or finished.
     pub state: State,
     /// When it must advance or be removed, even if nothing else happens.
     pub wake_ms: Option<u64>,
@@ -62,7 +62,7 @@ pub struct Head {
     pub(crate) course: Course,
 }
 
-/// Whether a workflow runs.
+/// The lifecycle state of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum State {
     /// Its code has not run yet.
@@ -73,7 +73,7 @@ pub enum State {
     Stuck {
         /// The [`Fault`](crate::Fault).
         why: String,
-        /// When it first could not.
+        /// When it became stuck.
         since_ms: u64,
     },
     /// Its code has returned.
@@ -111,7 +111,7 @@ pub struct Entry {
     pub attempts: u32,
     /// The error of the last attempt that was followed by another.
     pub last_error: Option<String>,
-    /// How far it has come.
+    /// Its progress.
     pub phase: Phase,
 }
 
@@ -126,7 +126,7 @@ pub enum Kind {
     Patch,
 }
 
-/// How far a step has come.
+/// The progress of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Phase {
     /// It waits for an event or a time, or for its next attempt.
@@ -134,9 +134,9 @@ pub enum Phase {
         /// When a sleep ends, or when the next attempt may begin.
         until_ms: u64,
     },
-    /// An attempt has a task.
+    /// An attempt is queued as a task, or is running.
     InFlight,
-    /// An attempt has ended, and the code has not been told.
+    /// An attempt has ended, and its result has not been delivered to the code.
     Attempted {
         /// The attempt's result.
         result: Vec<u8>,
@@ -167,7 +167,7 @@ pub enum Refusal {
     )]
     Full,
     /// Running a step again could repeat or contradict a later one.
-    #[error("the workflow has finished, and not because its last step has failed")]
+    #[error("a finished workflow can be retried only if it failed at its last step")]
     Final,
     /// Its code can still compensate.
     #[error(
@@ -204,7 +204,7 @@ impl Head {
         matches!(self.state, State::Stuck { .. })
     }
 
-    /// Whether it has been cancelled, whatever its code has made of that.
+    /// Whether it has been cancelled, even if its code has ignored that.
     pub fn is_cancelled(&self) -> bool {
         self.course.cancellation != Cancellation::None
     }

@@ -26,11 +26,11 @@ pub(crate) struct Replay<'a, C> {
 #[derive(Default)]
 pub(crate) struct Cursor {
     pub(crate) is_started: bool,
-    /// Whether the code has had every result that it had before.
+    /// Whether every logged result has been replayed.
     pub(crate) has_caught_up: bool,
     /// Whether it has stopped for lack of time.
     pub(crate) is_paused: bool,
-    /// How many of the head's `delivered` it has had.
+    /// How many results of the head's `delivered` the code has received.
     delivered: usize,
     /// The steps that the code waits for, by number.
     pub(crate) awaited: BTreeMap<u32, Awaited>,
@@ -54,7 +54,7 @@ pub(crate) struct Awaited {
 }
 
 impl<'a, C: Code> Replay<'a, C> {
-    /// Hands the code each result that it has had before, or as many as it has time for.
+    /// Replays the logged results, until all are delivered or the code runs out of time.
     pub(crate) fn catch_up(&mut self) -> Result<(), Fault> {
         if !self.cursor.is_started {
             self.start()?;

@@ -223,7 +223,7 @@ fn each_step_is_attempted_once_and_a_finished_workflow_expires() {
 }
 
 #[test]
-fn a_failed_attempt_backs_off_until_the_last() {
+fn a_failed_step_backs_off_until_its_attempts_are_used_up() {
     let mut run = Run::start("c:a*");
     for due_ms in [10, 25] {
         run.end("a", NO);
@@ -264,7 +264,7 @@ fn an_invalid_action_fails_without_an_attempt() {
 }
 
 #[test]
-fn the_loser_of_a_race_takes_no_event_and_the_earlier_sleep_wins_late() {
+fn the_loser_of_a_race_takes_no_event_and_the_earlier_of_two_overdue_sleeps_wins() {
     let mut run = Run::start("c:first e:a|e:b s:20|s:10 e:a");
     run.signal("b");
     run.signal("a");
@@ -341,7 +341,7 @@ fn a_patch_keeps_its_answer_and_can_be_dropped() {
 }
 
 #[test]
-fn a_stuck_workflow_keeps_its_results_until_better_code_continues_it() {
+fn a_stuck_workflow_keeps_its_results_until_fixed_code_continues_it() {
     let mut run = Run::start("c:a trap");
     run.end("a", OK);
     run.signal("go");

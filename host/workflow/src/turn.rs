@@ -1,4 +1,4 @@
-//! Takes a workflow as far as it can go at one time.
+//! Advances a workflow until it must wait, within one command.
 
 mod cancellation;
 
@@ -21,7 +21,7 @@ pub(crate) enum End {
     MissedCancellation(usize),
 }
 
-/// A workflow that goes on from where its code is.
+/// One such advance, from the point that the code has reached.
 pub(crate) struct Turn<'a, C> {
     replay: Replay<'a, C>,
     now_ms: u64,

@@ -13,17 +13,17 @@ use super::code::WorkflowInstance;
 const STEPS_MIN: usize = 16;
 /// The memory of the suspended workflows of one guest version on one node.
 const BYTES_MAX: usize = 512 << 20;
-/// The least that a workflow counts for, which limits the number of instances.
+/// The minimum size charged for a workflow, which limits the number of instances.
 const BYTES_MIN: usize = 2 << 20;
-/// A workflow that has been idle for this long gives its place to one that needs it.
+/// A workflow that has been idle for this long may be evicted to make room.
 const IDLE_MS: u64 = 30_000;
-/// After this long it leaves in any case.
+/// A workflow that has been idle for this long is always evicted.
 const EXPIRY_MS: u64 = 600_000;
 
 /// A workflow between two commands.
 pub(super) struct Suspended {
     pub(super) execution: Execution,
-    /// Where its code waits, if that has started.
+    /// The instance in which its code is suspended; `None` before the code starts.
     pub(super) instance: Option<WorkflowInstance>,
     /// The positions of the entries that the last command may have changed.
     pub(super) touched: Vec<usize>,
@@ -106,7 +106,7 @@ impl Suspensions {
     }
 }
 
-/// What decides whether a workflow keeps its place.
+/// The properties of a workflow on which its eviction depends.
 #[derive(Clone, Copy)]
 struct Claim {
     used_ms: u64,
@@ -115,7 +115,7 @@ struct Claim {
 }
 
 impl Claim {
-    /// The workflows that must leave for this one; `None` if it gets no place.
+    /// The workflows to evict for this one; `None` if it cannot be cached.
     ///
     /// Busy workflows do not displace each other, or all of them would replay at every step. A
     /// paused replay does displace them, since it can finish only if it is kept.

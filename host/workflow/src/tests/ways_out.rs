@@ -305,7 +305,7 @@ fn a_cancellation_never_fails_a_call_that_has_been_applied() {
 }
 
 #[test]
-fn a_stuck_workflow_keeps_its_cancellation_for_better_code() {
+fn a_stuck_workflow_keeps_its_cancellation_until_its_code_is_fixed() {
     let mut live = Live::start("c:a trap catch c:undo");
     live.end(OK);
     live.command(Log::cancel);
