@@ -7,6 +7,7 @@ pub mod log;
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use std::io::Write as _;
 
 /// Whether a terminal or log viewer would interpret `character` instead of displaying it. This
 /// covers control characters, line separators and text direction controls.
@@ -51,6 +52,12 @@ pub fn entry(text: &str) -> String {
         entry.push_str(line);
     }
     entry
+}
+
+/// Prints a warning to standard error, where it does not disturb JSON output.
+pub(crate) fn warn(warning: &str) {
+    // Ignore write errors, because nothing can be done if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "warning: {}", entry(warning));
 }
 
 #[cfg(test)]

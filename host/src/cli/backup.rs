@@ -5,78 +5,20 @@ pub(super) mod remote;
 
 use std::ops::ControlFlow;
 
-use bytesize::ByteSize;
-use clap::{Args, Subcommand};
 use serde::Serialize;
 use vnode_api::text::count;
 use vnode_backup::format::Manifest;
 use vnode_backup::{CreateOptions, Error, Listed, Repository, RestoreOptions};
 
 use self::remote::Remote;
+use super::args::{Backup, Chosen, Destination};
 use super::client::ClientError;
-use super::import::Interrupt;
-use super::output::{Session, warn};
+use super::interrupt::Interrupt;
+use super::output::Session;
 use super::progress::Bar;
 use super::report::{Exit, Failure};
 use super::table::{Table, optional, size};
-
-/// The commands of `host backup`.
-#[derive(Debug, Subcommand)]
-pub enum Backup {
-    /// Back up all services while they keep running; only changes since the last backup are stored
-    Create {
-        /// The backup destination.
-        #[command(flatten)]
-        at: Destination,
-        /// Bytes of rows to read per second; 0 means no limit
-        #[arg(long, value_name = "SIZE", default_value = "32MiB")]
-        rate: ByteSize,
-        /// Continue even if some acknowledged writes may be missing because the nodes that store
-        /// them are down
-        #[arg(long)]
-        allow_incomplete: bool,
-    },
-    /// List the backups at a destination
-    List(Destination),
-    /// Read a backup completely and check it
-    Verify(Chosen),
-    /// Restore the services in a backup to the state that they had when it was taken
-    Restore {
-        /// Selects the backup to restore.
-        #[command(flatten)]
-        chosen: Chosen,
-        /// Replace existing services that have the same names as services in the backup, and delete
-        /// their rows
-        #[arg(long)]
-        yes: bool,
-        /// Bytes of rows to load per second; 0 means no limit
-        #[arg(long, value_name = "SIZE", default_value = "0")]
-        rate: ByteSize,
-        /// Keep the restored timers, messages and HTTP requests paused; use this when testing a
-        /// restore
-        #[arg(long)]
-        pause_effects: bool,
-    },
-}
-
-/// Where backups are kept.
-#[derive(Args, Debug)]
-pub struct Destination {
-    /// A directory, or `s3://BUCKET/PREFIX` with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
-    /// optionally AWS_REGION and AWS_ENDPOINT_URL
-    #[arg(value_name = "DEST")]
-    destination: String,
-}
-
-/// Selects one backup at a destination.
-#[derive(Args, Debug)]
-pub struct Chosen {
-    #[command(flatten)]
-    at: Destination,
-    /// Which backup [default: the last one that was finished]
-    #[arg(long)]
-    id: Option<String>,
-}
+use crate::text::warn;
 
 /// The printed summary of a backup.
 #[derive(Default, Serialize)]
@@ -90,7 +32,7 @@ struct Summary {
     stored_bytes: Option<u64>,
     written_bytes: Option<u64>,
     shortfalls: Vec<String>,
-    /// What the services lack after a restore.
+    /// What the services lack after a restore, or would lose in one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -146,9 +88,15 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
         }
         Backup::Restore {
             chosen,
+            dry_run: true,
+            ..
+        } => ("would restore", preview_restore(session, chosen)),
+        Backup::Restore {
+            chosen,
             yes,
             rate,
             pause_effects,
+            dry_run: false,
         } => {
             let options = RestoreOptions {
                 bytes_per_second: rate.as_u64(),
@@ -178,7 +126,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
     let (id, rows, stored) = (&summary.id, count(summary.rows(), "row"), size(stored));
     let services = count(summary.services.len(), "service");
     session.print(&format!("{verb} {id}: {services}, {rows}, {stored}{new}\n"))?;
-    if matches!(command, Backup::Restore { .. }) {
+    if matches!(command, Backup::Restore { dry_run: false, .. }) {
         let names = Vec::from_iter(summary.services.iter().map(|one| one.name.as_str()));
         super::effects::report(session, &names)?;
     }
@@ -207,6 +155,21 @@ fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Summary, Error> {
         &mut show_progress(&bar, "verifying"),
     )?;
     Ok(Summary::of(&manifest))
+}
+
+/// Verifies a backup, and warns of each service that a restore would replace.
+fn preview_restore(session: &Session<'_>, chosen: &Chosen) -> Result<Summary, Error> {
+    let remote = Remote::new(session).map_err(boxed)?;
+    let catalog = remote.fetch_catalog().map_err(boxed)?;
+    let mut summary = verify(session, chosen)?;
+    for existing in catalog.services.iter().filter(|one| !one.is_restoring) {
+        let name = &existing.definition.name;
+        if summary.services.iter().any(|one| one.name == *name) {
+            let warning = format!("the restore would replace {name} and delete its rows");
+            summary.warnings.push(warning);
+        }
+    }
+    Ok(summary)
 }
 
 fn restore(

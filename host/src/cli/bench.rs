@@ -17,7 +17,7 @@ use vnode_bench::figures::{grouped, latency, rate};
 use vnode_bench::report::{ClusterView, Report};
 use vnode_bench::{Fault, Progress, Settings, Window, Workload};
 
-use super::bench_args::{Bench, BenchRun};
+use super::args::{Bench, BenchRun};
 use super::client::{Client, ClientError};
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
@@ -43,7 +43,7 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
         workload,
         nodes,
         dialer: vnode_bench::Dialer {
-            tls: super::trust::resp_tls(&client)?,
+            tls: super::resp_tls::config(&client)?,
             login: client.resp_login().map(|auth| auth.get_packed_command()),
         },
         workers: args.workers,

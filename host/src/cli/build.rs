@@ -4,6 +4,7 @@
 //! This module builds Rust projects with Cargo for wasm32-wasip2; `scripts` builds the other
 //! languages.
 
+mod purpose;
 mod scripts;
 
 use std::io::{BufRead, BufReader};
@@ -14,6 +15,7 @@ use anyhow::Context;
 use serde::Deserialize;
 use serde_json::json;
 
+pub(super) use self::purpose::Purpose;
 use super::guest::{self, Inspection};
 use super::language::Language;
 use super::output::Session;
@@ -21,36 +23,6 @@ use super::report::{Exit, Failure};
 use super::table::size;
 
 const TARGET: &str = "wasm32-wasip2";
-
-/// Whether a build is for deployment or for `host dev`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// A build for deployment, which uses the project's release profile.
-    Release,
-    /// A build for `host dev`. In Rust it has line tables, so that traps show source locations. In
-    /// Python and TypeScript it is a prebuilt interpreter with the source appended.
-    Dev,
-}
-
-impl Purpose {
-    /// Cargo's profile arguments. Dev builds use a separate profile, so that they do not invalidate
-    /// release builds.
-    fn cargo(self) -> &'static [&'static str] {
-        match self {
-            Self::Release => &["--release"],
-            Self::Dev => &[
-                "--profile",
-                "host-dev",
-                "--config",
-                "profile.host-dev.inherits='release'",
-                "--config",
-                "profile.host-dev.debug='line-tables-only'",
-                "--config",
-                "profile.host-dev.strip='none'",
-            ],
-        }
-    }
-}
 
 /// One line of Cargo's `--message-format=json` output, with only the fields needed to find the
 /// built component.

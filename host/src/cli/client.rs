@@ -47,18 +47,8 @@ pub(super) enum ClientError {
         /// The underlying connection error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The CA file given with `--ca-cert` cannot be used.
-    #[error(
-        "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's \
-         certificate as a PEM file",
-        file.display()
-    )]
-    CaFile {
-        /// The path as given.
-        file: PathBuf,
-        /// Why the file is unusable.
-        why: String,
-    },
+    #[error(transparent)]
+    CaFile(#[from] trust::CaFileError),
     /// The TLS handshake failed.
     #[error(
         "no TLS connection: {why}\n  in: {url}\n  next: {}",

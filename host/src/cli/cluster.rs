@@ -22,6 +22,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow:
     }
     match command {
         args::Cluster::Plan => plan::show(session),
+        args::Cluster::Commit(commit) if commit.dry_run => plan::show(session),
         args::Cluster::Commit(commit) => plan::commit(session, commit),
         args::Cluster::Clear => changes::clear(session),
         args::Cluster::Wait { goal } => wait::wait(session, *goal),

@@ -1,14 +1,14 @@
-//! `host service dead-letters`: lists, retries and deletes the timers, messages and HTTP requests
+//! `host effects dead-letters`: lists, retries and deletes the timers, messages and HTTP requests
 //! that failed too often.
 
 use anyhow::Context;
 use serde_json::json;
 use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery};
 
+use super::args::DeadLetterArgs;
 use super::client::Client;
 use super::output::Session;
 use super::report::Exit;
-use super::service_args::DeadLetterArgs;
 use super::table::Table;
 
 /// Maximum length of a dead letter's action text in the table. JSON output is not truncated.
@@ -16,7 +16,7 @@ const ACTION_CHARS_MAX: usize = 120;
 
 pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let path = format!("/v1/services/{}/dead-letters", args.name);
+    let path = format!("/v1/services/{}/dead-letters", args.service);
     if args.retry.is_empty() && args.delete.is_empty() {
         return show(session, list(&client, &path)?);
     }

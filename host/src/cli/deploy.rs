@@ -1,76 +1,29 @@
 //! `host service`: deploys, lists, changes and removes the services of a cluster.
 
-use std::path::Path;
-
-use serde_json::Value;
-use vnode_api::history::HistoryChange;
+use serde_json::{Value, json};
 use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
 use vnode_api::text::count;
 use vnode_api::workflows::Workflows;
 
+use super::args::{Deploy, RemoveService, SetService};
 use super::client::Client;
-use super::output::{Session, warn};
+use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{UPLOADING, component, long_timeout_client};
-use super::service_args;
+use super::rollout::{UPLOADING, component};
 use super::services;
 use super::table::{Table, optional};
-use super::web::{self, WebOptions};
-use super::{effects, history};
+use super::{effects, history, web};
+use crate::text::warn;
 
-/// Runs one command of `host service`.
-pub(super) fn run(
-    session: &mut Session<'_>,
-    command: &service_args::Service,
-    (web, history): (&WebOptions, Option<HistoryChange>),
-) -> anyhow::Result<Exit> {
-    use service_args::Service::{DeadLetters, Deploy, List, Remove, Set, Show};
-    match command {
-        DeadLetters(args) => super::dead_letters::run(session, args),
-        Deploy {
-            file,
-            name,
-            settings,
-        } => deploy(session, (file, web), name.as_deref(), &settings.change()),
-        List => list(session),
-        Show { name } => show(session, name),
-        Set { name, settings } => set(session, name, &settings.change(), (web, history)),
-        Remove {
-            name,
-            purge: true,
-            yes: false,
-        } => {
-            let pending = session.client().ok();
-            let pending = pending.and_then(|client| effects::pending(&client, name));
-            let pending = pending.map(|pending| format!(", and its pending effects ({pending})"));
-            let failure = Failure::usage(format!(
-                "--purge permanently deletes every row of {name}{}",
-                pending.unwrap_or_default()
-            ));
-            Err(failure
-                .next("add --yes to confirm, or omit --purge to keep the rows")
-                .into())
-        }
-        Remove { name, purge, .. } => remove(session, name, *purge),
-    }
-}
-
-fn deploy(
-    session: &mut Session<'_>,
-    (file, web): (&Path, &WebOptions),
-    name: Option<&str>,
-    change: &ServiceChange,
-) -> anyhow::Result<Exit> {
-    let (client, bytes) = (
-        long_timeout_client(session)?,
-        web.with_files(component(file)?)?,
-    );
-    let mut query = serde_json::to_value(change)?;
-    if let (Value::Object(query), Some(mount)) = (&mut query, &web.mount) {
+pub(super) fn deploy(session: &mut Session<'_>, args: &Deploy) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let bytes = web::with_files(component(&args.file)?, &args.files)?;
+    let mut query = serde_json::to_value(args.settings.change())?;
+    if let (Value::Object(query), Some(mount)) = (&mut query, &args.settings.mount) {
         query.insert("mount".into(), mount.as_str().into());
     }
-    let body = spin_while(session, UPLOADING, || match name {
+    let body = spin_while(session, UPLOADING, || match &args.name {
         Some(name) => client.put_bytes(&format!("/v1/services/{name}"), &query, &bytes),
         None => client.post_bytes("/v1/services", &query, &bytes),
     })?;
@@ -86,7 +39,7 @@ fn deploy(
     Ok(Exit::Ok)
 }
 
-fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
+pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/services")?;
     let all: Services = client.view(&body)?;
@@ -122,7 +75,7 @@ fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
+pub(super) fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get(&format!("/v1/services/{name}"))?;
     let text = services::full_text(session, &client, &client.view(&body)?)?;
@@ -131,20 +84,17 @@ fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn set(
-    session: &mut Session<'_>,
-    name: &str,
-    change: &ServiceChange,
-    (web, history): (&WebOptions, Option<HistoryChange>),
-) -> anyhow::Result<Exit> {
-    let (has_settings, web) = (*change != ServiceChange::default(), web.change()?);
+pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Result<Exit> {
+    let (name, change) = (&args.service, &args.settings.change());
+    let web = web::change(&args.web, args.settings.mount.clone())?;
+    let (has_settings, history) = (*change != ServiceChange::default(), args.history.change());
     if !has_settings && web.is_none() && history.is_none() {
         let failure = Failure::usage("no setting was specified, so there is nothing to change");
         return Err(failure
             .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
             .into());
     }
-    let client = long_timeout_client(session)?;
+    let client = session.long_timeout_client()?;
     let (mut body, mut text) = (Value::Null, String::new());
     if let Some(change) = web {
         body = client.patch(&format!("/v1/services/{name}/web"), &change)?;
@@ -178,8 +128,46 @@ fn unfinished_workflows(client: &Client, name: &str) -> Option<String> {
     (found > 0).then(|| format!("{least}{}", count(found, "unfinished workflow")))
 }
 
-fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
+/// Shows what removing a service would do.
+fn preview_removal(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let all: Services = client.fetch("/v1/services")?;
+    let mut known = all.services.iter().chain(&all.removed);
+    let Some(Service { name, .. }) = known.find(|one| one.name.eq_ignore_ascii_case(name)) else {
+        let failure = Failure::new(format!("there is no service {name}"));
+        return Err(failure
+            .next("`host service list` lists the services")
+            .into());
+    };
+    let mut data = vec!["its rows".to_owned()];
+    data.extend(unfinished_workflows(&client, name));
+    data.extend(effects::pending(&client, name));
+    let fate = if purge { "delete" } else { "keep" };
+    let text = format!(
+        "removing {name} would {fate} {}\nnothing was changed\n",
+        data.join(", ")
+    );
+    session.print_either(&json!({ "name": name, "dry_run": true, fate: data }), &text)?;
+    Ok(Exit::Ok)
+}
+
+pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow::Result<Exit> {
+    let (name, purge) = (&args.service, args.purge);
+    if args.dry_run {
+        return preview_removal(session, name, purge);
+    }
+    if purge && !args.yes {
+        let pending = effects::pending(&session.client()?, name);
+        let pending = pending.map(|pending| format!(", and its pending effects ({pending})"));
+        let failure = Failure::usage(format!(
+            "--purge permanently deletes every row of {name}{}",
+            pending.unwrap_or_default()
+        ));
+        return Err(failure
+            .next("add --yes to confirm, or omit --purge to keep the rows")
+            .into());
+    }
+    let client = session.long_timeout_client()?;
     let pending = effects::pending(&client, name);
     let workflows = unfinished_workflows(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;

@@ -7,6 +7,8 @@
 
 mod events;
 mod fleet;
+mod notice;
+mod source;
 mod watch;
 
 use std::io::{self, Write};
@@ -20,7 +22,9 @@ use vnode_api::service::Services;
 use vnode_wasm::digest_of;
 
 use self::fleet::{Fleet, Started};
-use self::watch::{Source, Watch};
+use self::notice::Notice;
+use self::source::Source;
+use self::watch::Watch;
 use super::args::{Dev, Global, Goal, Terms};
 use super::client::Client;
 use super::guest::{self, Inspection};
@@ -34,18 +38,6 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
 const PORTS_APART: u16 = 10;
 /// Ports per node: RESP, HTTP and peer.
 const PORTS_EACH: u16 = 3;
-
-/// An event that another thread reports to the main thread of `host dev`.
-enum Notice {
-    /// Text to print.
-    Output(Vec<u8>),
-    /// A termination signal arrived.
-    Interrupted,
-    /// The named node exited.
-    Ended(String),
-    /// The worker thread failed.
-    Failed(anyhow::Error),
-}
 
 /// A writer that forwards output to the main thread, which owns stdout.
 struct OutputForwarder(Sender<Notice>);
@@ -279,7 +271,6 @@ impl Swapper {
     /// that needs `--force` is forced, with a warning.
     fn swap(&self, session: &mut Session<'_>, file: &Path) -> anyhow::Result<Option<String>> {
         let mut terms = Terms {
-            service: Some(self.service.clone()),
             canary: None,
             expect_divergence: None,
             all_at_once: true,

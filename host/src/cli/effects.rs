@@ -1,46 +1,21 @@
 //! `host effects`: counts, pauses and resumes pending timers, messages and HTTP requests. Other
 //! commands also use this module to print those counts.
 
-use clap::Subcommand;
 use serde_json::json;
 use vnode_api::effects::{AllEffects, Effects};
 use vnode_api::text::count;
 
 use super::client::Client;
-use super::output::{Session, warn};
+use super::output::Session;
 use super::report::Exit;
-use super::rollout::long_timeout_client;
-use super::service_args::name;
 use super::table::Table;
+use crate::text::warn;
 
 pub(super) const PATH: &str = "/v1/effects";
 
-#[derive(Debug, Subcommand)]
-pub(super) enum Command {
-    /// Count the pending timers, messages and HTTP requests of each service
-    Status,
-    /// Pause a service's timers, messages and HTTP requests; the service still runs client commands
-    Pause {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-    },
-    /// Resume a service's timers, messages and HTTP requests; those that became due while paused
-    /// run at once
-    Resume {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-    },
-}
-
-pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
-    let (service, action) = match command {
-        Command::Status => return status(session, &client),
-        Command::Pause { service } => (service, "pause"),
-        Command::Resume { service } => (service, "resume"),
-    };
+/// Runs `host effects pause` or `resume`.
+pub(super) fn act(session: &mut Session<'_>, service: &str, action: &str) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
     let path = format!("/v1/services/{service}/effects/{action}");
     let body = client.post(&path, &json!({}))?;
     let effects: Effects = client.view(&body)?;
@@ -49,7 +24,8 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
     Ok(Exit::Ok)
 }
 
-fn status(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
+pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
     let body = client.get(PATH)?;
     let all: AllEffects = client.view(&body)?;
     let mut table = Table::new(&[

@@ -12,19 +12,19 @@ use vnode_ring::Object;
 use super::backup::remote::Remote;
 use super::output::Session;
 use super::report::{Exit, Failure};
-use crate::text;
+use crate::text::{self, warn};
 
 pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let remote = Remote::new(session)?;
     let catalog = remote.fetch_catalog()?;
     let entry = find(&catalog, name)?;
     if let Some(shortfall) = &entry.shortfall {
-        super::output::warn(&format!(
+        warn(&format!(
             "the export may be missing acknowledged writes: {shortfall}"
         ));
     }
     if let Some(pending) = super::effects::pending(&session.client()?, name) {
-        super::output::warn(&format!(
+        warn(&format!(
             "the export omits the service's pending effects ({pending}); use `host backup create` \
              to include them"
         ));

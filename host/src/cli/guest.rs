@@ -11,10 +11,10 @@ use vnode_protocol::descriptor::Descriptor;
 use vnode_server::node;
 use vnode_wasm::{Guest, interface};
 
+use super::command_table::commands;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::services::commands;
 use super::table::size;
 use crate::conformance::{self, Finding, Outcome};
 use crate::text::entry;
@@ -101,12 +101,7 @@ struct Report<'a> {
 /// Prints the description of a component.
 pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let inspection = Inspection::with_spinner(session, file)?;
-    if session.wants_json() {
-        session.print_json(&inspection)?;
-    } else {
-        let text = text(session, &inspection);
-        session.print(&text)?;
-    }
+    session.print_either(&inspection, &text(session, &inspection))?;
     Ok(Exit::Ok)
 }
 
@@ -139,12 +134,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         checks: &findings,
         warnings: &conformance::warnings(&guest),
     };
-    if session.wants_json() {
-        session.print_json(&report)?;
-    } else {
-        let text = findings_text(session, &report);
-        session.print(&text)?;
-    }
+    session.print_either(&report, &findings_text(session, &report))?;
     Ok(if report.failed == 0 {
         Exit::Ok
     } else {
@@ -251,7 +241,7 @@ fn interfaces(names: &[String]) -> String {
     }
 }
 
-/// Converts commands to the API's type, so that `services::commands` can print their table.
+/// Converts commands to the API's type, so that `command_table::commands` can print their table.
 fn views(descriptor: &Descriptor) -> Vec<vnode_api::service::Command> {
     descriptor.commands.iter().map(Into::into).collect()
 }

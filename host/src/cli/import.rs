@@ -14,25 +14,24 @@ mod file;
 mod ledger;
 mod link;
 mod plan;
+mod rerun;
 mod source;
 mod summary;
 mod target;
 mod wire;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
 use vnode_api::service::{Consistency, Services};
 
 use self::copy::Copier;
 use self::ledger::Ledger;
-use self::source::{Source, SourceUrl};
+use self::source::Source;
 use self::target::Target;
+use super::args::Import;
 use super::backup::remote::Remote;
 use super::client::Client;
+use super::interrupt::Interrupt;
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
@@ -53,37 +52,6 @@ const COMMANDS: [&str; 11] = [
 ];
 /// Interval between progress lines, which replace the progress bar when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
-
-/// The arguments of `host import`.
-#[derive(Args, Debug)]
-pub struct Import {
-    /// A file written by `host export`, or the server to copy:
-    /// `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. The password may also be in REDISCLI_AUTH
-    #[arg(value_name = "FILE|URL")]
-    source: SourceUrl,
-    /// The service that receives the keys [default: the service named in the file, or redis]
-    #[arg(long, value_name = "NAME", value_parser = super::service_args::name)]
-    service: Option<String>,
-    /// The database that receives the keys of a Redis server
-    #[arg(long, value_name = "DB", default_value_t = 0)]
-    #[arg(value_parser = clap::value_parser!(u8).range(..16))]
-    into_db: u8,
-    /// Overwrite keys that exist in the service. Without this flag, an import from Redis skips
-    /// existing keys, and an import from a file requires an empty service
-    #[arg(long)]
-    replace: bool,
-    /// RESP address of a node to write to; repeatable [default: the addresses that the members
-    /// report]
-    #[arg(long, value_name = "HOST:PORT")]
-    node: Vec<String>,
-}
-
-impl Import {
-    /// Returns the name of the service that receives the keys of a Redis server.
-    fn service(&self) -> &str {
-        self.service.as_deref().unwrap_or("redis")
-    }
-}
 
 pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Exit> {
     if let Some(path) = args.source.as_file() {
@@ -130,7 +98,7 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     let Services { services, .. } = client.fetch("/v1/services")?;
     let deploy = "deploy a Redis service with `host service deploy redis`, or select an \
-         existing service with --service";
+         existing service with `host import SERVICE URL`";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));
         return Err(failure.place(client.endpoint()).next(deploy).into());
@@ -150,54 +118,3 @@ fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     }
     Ok(())
 }
-
-/// A flag that SIGINT or SIGTERM sets. The import then stops after its current step and prints its
-/// summary.
-#[derive(Clone, Default)]
-pub(super) struct Interrupt(Arc<AtomicBool>);
-
-impl Interrupt {
-    pub(super) fn watch() -> std::io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .build()?;
-        let (mut int, mut term) = {
-            let _context = runtime.enter();
-            (
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-            )
-        };
-        let flag = Self::default();
-        let set = flag.clone();
-        std::thread::Builder::new().spawn(move || {
-            loop {
-                runtime.block_on(async {
-                    tokio::select! {
-                        _ = int.recv() => {}
-                        _ = term.recv() => {}
-                    }
-                });
-                // Exit at once on a second signal. Partly copied keys stay recorded in the service,
-                // so the next import can clean them up.
-                if set.0.swap(true, Ordering::Relaxed) {
-                    std::process::exit(Exit::Failed as i32);
-                }
-            }
-        })?;
-        Ok(flag)
-    }
-
-    pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn check(&self) -> Result<(), Failure> {
-        match self.is_set() {
-            true => Err(Failure::new("the import was interrupted").next(RUN_AGAIN)),
-            false => Ok(()),
-        }
-    }
-}
-
-const RUN_AGAIN: &str = "run the import again; keys that are already copied will be skipped";

@@ -2,48 +2,21 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use vnode_api::observe::{
     ExplainedCommand, ExplainedLog, HotKeys, LimitQuery, LogEntry, LogLevel, Logs, LogsQuery,
     SetLogLevel, StageTimes,
 };
 
-use super::output::{Session, warn};
+use super::args::{LOG_PAGE_MAX, Limit, LogsArgs};
+use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::Table;
-use crate::text;
+use crate::text::{self, warn};
 
 /// How often `--follow` polls for new lines.
 const POLL: Duration = Duration::from_millis(300);
-/// Maximum number of log entries that a node returns in one response.
-const PAGE_MAX: u32 = 1000;
 /// Commands are truncated to this length in the table, but not in JSON.
 const COMMAND_CHARS_MAX: usize = 100;
-
-/// The arguments of `host logs`.
-#[derive(Args, Debug)]
-pub struct LogsArgs {
-    /// Name of the service
-    service: String,
-    /// Keep printing new lines until interrupted; with --format json, one object per line
-    #[arg(short, long)]
-    follow: bool,
-    /// How many of the newest lines to print first
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = limits())]
-    limit: u32,
-}
-
-/// The `--limit` option of commands that print a list.
-#[derive(Args, Debug)]
-pub struct Limit {
-    /// Maximum number of rows to print
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = limits())]
-    limit: u32,
-}
-
-fn limits() -> clap::builder::RangedI64ValueParser<u32> {
-    clap::value_parser!(u32).range(..=i64::from(PAGE_MAX))
-}
 
 impl Limit {
     fn query(&self) -> LimitQuery {
@@ -102,10 +75,10 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
             return Ok(Exit::Ok);
         }
         session.out.flush()?;
-        if page.entries.len() < PAGE_MAX as usize {
+        if page.entries.len() < LOG_PAGE_MAX as usize {
             std::thread::sleep(POLL);
         }
-        (query.limit, query.after, silent) = (Some(PAGE_MAX), Some(page.next), page.silent);
+        (query.limit, query.after, silent) = (Some(LOG_PAGE_MAX), Some(page.next), page.silent);
     }
 }
 

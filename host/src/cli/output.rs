@@ -13,6 +13,8 @@ use crate::text;
 
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for slow requests, in which a node compiles a component or all nodes apply a change.
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The ANSI codes of the text styles.
 const PLAIN: u8 = 0;
@@ -60,6 +62,11 @@ impl<'a> Session<'a> {
     /// Returns a client for the node at `--endpoint`.
     pub(super) fn client(&self) -> Result<Client, ClientError> {
         self.client_within(self.timeout().unwrap_or(DEFAULT_TIMEOUT))
+    }
+
+    /// Returns a client for requests that compile a component or apply a change on every node.
+    pub(super) fn long_timeout_client(&self) -> Result<Client, ClientError> {
+        self.client_within(self.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT))
     }
 
     /// Returns a client for the node at `--endpoint`, with the given response timeout.
@@ -155,12 +162,6 @@ pub(super) fn colours(choice: Color) -> bool {
 /// Whether `TERM` is `dumb`, meaning no colours or cursor movement.
 fn dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|term| term == "dumb")
-}
-
-/// Prints a warning to standard error, where it does not disturb JSON output.
-pub(super) fn warn(warning: &str) {
-    // Ignore write errors, because nothing can be done if standard error is closed.
-    let _ = writeln!(std::io::stderr(), "warning: {}", text::entry(warning));
 }
 
 #[cfg(test)]

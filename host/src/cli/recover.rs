@@ -30,11 +30,16 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
                 .into(),
         );
     };
+    if args.dry_run {
+        let preview = json!({ "node": name, "dry_run": true, "warning": WARNING });
+        session.print_either(&preview, &format!("{WARNING}\nnothing was changed\n"))?;
+        return Ok(Exit::Ok);
+    }
     if !args.force {
         return Err(Failure::refused(format!("nothing was changed: {WARNING}"))
             .next(
                 "if a majority of the Raft voters is permanently lost, repeat the command with \
-                 --force",
+                 --yes",
             )
             .into());
     }
@@ -44,32 +49,25 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         Recovered::Voter(recovered) => recovered,
         Recovered::Alone => return alone(session, &name),
     };
-    if session.wants_json() {
-        session.print_json(&json!({
-            "node": name, "epoch": recovered.epoch, "uncertain": recovered.uncertain,
-        }))?;
-        return Ok(Exit::Ok);
-    }
-    session.print(&format!(
+    let text = format!(
         "{name} is now the only voter, and the cluster map's epoch was advanced to \
          {}\n{WARNING}\nnext: start the node, then run `host cluster force-remove NODE` or \
          `force-replace` for each node that will not return\n",
         recovered.epoch
-    ))?;
+    );
+    let body = json!({ "node": name, "epoch": recovered.epoch, "uncertain": recovered.uncertain });
+    session.print_either(&body, &text)?;
     Ok(Exit::Ok)
 }
 
 /// Reports that the node has abandoned its uncommitted join, and will restart as a single-node
 /// cluster.
 fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
-    if session.wants_json() {
-        session.print_json(&json!({ "node": name, "alone": true }))?;
-        return Ok(Exit::Ok);
-    }
-    session.print(&format!(
+    let text = format!(
         "{name} has cancelled its join, and will start as a single-node cluster with its \
          data\nnext: if the other cluster still lists the node as joining, run `host cluster leave \
          {name}` on that cluster\n"
-    ))?;
+    );
+    session.print_either(&json!({ "node": name, "alone": true }), &text)?;
     Ok(Exit::Ok)
 }

@@ -120,7 +120,7 @@ pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyh
     };
     let query = PreflistQuery {
         key: key.to_owned(),
-        service: args.service.clone(),
+        service: args.service.name().map(str::to_owned),
         n: args.n.map(|n| u16::try_from(n).unwrap_or(u16::MAX)),
     };
     let client = session.client()?;

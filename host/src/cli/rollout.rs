@@ -1,4 +1,4 @@
-//! `host guest upgrade`, `plan`, `pause`, `advance`, `finalize` and `rollback`: rolls out a new
+//! `host guest upgrade`, `pause`, `resume`, `advance`, `finalize` and `rollback`: rolls out a new
 //! guest version on a running cluster.
 
 use std::path::Path;
@@ -13,19 +13,17 @@ use vnode_api::text::count;
 use vnode_config::GuestSource;
 use vnode_server::node::{self, GuestError};
 
-use super::args::{Terms, Upgrade};
+use super::args::{NewVersion, OfService, RollbackOptions, Terms, Upgrade, milliseconds};
 use super::client::{Client, ClientError};
 use super::effects;
 use super::guest::Inspection;
 use super::output::Session;
 use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
-use super::web::WebOptions;
+use super::web;
 use super::writes;
 use crate::text::entry;
 
-/// Timeout for slow requests, in which a node compiles a component or all nodes apply a change.
-const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// The spinner's message during an upload.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
 /// How often the rollout's status is polled.
@@ -33,22 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The default time limit of `--wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns a client with a long timeout, for requests that compile a component or apply a change on
-/// every node.
-pub(super) fn long_timeout_client(session: &Session<'_>) -> Result<Client, ClientError> {
-    session.client_within(session.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT))
-}
-
-/// Runs `host guest plan`: uploads a component and prints its rollout plan.
-pub(super) fn plan(
-    session: &mut Session<'_>,
-    (file, web): (&Path, &WebOptions),
-    terms: &Terms,
-) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
-    let body = spin_while(session, UPLOADING, || {
-        send_file(&client, (file, web), terms, true)
-    })?;
+/// Runs `host guest upgrade --dry-run`: uploads a component and prints its rollout plan.
+pub(super) fn plan(session: &mut Session<'_>, version: &NewVersion) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let body = spin_while(session, UPLOADING, || send_file(&client, version, true))?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -60,17 +46,13 @@ pub(super) fn plan(
 }
 
 /// Runs `host guest upgrade`: uploads a component and starts its rollout.
-pub(super) fn upgrade(
-    session: &mut Session<'_>,
-    upgrade: &Upgrade,
-    web: &WebOptions,
-) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
+pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
     let body = spin_while(session, UPLOADING, || {
-        send_file(&client, (&upgrade.file, web), &upgrade.terms, false)
+        send_file(&client, &upgrade.version, false)
     })?;
     let rollout: Rollout = client.view(&body)?;
-    if upgrade.terms.force {
+    if upgrade.version.terms.force {
         effects::check(&client);
     }
     if !upgrade.wait {
@@ -79,28 +61,46 @@ pub(super) fn upgrade(
     follow(session, &client, &rollout)
 }
 
-/// The switches of `host guest rollback`.
-#[derive(Clone, Copy, Default)]
-pub(super) struct ActionOptions {
-    pub(super) restore: bool,
-    pub(super) force: bool,
+/// Runs `host guest resume`. A running rollout is left alone, because advancing it would cut its
+/// soak time short.
+pub(super) fn resume(session: &mut Session<'_>, of: &OfService) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let service = rollout_service(&client, of.service.name(), false)?;
+    let path = format!("/v1/services/{service}/rollouts/current");
+    let (body, rollout) = fetch_rollout(&client, &path)?;
+    let options = RollbackOptions::default();
+    match rollout.state {
+        RolloutState::Running => print(session, &rollout, &body),
+        _ => act(session, RolloutAction::Advance, Some(&service), options),
+    }
 }
 
-/// Runs `host guest pause`, `advance`, `finalize` or `rollback`.
+/// Runs `host guest pause`, `advance` or `finalize`.
+pub(super) fn control(
+    session: &mut Session<'_>,
+    action: RolloutAction,
+    of: &OfService,
+) -> anyhow::Result<Exit> {
+    act(
+        session,
+        action,
+        of.service.name(),
+        RollbackOptions::default(),
+    )
+}
+
+/// Applies an action to a service's rollout, and prints the result.
 pub(super) fn act(
     session: &mut Session<'_>,
     action: RolloutAction,
     service: Option<&str>,
-    ActionOptions { restore, force }: ActionOptions,
+    RollbackOptions { restore, force }: RollbackOptions,
 ) -> anyhow::Result<Exit> {
     let client = match action == RolloutAction::Rollback {
-        true => long_timeout_client(session)?,
+        true => session.long_timeout_client()?,
         false => session.client()?,
     };
-    let service = match service {
-        Some(service) => service.to_owned(),
-        None => service_with_open_rollout(&client, restore)?,
-    };
+    let service = rollout_service(&client, service, restore)?;
     let query = match (restore, force) {
         (false, false) => "",
         (true, false) => "?restore=true",
@@ -120,10 +120,13 @@ pub(super) fn act(
     Ok(Exit::Ok)
 }
 
-/// Picks the service for a rollout command that has no `--service`: the service with an unfinished
+/// Picks the service for a rollout command: the named one, or else the one with an unfinished
 /// rollout, or else the node's only service. If `restore` is true, a service whose rollout was
 /// rolled back also qualifies.
-fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<String> {
+fn rollout_service(client: &Client, named: Option<&str>, restore: bool) -> anyhow::Result<String> {
+    if let Some(service) = named {
+        return Ok(service.to_owned());
+    }
     let body: Services = client.fetch("/v1/services")?;
     let open = body
         .services
@@ -134,16 +137,13 @@ fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<S
         ([one], _) => Ok((*one).to_owned()),
         ([], [only]) => Ok(only.name.clone()),
         ([], _) => Err(Failure::new("no rollout is under way")
-            .next(
-                "start a rollout with `host guest upgrade FILE`, or select a service with \
-                 --service",
-            )
+            .next("start a rollout with `host guest upgrade FILE`, or name a service")
             .into()),
         (several, _) => {
             let names = several.join(", ");
             Err(
                 Failure::usage(format!("several rollouts are under way: {names}"))
-                    .next("select a service with --service NAME")
+                    .next("add the service's name to the command")
                     .into(),
             )
         }
@@ -162,24 +162,15 @@ fn has_open_rollout(service: &Service, restore: bool) -> bool {
     })
 }
 
-pub(super) fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Uploads the component in `file`. Requests only a rollout plan if `plan` is true, and starts the
+/// Uploads a new version. Requests only a rollout plan if `plan` is true, and starts the
 /// rollout otherwise.
-fn send_file(
-    client: &Client,
-    (file, web): (&Path, &WebOptions),
-    terms: &Terms,
-    plan: bool,
-) -> anyhow::Result<Value> {
-    let bytes = web.with_files(component(file)?)?;
-    let service = match &terms.service {
-        Some(service) => service.clone(),
-        None => service_of(client, file)?,
+fn send_file(client: &Client, version: &NewVersion, plan: bool) -> anyhow::Result<Value> {
+    let bytes = web::with_files(component(&version.file)?, &version.files)?;
+    let service = match version.service.name() {
+        Some(service) => service.to_owned(),
+        None => service_of(client, &version.file)?,
     };
-    Ok(send(client, &service, &bytes, terms, plan)?)
+    Ok(send(client, &service, &bytes, &version.terms, plan)?)
 }
 
 /// Reads the bytes of a component file, or of the built-in guest with that name.
@@ -219,11 +210,7 @@ pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String>
 }
 
 fn print(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::Result<Exit> {
-    if session.wants_json() {
-        session.print_json(body)?;
-    } else {
-        session.print(&rollout_text(rollout))?;
-    }
+    session.print_either(body, &rollout_text(rollout))?;
     Ok(Exit::Ok)
 }
 
@@ -512,6 +499,17 @@ mod tests {
                 .contains("/v1/services/kv/rollouts/current/pause"),
             "{requests:?}"
         );
+    }
+
+    #[test]
+    fn guest_resume_advances_only_a_paused_rollout() {
+        let [paused, running] = ["paused", "running"].map(|state| rollout("canary", state, 3));
+        for answers in [vec![paused, running.clone()], vec![running]] {
+            let (exit, _, requests) = FakeNode::with(&answers).run("host guest resume kv");
+            assert_eq!(exit.unwrap(), Exit::Ok);
+            let advances = requests.iter().filter(|one| one.0.contains("/advance"));
+            assert_eq!(advances.count(), answers.len() - 1);
+        }
     }
 
     #[test]

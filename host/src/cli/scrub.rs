@@ -1,13 +1,13 @@
 //! `host scrub`: makes every member verify its files, or gives up a stopped node's damaged rows.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use serde_json::json;
 use vnode_api::scrub::{NodeScrub, ScrubState, Scrubs};
 use vnode_store::data_dir::DataDir;
 
+use super::args::Scrub;
 use super::client::Client;
 use super::output::Session;
 use super::report::{Exit, Failure};
@@ -19,17 +19,7 @@ const POLL: Duration = Duration::from_millis(200);
 /// How long `--wait` waits for a node that has stopped answering, as it does during a repair.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Debug, Args)]
-pub(super) struct Options {
-    /// Wait for the scrubs and repairs; exits with 3 unless every member is whole then
-    #[arg(long)]
-    wait: bool,
-    /// Let the stopped node with this data directory give up its unreadable rows at its next start
-    #[arg(long, value_name = "DIR", conflicts_with = "wait")]
-    accept_loss: Option<PathBuf>,
-}
-
-pub(super) fn run(session: &mut Session<'_>, options: &Options) -> anyhow::Result<Exit> {
+pub(super) fn run(session: &mut Session<'_>, options: &Scrub) -> anyhow::Result<Exit> {
     if let Some(path) = &options.accept_loss {
         return accept_loss(session, path);
     }

@@ -3,60 +3,26 @@
 use std::io::{IsTerminal, Read};
 
 use anyhow::Context;
-use clap::Subcommand;
 use vnode_api::web::Secrets;
-use vnode_ring::map::web::{SECRET_BYTES_MAX, Secret};
+use vnode_ring::map::web::SECRET_BYTES_MAX;
 
+use super::args;
 use super::output::Session;
 use super::report::{Exit, Failure};
-use super::rollout::long_timeout_client;
-use super::service_args::name;
 
-#[derive(Debug, Subcommand)]
-pub(super) enum Command {
-    /// Set a secret to the value on standard input, without its last line break
-    Set {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-        /// Name of the secret
-        #[arg(value_parser = secret_name)]
-        name: String,
-    },
-    /// List the names of a service's secrets
-    List {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-    },
-    /// Remove a secret; removing VNODE_TOKEN_KEY signs all of the service's users out
-    Remove {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-        /// Name of the secret
-        #[arg(value_parser = secret_name)]
-        name: String,
-    },
-}
-
-fn secret_name(text: &str) -> Result<String, String> {
-    Secret::check_name(text).map(|()| text.to_owned())
-}
-
-pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
+pub(super) fn run(session: &mut Session<'_>, command: &args::Secret) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
     let path = |service, name| format!("/v1/services/{service}/secrets/{name}");
     let (body, text) = match command {
-        Command::Set { service, name } => {
+        args::Secret::Set { service, name } => {
             let body = client.put_bytes(&path(service, name), &(), &read_value()?)?;
             (body, format!("the secret {name} of {service} is set\n"))
         }
-        Command::Remove { service, name } => {
+        args::Secret::Remove { service, name } => {
             let body = client.delete(&path(service, name))?;
             (body, format!("the secret {name} of {service} is removed\n"))
         }
-        Command::List { service } => {
+        args::Secret::List { service } => {
             let body = client.get(&format!("/v1/services/{service}/secrets"))?;
             let Secrets { names } = client.view(&body)?;
             (body, names.into_iter().map(|name| name + "\n").collect())

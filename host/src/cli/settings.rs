@@ -7,10 +7,11 @@ use serde_json::json;
 use vnode_api::text::count;
 use vnode_config::{Config, FileContents, Kind, Layers, Origin, SETTINGS, Setting};
 
-use super::output::{Session, warn};
+use super::args::RunArgs;
+use super::output::Session;
 use super::report::Exit;
-use super::run_args::RunArgs;
 use super::table::Table;
+use crate::text::warn;
 
 /// Prints a settings file with every setting commented out.
 pub(super) fn default(session: &mut Session<'_>) -> anyhow::Result<Exit> {

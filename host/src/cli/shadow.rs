@@ -10,12 +10,12 @@ use vnode_api::shadow::{
     ComparedCommand, Difference, PeakMemory, ShadowQuery, ShadowReport, ShadowState, Tally, Timings,
 };
 
-use super::args;
+use super::args::{self, milliseconds};
 use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{UPLOADING, component, long_timeout_client, milliseconds, service_of};
+use super::rollout::{UPLOADING, component, service_of};
 use super::table::{Table, size};
 use crate::text::entry;
 
@@ -25,26 +25,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Starts a shadow run and waits for it to finish. If no component file is given, prints the report
 /// of the latest run, or stops that run if `--stop` is set.
 pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
-    let service = match (&options.service, &options.file) {
-        (Some(service), _) => service.clone(),
+    let client = session.long_timeout_client()?;
+    let (service, file) = options.target().map_err(Failure::usage)?;
+    let service = match (service, file) {
+        (Some(service), _) => service,
         (None, Some(file)) => service_of(&client, file)?,
         (None, None) => shadowed_service(&client)?,
     };
     let path = path_of(&service);
-    let body = match &options.file {
+    let body = match file {
         Some(file) => run_shadow(session, &client, &path, file, options)?,
         None if options.stop => client.delete(&path)?,
         None => client.get(&path)?,
     };
     let report: ShadowReport = client.view(&body)?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        let text = text(session, &report);
-        session.print(&text)?;
-    }
-    verdict(&report, options.file.is_some())
+    session.print_either(&body, &text(session, &report))?;
+    verdict(&report, file.is_some())
 }
 
 /// Uploads a component, starts a shadow run of it, and returns the run's final report.
@@ -98,7 +94,7 @@ fn shadowed_service(client: &Client) -> anyhow::Result<String> {
             "several services have a shadow run: {}",
             several.join(", ")
         ))
-        .next("select a service with --service NAME")
+        .next("name the service: `host guest shadow SERVICE --report`, or `--stop`")
         .into()),
     }
 }

@@ -10,7 +10,7 @@ use anyhow::Context;
 use clap::CommandFactory;
 use clap_complete::Shell;
 
-use super::args::Cli;
+use super::args::CommandLine;
 use super::output::Session;
 use super::report::Exit;
 
@@ -23,7 +23,7 @@ pub(super) fn completions(
     // Generate the script into memory first, because the generator panics if a write fails, for
     // example on a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), program, &mut script);
+    clap_complete::generate(shell, &mut CommandLine::command(), program, &mut script);
     session
         .out
         .write_all(&script)
@@ -33,7 +33,9 @@ pub(super) fn completions(
 
 /// Writes a man page for the program and one for each command into `dir`.
 pub(super) fn man_pages(program: &str, dir: &Path) -> anyhow::Result<Exit> {
-    let command = Cli::command().bin_name(program).display_name(program);
+    let command = CommandLine::command()
+        .bin_name(program)
+        .display_name(program);
     fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(command, dir))
         .with_context(|| format!("cannot write man pages to {}", dir.display()))?;

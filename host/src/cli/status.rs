@@ -13,12 +13,7 @@ pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body = client.get("/v1/status")?;
     let status: Status = client.view(&body)?;
     let healthy = status.verdict == Verdict::Ok;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        let text = text(session, &status, healthy);
-        session.print(&text)?;
-    }
+    session.print_either(&body, &text(session, &status, healthy))?;
     Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
 }
 
@@ -62,13 +57,8 @@ fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
 /// Tells the node to reject new commands and finish those in flight.
 pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body = session.client()?.post("/v1/node/drain", &json!({}))?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        session.print(
-            "draining: the node refuses new commands and finishes those in flight; it keeps its \
-             partitions\n",
-        )?;
-    }
+    let text = "draining: the node refuses new commands and finishes those in flight; it keeps its \
+                partitions\n";
+    session.print_either(&body, text)?;
     Ok(Exit::Ok)
 }

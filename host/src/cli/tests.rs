@@ -4,7 +4,6 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use clap::CommandFactory;
 use serde_json::{Value, json};
 use vnode_config::{GuestSource, Origin, SETTINGS};
 
@@ -13,11 +12,6 @@ use super::*;
 
 fn node_of(line: &str) -> Config {
     *parse_line(line).unwrap().node().unwrap().unwrap()
-}
-
-#[test]
-fn clap_command_definitions_are_valid() {
-    Cli::command().debug_assert();
 }
 
 #[test]

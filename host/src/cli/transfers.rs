@@ -11,11 +11,26 @@ use vnode_api::transfers::{
 
 use super::args;
 use super::output::Session;
-use super::report::Exit;
+use super::report::{Exit, Failure};
 use super::table::{Table, optional, size};
 
 /// How often `--watch` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) fn run(
+    session: &mut Session<'_>,
+    watch: bool,
+    command: Option<&args::Transfers>,
+) -> anyhow::Result<Exit> {
+    match command {
+        None => list(session, watch),
+        Some(_) if watch => Err(Failure::usage(
+            "--watch lists transfers and cannot be used with a subcommand",
+        )
+        .into()),
+        Some(command) => control(session, command),
+    }
+}
 
 /// Formats limits, such as `limit 2 in, 2 out, 20.0 MiB/s`.
 fn limits_text(limits: &Limits) -> String {
@@ -28,7 +43,7 @@ fn limits_text(limits: &Limits) -> String {
 
 /// Lists the transfers. With `watch`, prints the list again on every change until no transfer is
 /// left.
-pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
+fn list(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let mut shown = None;
     loop {
@@ -58,10 +73,7 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
 }
 
 /// Runs `host transfers limit`, `pause`, `resume` or `repair`.
-pub(super) fn control(
-    session: &mut Session<'_>,
-    command: &args::Transfers,
-) -> anyhow::Result<Exit> {
+fn control(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = match *command {
         args::Transfers::Limit {

@@ -1,47 +1,24 @@
 //! `--ca-cert`: selects the CAs that the CLI uses to verify a node's TLS certificate.
 
-mod members;
-
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, ValueHint, value_parser};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
 
-use super::client::ClientError;
-
-pub(super) use self::members::resp_tls;
-
-const ARG: &str = "ca_cert";
-
-/// Defines `--ca-cert`. It is not a field of `Global`, because adding a field to that public struct
-/// would break the released API.
-pub(super) fn arg() -> Arg {
-    Arg::new(ARG)
-        .long("ca-cert")
-        .global(true)
-        .env("VNODE_CA_CERT")
-        .hide_env_values(true)
-        .value_name("FILE")
-        // Parse the value as an `OsString`. Clap's path parser would reject an empty environment
-        // variable, which must be treated as unset.
-        .value_parser(value_parser!(OsString))
-        .value_hint(ValueHint::FilePath)
-        .help("PEM file with the CA of an https:// endpoint [default: the public CAs]")
-        .help_heading("Common options")
-}
-
-/// The file given with `--ca-cert`, if any.
-pub(super) fn ca_file(matches: &ArgMatches) -> Option<PathBuf> {
-    let file = matches
-        .get_one::<OsString>(ARG)
-        .filter(|file| !file.is_empty());
-    file.map(PathBuf::from)
+/// The file given with `--ca-cert` cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's certificate as \
+     a PEM file",
+    file.display()
+)]
+pub(super) struct CaFileError {
+    file: PathBuf,
+    why: String,
 }
 
 /// Returns a TLS configuration that trusts only the CAs in `file`, or the public CAs if `file` is
 /// `None`.
-pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, ClientError> {
+pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, CaFileError> {
     let roots = match file {
         None => RootCerts::WebPki,
         Some(file) => read_ca(file)?.into(),
@@ -51,8 +28,8 @@ pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, ClientError> 
     Ok(config.root_certs(roots).build())
 }
 
-fn read_ca(file: &Path) -> Result<Vec<Certificate<'static>>, ClientError> {
-    read_pem(file).map_err(|why| ClientError::CaFile {
+pub(super) fn read_ca(file: &Path) -> Result<Vec<Certificate<'static>>, CaFileError> {
+    read_pem(file).map_err(|why| CaFileError {
         file: file.to_owned(),
         why,
     })

@@ -3,83 +3,16 @@
 use std::io::{BufRead, IsTerminal, Read};
 
 use anyhow::Context;
-use clap::builder::PossibleValuesParser;
-use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use vnode_access::secret::PASSWORD_BYTES_MAX;
 use vnode_api::users::{self as api, Secret, UserChanged, UserRequest};
-use vnode_ring::access::{Role, check_name};
 
+use super::args::{User, UserArgs};
 use super::client::Client;
-use super::output::{Session, warn};
+use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::Table;
-
-/// Subcommands of `host user`.
-#[derive(Debug, Subcommand)]
-pub enum User {
-    /// Add a user; the first user must be an admin, and adding it turns access control on
-    #[command(mut_arg("role", |arg| arg.required(true)))]
-    #[command(mut_arg("password_stdin", |arg| arg.required(true)))]
-    Add(UserArgs),
-    /// List the users
-    List,
-    /// Change a user's password, or replace its role and all its service, key and channel
-    /// restrictions
-    #[command(group = ArgGroup::new("change").args(["role", "password_stdin"]).required(true).multiple(true))]
-    Set(UserArgs),
-    /// Remove a user and close its connections
-    Remove {
-        /// Name of the user
-        #[arg(value_parser = name)]
-        name: String,
-        /// Allow removing the last user, which turns access control off
-        #[arg(long)]
-        disable_access_control: bool,
-    },
-    /// Print a new token that has the rights of a user
-    Token {
-        /// Name of the user
-        #[arg(value_parser = name)]
-        name: String,
-    },
-    /// Revoke a user's tokens and close their connections
-    Revoke {
-        /// Name of the user
-        #[arg(value_parser = name)]
-        name: String,
-        /// Number of newest tokens to keep
-        #[arg(long, value_name = "N", default_value_t = 0)]
-        keep: u8,
-    },
-}
-
-/// A user and its rights.
-#[derive(Args, Debug)]
-pub struct UserArgs {
-    /// Name of the user
-    #[arg(value_parser = name)]
-    name: String,
-    /// Role of the user; each listed role includes the rights of the roles before it
-    #[arg(long, value_parser = PossibleValuesParser::new(Role::ALL.map(Role::name)))]
-    role: Option<String>,
-    /// Limit the user to this service; repeatable
-    #[arg(long, value_name = "NAME", requires = "role")]
-    service: Vec<String>,
-    /// Limit the user to keys with this prefix; repeatable
-    #[arg(long, requires = "role")]
-    prefix: Vec<String>,
-    /// Limit the user to channels with this prefix; repeatable [default: the user's key prefixes]
-    #[arg(long, value_name = "PREFIX", requires = "role")]
-    channel: Vec<String>,
-    /// Read the password from the first line of standard input
-    #[arg(long)]
-    password_stdin: bool,
-}
-
-fn name(text: &str) -> Result<String, vnode_ring::access::UserError> {
-    check_name(text).map(|()| text.to_owned())
-}
+use crate::text::warn;
 
 pub(super) fn run(session: &mut Session<'_>, command: &User) -> anyhow::Result<Exit> {
     let client = session.client()?;

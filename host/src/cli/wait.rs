@@ -44,11 +44,7 @@ pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit
     let limit = session.timeout().unwrap_or(DEFAULT_WAIT);
     let client = session.client_within(limit.clamp(REQUEST_TIMEOUT_MIN, DEFAULT_TIMEOUT))?;
     let body = until(session, client, goal, limit)?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        session.print(&format!("{}\n", goal.word()))?;
-    }
+    session.print_either(&body, &format!("{}\n", goal.word()))?;
     Ok(Exit::Ok)
 }
 

@@ -1,17 +1,17 @@
-//! The web options of `host service` and `host guest`. They are not fields of those commands,
-//! because adding a field to their public types would break the released API.
+//! Applies and describes the web options of `host service` and `host guest`.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
-use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 use vnode_api::web::{Web, WebService, WebServiceChange};
 use vnode_protocol::app::files;
 
+use super::args::{StaticFiles, WebSettings};
 use super::client::Client;
 use super::report::Failure;
+use crate::text::warn;
 
 /// The value that empties a list.
 const NONE: &str = "none";
@@ -20,141 +20,50 @@ const WELL_KNOWN: &str = ".well-known";
 /// The highest `component_bytes_max`; a node's own limit may be lower.
 const FILES_BYTES_MAX: u64 = 1 << 30;
 
-fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .value_name(value)
-        .help(help)
-        .help_heading("Web")
-}
-
-pub(super) fn static_args() -> [Arg; 2] {
-    let directory = option(
-        "static",
-        "DIR",
-        "Serve the files in this directory with this version of the guest",
-    )
-    .value_parser(value_parser!(PathBuf))
-    .value_hint(ValueHint::DirPath);
-    let none = Arg::new("no-static")
-        .long("no-static")
-        .help("Remove the files of an earlier --static, which otherwise stay")
-        .help_heading("Web")
-        .action(ArgAction::SetTrue)
-        .conflicts_with("static");
-    [directory, none]
-}
-
-pub(super) fn mount_arg() -> Arg {
-    let help =
-        "Serve the routes and files on this host name, under this prefix, or both [default: /]";
-    option("mount", "HOST/PREFIX", help)
-}
-
-/// The options of `host service set`.
-pub(super) fn setting_args() -> [Arg; 5] {
-    let list = |name, value, help| option(name, value, help).action(ArgAction::Append);
-    [
-        mount_arg(),
-        list(
-            "cors",
-            "ORIGIN",
-            "Replace the origins whose pages may call the service; * for all, or none",
-        ),
-        list(
-            "issuer",
-            "URL",
-            "Replace the OpenID Connect issuers whose tokens are accepted, or none",
-        ),
-        list(
-            "audience",
-            "AUDIENCE",
-            "The audience that those tokens must have: one for all issuers, or one for each",
-        )
-        .requires("issuer"),
-        list(
-            "may-call",
-            "SERVICE",
-            "Replace the services that procedures may call once the cluster has users, or none",
-        ),
-    ]
-}
-
-/// The web options of one command line.
-#[derive(Clone, Debug, Default)]
-pub(super) struct WebOptions {
-    static_dir: Option<PathBuf>,
-    no_static: bool,
-    pub(super) mount: Option<String>,
-    cors: Option<Vec<String>>,
-    issuers: Option<Vec<String>>,
-    audiences: Vec<String>,
-    may_call: Option<Vec<String>>,
-}
-
-impl WebOptions {
-    pub(super) fn of(mut matches: &ArgMatches) -> WebOptions {
-        while let Some((_, inner)) = matches.subcommand() {
-            matches = inner;
+/// The change of settings, if an option asks for one.
+pub(super) fn change(
+    web: &WebSettings,
+    mount: Option<String>,
+) -> Result<Option<WebServiceChange>, Failure> {
+    let entries = |list: &Vec<String>| {
+        if *list == [NONE] {
+            Vec::new()
+        } else {
+            list.clone()
         }
-        let list = |name| {
-            Some(Vec::from_iter(
-                matches.try_get_many::<String>(name).ok()??.cloned(),
-            ))
-        };
-        WebOptions {
-            static_dir: matches.try_get_one("static").ok().flatten().cloned(),
-            no_static: matches!(matches.try_get_one::<bool>("no-static"), Ok(Some(true))),
-            mount: list("mount").and_then(|mut mounts| mounts.pop()),
-            cors: list("cors"),
-            issuers: list("issuer"),
-            audiences: list("audience").unwrap_or_default(),
-            may_call: list("may-call"),
+    };
+    let issuers = web.issuers.as_ref().map(entries);
+    let count = issuers.as_ref().map_or(0, Vec::len);
+    if web.audiences.len() != count && (web.audiences.len() != 1 || count == 0) {
+        return Err(Failure::usage("--issuer and --audience do not match")
+            .next("give one --audience for all issuers, or one for each"));
+    }
+    let audiences = web.audiences.iter().cloned().cycle();
+    let change = WebServiceChange {
+        mount,
+        cors: web.cors.as_ref().map(entries).map(BTreeSet::from_iter),
+        issuers: issuers.map(|urls| urls.into_iter().zip(audiences).collect()),
+        may_call: web.may_call.as_ref().map(entries).map(BTreeSet::from_iter),
+    };
+    Ok((change != WebServiceChange::default()).then_some(change))
+}
+
+/// Appends the files of `--static` to a component.
+pub(super) fn with_files(mut component: Vec<u8>, options: &StaticFiles) -> anyhow::Result<Vec<u8>> {
+    if options.no_static {
+        files::append_none(&mut component);
+    } else if let Some(directory) = &options.directory {
+        let size = component.len();
+        append_directory(&mut component, directory, "")?;
+        if component.len() == size {
+            let failure = Failure::usage("the --static directory has no file to serve");
+            return Err(failure
+                .place(directory.display())
+                .next("build the site first")
+                .into());
         }
     }
-
-    /// The change of settings, if an option asks for one.
-    pub(super) fn change(&self) -> Result<Option<WebServiceChange>, Failure> {
-        let entries = |list: &Vec<String>| {
-            if *list == [NONE] {
-                Vec::new()
-            } else {
-                list.clone()
-            }
-        };
-        let issuers = self.issuers.as_ref().map(entries);
-        let count = issuers.as_ref().map_or(0, Vec::len);
-        if self.audiences.len() != count && (self.audiences.len() != 1 || count == 0) {
-            return Err(Failure::usage("--issuer and --audience do not match")
-                .next("give one --audience for all issuers, or one for each"));
-        }
-        let audiences = self.audiences.iter().cloned().cycle();
-        let change = WebServiceChange {
-            mount: self.mount.clone(),
-            cors: self.cors.as_ref().map(entries).map(BTreeSet::from_iter),
-            issuers: issuers.map(|urls| urls.into_iter().zip(audiences).collect()),
-            may_call: self.may_call.as_ref().map(entries).map(BTreeSet::from_iter),
-        };
-        Ok((change != WebServiceChange::default()).then_some(change))
-    }
-
-    /// Appends the files of `--static` to a component.
-    pub(super) fn with_files(&self, mut component: Vec<u8>) -> anyhow::Result<Vec<u8>> {
-        if self.no_static {
-            files::append_none(&mut component);
-        } else if let Some(directory) = &self.static_dir {
-            let size = component.len();
-            append_directory(&mut component, directory, "")?;
-            if component.len() == size {
-                let failure = Failure::usage("the --static directory has no file to serve");
-                return Err(failure
-                    .place(directory.display())
-                    .next("build the site first")
-                    .into());
-            }
-        }
-        Ok(component)
-    }
+    Ok(component)
 }
 
 /// Appends files in the order of their names, so that equal directories give equal digests. Hidden
@@ -176,7 +85,7 @@ fn append_directory(component: &mut Vec<u8>, directory: &Path, prefix: &str) -> 
         } else if metadata.is_dir() {
             append_directory(component, &path, &served_as)?;
         } else if !metadata.is_file() {
-            super::output::warn(&format!(
+            warn(&format!(
                 "{} is left out: it is not a regular file",
                 path.display()
             ));

@@ -2,88 +2,32 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::builder::PossibleValuesParser;
-use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use vnode_api::workflows::{
     STATES, WorkflowDetails, WorkflowEvent, WorkflowStep, Workflows, WorkflowsQuery,
 };
 
+use super::args::{self, WorkflowName};
 use super::output::Session;
 use super::report::Exit;
-use super::rollout::long_timeout_client;
-use super::service_args::name;
 use super::table::Table;
 use crate::text::one_line;
 
 /// The length of a value or an error in a table. JSON output is not truncated.
 const CELL_CHARS_MAX: usize = 100;
 
-#[derive(Debug, Subcommand)]
-pub(super) enum Command {
-    /// List the newest workflows, and count them by state
-    List {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        service: String,
-        /// Only those in this state
-        #[arg(long, value_parser = PossibleValuesParser::new(STATES))]
-        state: Option<String>,
-        /// Only those with this name
-        #[arg(long)]
-        name: Option<String>,
-        /// How many to list
-        #[arg(long, default_value_t = 100)]
-        limit: usize,
-    },
-    /// Show a workflow and each of its steps
-    Show(Named),
-    /// Send an event, which the workflow keeps until it asks for it
-    Signal {
-        #[command(flatten)]
-        workflow: Named,
-        /// Name of the event
-        event: String,
-        /// JSON, or the bare text of a string
-        #[arg(default_value = "null")]
-        payload: String,
-    },
-    /// Fail the steps that a workflow waits for with CANCELLED, so that it can compensate
-    Cancel(Named),
-    /// Continue a workflow that is stuck, backs off, or has failed with its last step
-    Retry(Named),
-    /// End a workflow without running its code, so that nothing is compensated
-    Terminate {
-        #[command(flatten)]
-        workflow: Named,
-        /// End it even if it is neither stuck nor cancelled
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Named {
-    /// Name of the service
-    #[arg(value_parser = name)]
-    service: String,
-    /// Id of the workflow
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    id: String,
-}
-
-impl Named {
+impl WorkflowName {
     fn path(&self, action: &str) -> String {
         let id = utf8_percent_encode(&self.id, NON_ALPHANUMERIC);
         format!("/v1/services/{}/workflows/{id}{action}", self.service)
     }
 }
 
-pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
+pub(super) fn run(session: &mut Session<'_>, command: &args::Workflow) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
     let body = match command {
-        Command::List {
+        args::Workflow::List {
             service,
             state,
             name,
@@ -97,8 +41,8 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             };
             client.get_with(&format!("/v1/services/{service}/workflows"), &query)?
         }
-        Command::Show(workflow) => client.get(&workflow.path(""))?,
-        Command::Signal {
+        args::Workflow::Show(workflow) => client.get(&workflow.path(""))?,
+        args::Workflow::Signal {
             workflow,
             event,
             payload,
@@ -106,16 +50,16 @@ pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Resul
             let (event, payload) = (event.clone(), payload.clone());
             client.post(&workflow.path("/signal"), &WorkflowEvent { event, payload })?
         }
-        Command::Cancel(workflow) => client.post(&workflow.path("/cancel"), &json!({}))?,
-        Command::Terminate { workflow, force } => client.post(
+        args::Workflow::Cancel(workflow) => client.post(&workflow.path("/cancel"), &json!({}))?,
+        args::Workflow::Terminate { workflow, force } => client.post(
             &workflow.path(&format!("/terminate?force={force}")),
             &json!({}),
         )?,
-        Command::Retry(workflow) => client.post(&workflow.path("/retry"), &json!({}))?,
+        args::Workflow::Retry(workflow) => client.post(&workflow.path("/retry"), &json!({}))?,
     };
     match command {
         _ if session.wants_json() => session.print_json(&body)?,
-        Command::List { .. } => session.print(&listing(client.view(&body)?))?,
+        args::Workflow::List { .. } => session.print(&listing(client.view(&body)?))?,
         _ => session.print(&details(&client.view(&body)?))?,
     }
     Ok(Exit::Ok)

@@ -45,6 +45,23 @@ fn a_service_stays_available_during_a_restore_and_after_the_restore_is_killed() 
 }
 
 #[test]
+fn dry_runs_of_a_restore_and_a_purge_change_nothing_even_with_yes() {
+    let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    node.must(&["backup", "create", at]);
+    assert_eq!(node.client().run("SET later 1"), Reply::ok());
+    for (words, expected) in [
+        (&["backup", "restore", at][..], "would replace kv"),
+        (&["service", "remove", "kv", "--purge"], "would delete"),
+    ] {
+        let output = node.cli(&[words, &["--yes", "--dry-run"]].concat());
+        let said = tests::text(&output);
+        assert!(output.status.success() && said.contains(expected), "{said}");
+        assert_eq!(node.client().run("DBSIZE"), Reply::Int(1));
+    }
+}
+
+#[test]
 fn a_restore_that_runs_out_of_memory_frees_the_rows_it_loaded() {
     let (source, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();

@@ -27,6 +27,8 @@ fn host_recover_lets_one_node_continue_after_the_others_are_permanently_lost() {
     }
     let asked = run(&["recover", "--data", arg(&data)]);
     assert_eq!(asked.status.code(), Some(5), "{}", text(&asked));
+    let shown = run(&["recover", "--yes", "--dry-run", "--data", arg(&data)]);
+    assert!(shown.status.success() && text(&shown).contains("nothing was changed"));
     recover(&cluster, 1);
     cluster.restart(1);
     drop((cluster.take(2), cluster.take(3)));

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::Context;
 use serde::Deserialize;
 
-use super::Purpose;
+use super::purpose::Purpose;
 use crate::cli::language::Language;
 use crate::cli::report::Failure;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
 
-use super::watch::Source;
+use super::source::Source;
 
 /// A subscription to changes of a [`Source`].
 pub(super) struct Events {

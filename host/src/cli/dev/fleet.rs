@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use super::super::report::Failure;
-use super::Notice;
+use super::notice::Notice;
 
 /// Log filter for the nodes. It shows warnings and all guest output, and hides the routine messages
 /// of cluster formation.

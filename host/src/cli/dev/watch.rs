@@ -3,142 +3,17 @@
 //! A file system event triggers a scan, which compares files by modification time and size. A save
 //! therefore causes only one build, even if it produces several events.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use super::super::language::Language;
-use super::super::report::Failure;
 use super::events::Events;
+use super::source::{Snapshot, Source};
 
 /// How long the source files must stay unchanged before a rebuild starts.
 const SETTLE: Duration = Duration::from_millis(200);
 /// Interval at which the source files are scanned even without a file system event, since network
 /// and container mounts may deliver no events.
 const RESCAN: Duration = Duration::from_secs(2);
-/// The files in a project's root that affect its build.
-const ROOT_FILES: [&str; 5] = [
-    "Cargo.toml",
-    "build.rs",
-    "pyproject.toml",
-    "package.json",
-    "tsconfig.json",
-];
-
-/// The project or component that `host dev` watches.
-#[derive(Clone)]
-pub(super) enum Source {
-    /// The directory of a guest project that `host dev` builds.
-    Project(PathBuf),
-    /// A component file that is built externally.
-    Component(PathBuf),
-}
-
-/// The files found by one scan.
-pub(super) type Snapshot = BTreeMap<PathBuf, FileVersion>;
-
-/// A file's modification time and size, used to detect changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FileVersion {
-    written: Option<SystemTime>,
-    bytes: u64,
-}
-
-impl Source {
-    /// Classifies a path: a directory with a manifest is a project, and a file is a component.
-    pub(super) fn of(path: &Path) -> Result<Source, Failure> {
-        match path.canonicalize() {
-            Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
-            Ok(file) if file.is_file() => Ok(Source::Component(file)),
-            _ => Err(Failure::usage(
-                "the path is neither a component nor a project with a Cargo.toml, \
-                     pyproject.toml or package.json",
-            )
-            .place(path.display())
-            .next(
-                "change to a guest's project directory, or create a project with `host new NAME`",
-            )),
-        }
-    }
-
-    /// The project's directory or the component's file.
-    pub(super) fn path(&self) -> &Path {
-        match self {
-            Source::Project(path) | Source::Component(path) => path,
-        }
-    }
-
-    /// Whether a change to `path` can affect the source files that [`Source::scan`] lists.
-    pub(super) fn depends_on(&self, path: &Path) -> bool {
-        let Ok(inside) = path.strip_prefix(self.path()) else {
-            return self.path().starts_with(path);
-        };
-        let scratch = |name: &std::ffi::OsStr| is_scratch(&name.to_string_lossy());
-        path == self.path()
-            || ROOT_FILES.iter().any(|name| inside == Path::new(name))
-            || (inside.starts_with("src") && !inside.iter().any(scratch))
-    }
-
-    /// Lists the source files. Skips unreadable files, because the compiler gives a clearer error
-    /// for them.
-    pub(super) fn scan(&self) -> Snapshot {
-        let mut snapshot = Snapshot::new();
-        match self {
-            Source::Component(file) => record_file(&mut snapshot, file.clone()),
-            Source::Project(folder) => {
-                for name in ROOT_FILES {
-                    record_file(&mut snapshot, folder.join(name));
-                }
-                let mut folders = vec![folder.join("src"), folder.join("static")];
-                while let Some(folder) = folders.pop() {
-                    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                        if is_scratch(&entry.file_name().to_string_lossy()) {
-                            continue;
-                        }
-                        match entry.file_type() {
-                            Ok(kind) if kind.is_dir() => folders.push(entry.path()),
-                            _ => record_file(&mut snapshot, entry.path()),
-                        }
-                    }
-                }
-            }
-        }
-        snapshot
-    }
-
-    /// Describes a change, such as `src/lib.rs changed` or `src/lib.rs and 2 more changed`.
-    pub(super) fn describe_change(&self, changed: &[PathBuf]) -> String {
-        let Some((first, others)) = changed.split_first() else {
-            return String::new();
-        };
-        let first = match self {
-            Source::Project(folder) => first.strip_prefix(folder).unwrap_or(first),
-            Source::Component(_) => first,
-        };
-        match others.len() {
-            0 => format!("{} changed", first.display()),
-            more => format!("{} and {more} more changed", first.display()),
-        }
-    }
-}
-
-/// Whether `name` is a hidden file, an editor's temporary file or Python's cache directory.
-fn is_scratch(name: &str) -> bool {
-    name.starts_with(['.', '#']) || name.ends_with('~') || name == "__pycache__"
-}
-
-fn record_file(snapshot: &mut Snapshot, path: PathBuf) {
-    if let Ok(about) = fs::metadata(&path)
-        && about.is_file()
-    {
-        let version = FileVersion {
-            written: about.modified().ok(),
-            bytes: about.len(),
-        };
-        snapshot.insert(path, version);
-    }
-}
 
 /// Tracks the state of the source files at the last build and at the last scan.
 pub(super) struct Watch {
@@ -199,6 +74,10 @@ fn changed(before: &Snapshot, after: &Snapshot) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::time::SystemTime;
+
+    use super::super::source::FileVersion;
     use super::*;
 
     /// Builds a scan result from paths and sizes.
@@ -247,41 +126,5 @@ mod tests {
         // A file change that is reverted before the next scan is not reported.
         assert_eq!(watch.settled_changes(first), None);
         assert_eq!(watch.settled_changes(whole), None);
-    }
-
-    #[test]
-    fn file_watcher_scans_only_the_manifest_and_source_files_of_a_project() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = Source::of(folder.path()).err().unwrap().to_string();
-        assert!(
-            missing.contains("next: change to a guest's project directory"),
-            "{missing}"
-        );
-        let root = folder.path().canonicalize().unwrap();
-        fs::create_dir_all(root.join("src/deep")).unwrap();
-        fs::create_dir_all(root.join("src/__pycache__")).unwrap();
-        fs::create_dir_all(root.join("target")).unwrap();
-        for file in [
-            "Cargo.toml",
-            "Cargo.lock",
-            "src/lib.rs",
-            "src/.lib.rs.swp",
-            "src/lib.rs~",
-            "src/__pycache__/app.pyc",
-            "src/deep/more.rs",
-            "target/made.wasm",
-        ] {
-            fs::write(root.join(file), file).unwrap();
-        }
-        let source = Source::of(folder.path()).unwrap();
-        let found: Vec<PathBuf> = source.scan().into_keys().collect();
-        let own = ["Cargo.toml", "src/deep/more.rs", "src/lib.rs"].map(|file| root.join(file));
-        assert_eq!(found, own);
-        assert_eq!(
-            source.describe_change(&own),
-            "Cargo.toml and 2 more changed".to_owned()
-        );
-        let component = Source::of(&root.join("target/made.wasm")).unwrap();
-        assert_eq!(component.scan().len(), 1);
     }
 }

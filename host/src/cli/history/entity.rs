@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Args, Subcommand};
 use vnode_api::cluster::Cluster;
 use vnode_api::entity::{
     Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, Erasure,
@@ -11,67 +10,19 @@ use vnode_api::entity::{
 use vnode_api::text::count;
 
 use super::text::{self, cell, plain};
+use crate::cli::args::{EntityChange, EntityName, RestoreEntity};
 use crate::cli::client::Client;
-use crate::cli::output::{Session, warn};
+use crate::cli::output::Session;
 use crate::cli::report::Exit;
-use crate::cli::rollout::long_timeout_client;
 use crate::cli::sdk_tables::{Header, lost_index_text};
-use crate::cli::service_args::name;
 use crate::cli::table::Table;
+use crate::text::warn;
 
 /// How many columns of a table, and how many effects, are shown. JSON output has more.
 const FIELDS_MAX: usize = 16;
 const EFFECTS_MAX: usize = 20;
 
-#[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Command {
-    /// Show an entity's rows, tables, timers, messages and workflows, and where it lives
-    Show {
-        #[command(flatten)]
-        entity: Named,
-        /// Stop after about this many rows
-        #[arg(long, default_value_t = 1000)]
-        limit: usize,
-    },
-    /// List an entity's changes, newest first, each with the rows before and after
-    History {
-        #[command(flatten)]
-        entity: Named,
-        /// How many changes to list
-        #[arg(long, default_value_t = 50)]
-        limit: usize,
-    },
-    /// Put an entity's rows and timers back as they were; without --yes, only show the change
-    Restore {
-        #[command(flatten)]
-        entity: Named,
-        /// A time such as 2026-01-31T14:05:00Z, or a duration ago, such as 10m
-        #[arg(long, value_name = "TIME")]
-        to: String,
-        /// Make the change
-        #[arg(long)]
-        yes: bool,
-    },
-    /// Delete an entity and its history for good; without --yes, only show what would be deleted
-    Erase {
-        #[command(flatten)]
-        entity: Named,
-        /// Confirm the deletion
-        #[arg(long)]
-        yes: bool,
-    },
-}
-
-#[derive(Args, Debug)]
-pub(in crate::cli) struct Named {
-    /// Name of the service
-    #[arg(value_parser = name)]
-    service: String,
-    /// The entity's tag, or any of its keys
-    tag: String,
-}
-
-impl Named {
+impl EntityName {
     fn path(&self, action: &str) -> String {
         format!("/v1/services/{}/entity{action}", self.service)
     }
@@ -111,62 +62,83 @@ impl Named {
     }
 }
 
-pub(in crate::cli) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
-    let client = long_timeout_client(session)?;
-    match command {
-        Command::Show { entity, limit } => {
-            let shown = entity.read(&client, *limit)?;
-            session.print_either(&shown, &entity_text(&shown))?;
-            Ok(Exit::Ok)
-        }
-        Command::History { entity, limit } => {
-            let history = entity.history(&client, *limit)?;
-            let changes = String::from_iter(history.changes.iter().map(text::change));
-            let end = match history.next {
-                Some(_) => "there are older changes; raise --limit to list them".into(),
-                None => format!(
-                    "no earlier change is kept; the history begins at {}",
-                    history.since
-                ),
-            };
-            session.print_either(&history, &format!("{changes}{end}\n"))?;
-            Ok(Exit::Ok)
-        }
-        Command::Restore { entity, to, yes } => {
-            let request = EntityRestore {
-                tag: entity.tag.clone(),
-                to: to.clone(),
-                dry_run: !yes,
-            };
-            let done: EntityRestored =
-                client.view(&client.post(&entity.path("/restore"), &request)?)?;
-            session.print_either(&done, &restore_text(&done))?;
-            let is_done = *yes || done.changes == 0;
-            Ok(if is_done { Exit::Ok } else { Exit::Refused })
-        }
-        Command::Erase { entity, yes: false } => {
-            let shown = entity.read(&client, 0)?;
-            let text = format!(
-                "{}\nnothing was changed; add --yes to delete these rows, timers, dead letters and \
-                 workflows, and the entity's history\nearlier backups keep their copies\n",
-                entity_text(&shown)
-            );
-            session.print_either(&shown, &text)?;
-            Ok(Exit::Refused)
-        }
-        Command::Erase { entity, yes: true } => {
-            let tag = entity.tag.clone();
-            let cluster: Cluster = client.fetch("/v1/cluster")?;
-            let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
-            let mut text = format!("{} is erased, with its history\n", cell(&entity.tag));
-            match cluster.feature_level >= Some(4) {
-                true => text += "each node now rewrites its files; earlier backups still have it\n",
-                false => warn("it stays in the nodes' files; erase it again once all are upgraded"),
-            }
-            session.print_either(&body, &text)?;
-            Ok(Exit::Ok)
-        }
+pub(in crate::cli) fn show(
+    session: &mut Session<'_>,
+    entity: &EntityName,
+    limit: usize,
+) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let shown = entity.read(&client, limit)?;
+    session.print_either(&shown, &entity_text(&shown))?;
+    Ok(Exit::Ok)
+}
+
+pub(in crate::cli) fn history(
+    session: &mut Session<'_>,
+    entity: &EntityName,
+    limit: usize,
+) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let history = entity.history(&client, limit)?;
+    let changes = String::from_iter(history.changes.iter().map(text::change));
+    let end = match history.next {
+        Some(_) => "there are older changes; raise --limit to list them".into(),
+        None => format!(
+            "no earlier change is kept; the history begins at {}",
+            history.since
+        ),
+    };
+    session.print_either(&history, &format!("{changes}{end}\n"))?;
+    Ok(Exit::Ok)
+}
+
+pub(in crate::cli) fn restore(
+    session: &mut Session<'_>,
+    args: &RestoreEntity,
+) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let (change, entity) = (&args.change, &args.change.entity);
+    let request = EntityRestore {
+        tag: entity.tag.clone(),
+        to: args.to.clone(),
+        dry_run: !change.applies(),
+    };
+    let done: EntityRestored = client.view(&client.post(&entity.path("/restore"), &request)?)?;
+    session.print_either(&done, &restore_text(&done))?;
+    let is_done = change.applies() || change.dry_run || done.changes == 0;
+    Ok(if is_done { Exit::Ok } else { Exit::Refused })
+}
+
+pub(in crate::cli) fn erase(
+    session: &mut Session<'_>,
+    change: &EntityChange,
+) -> anyhow::Result<Exit> {
+    let client = session.long_timeout_client()?;
+    let entity = &change.entity;
+    if !change.applies() {
+        let shown = entity.read(&client, 0)?;
+        let text = format!(
+            "{}\nnothing was changed; use --yes to delete these rows, timers, dead letters and \
+             workflows, and the entity's history\nearlier backups keep their copies\n",
+            entity_text(&shown)
+        );
+        session.print_either(&shown, &text)?;
+        return Ok(if change.dry_run {
+            Exit::Ok
+        } else {
+            Exit::Refused
+        });
     }
+    let tag = entity.tag.clone();
+    let cluster: Cluster = client.fetch("/v1/cluster")?;
+    let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
+    let mut text = format!("{} is erased, with its history\n", cell(&entity.tag));
+    match cluster.feature_level >= Some(4) {
+        true => text += "each node now rewrites its files; earlier backups still have it\n",
+        false => warn("it stays in the nodes' files; erase it again once all are upgraded"),
+    }
+    session.print_either(&body, &text)?;
+    Ok(Exit::Ok)
 }
 
 fn entity_text(entity: &Entity) -> String {

@@ -1,29 +1,15 @@
-//! `host changes`: prints the change feed of a service.
+//! `host history changes`: prints the change feed of a service.
 
-use clap::Args;
 use vnode_api::history::{Feed, FeedQuery};
 
 use super::text;
+use crate::cli::args::Changes;
 use crate::cli::backup::remote::Remote;
-use crate::cli::output::{Session, warn};
+use crate::cli::output::Session;
 use crate::cli::report::Exit;
-use crate::cli::service_args::name;
+use crate::text::warn;
 
 const WAIT_MS: u64 = 5000;
-
-#[derive(Args, Debug)]
-pub(in crate::cli) struct Changes {
-    /// Name of the service
-    #[arg(value_parser = name)]
-    service: String,
-    /// Keep waiting for new changes; with --format json, print each page on one line
-    #[arg(short, long)]
-    follow: bool,
-    /// Continue after an earlier run, or with `latest` after the latest change [default: start at
-    /// the oldest change]
-    #[arg(long, allow_hyphen_values = true)]
-    cursor: Option<String>,
-}
 
 pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyhow::Result<Exit> {
     let remote = Remote::new(session)?;

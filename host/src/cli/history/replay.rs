@@ -1,13 +1,10 @@
-//! `host guest replay`: runs a service's recorded commands on a new build, and lists differences.
+//! `host history replay`: runs a service's recorded commands on a new build, and lists differences.
 //!
 //! The build runs in this process, on one range's rows at a time. So it can store and send nothing.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use clap::Args;
 use serde::Serialize;
 use vnode::replay::{Replay, Verdict};
 use vnode_api::text::count;
@@ -19,36 +16,16 @@ use vnode_wasm::{Guest, Placement};
 
 use super::case;
 use super::past::Past;
+use crate::cli::args::{self, milliseconds};
 use crate::cli::backup::remote::Remote;
 use crate::cli::guest::load;
 use crate::cli::output::Session;
 use crate::cli::progress::{Bar, spin_while};
 use crate::cli::report::{Exit, Failure};
-use crate::cli::rollout::milliseconds;
-use crate::cli::service_args::name;
 use crate::cli::table::Table;
 
 /// How many examples are kept for each command. They are the earliest ones.
 const EXAMPLES_MAX: usize = 3;
-
-#[derive(Args, Debug)]
-pub(in crate::cli) struct Options {
-    /// A .wasm component, or the name of a built-in guest
-    file: PathBuf,
-    /// The service whose history is replayed [default: the name that the component declares]
-    #[arg(long, value_parser = name)]
-    service: Option<String>,
-    /// Only the commands of this last period [default: all that are kept]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    since: Option<Duration>,
-    /// Instead, print the change with this id as a case for the test kit
-    #[arg(long, value_name = "ID", value_parser = change_id, conflicts_with = "since")]
-    case: Option<ChangeId>,
-}
-
-fn change_id(text: &str) -> Result<ChangeId, &'static str> {
-    ChangeId::parse(text).ok_or("expected the id of a change, as `host entity history` shows it")
-}
 
 #[derive(Default, Serialize)]
 struct Report {
@@ -78,10 +55,13 @@ struct Example {
     replayed: String,
 }
 
-pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Options) -> anyhow::Result<Exit> {
+pub(in crate::cli) fn run(
+    session: &mut Session<'_>,
+    options: &args::Replay,
+) -> anyhow::Result<Exit> {
     let guest = spin_while(session, "compiling", || load(&options.file))?;
-    let service = options.service.as_deref().unwrap_or(guest.declared_name());
-    let service = name(service).map_err(Failure::usage)?;
+    let service = options.service.name().unwrap_or(guest.declared_name());
+    let service = args::service_name(service).map_err(Failure::usage)?;
     let remote = Remote::new(session)?;
     let past = Past::of(&remote, &service)?;
     let walk = Walk {

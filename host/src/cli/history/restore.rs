@@ -1,11 +1,10 @@
-//! `host service restore`: creates a copy of a service as it was at an earlier time.
+//! `host history restore-service`: creates a copy of a service as it was at an earlier time.
 //!
 //! The copy is loaded like a backup: first the current rows, and then the earlier objects of those
 //! that have changed since. Outboxes and receipts are rows too, so they go back together.
 
 use std::collections::BTreeSet;
 
-use clap::Args;
 use serde::Serialize;
 use vnode_api::backup::{LoadQuery, RestoreRequest, ServiceDefinition};
 use vnode_api::backup_settings::SwitchRequest;
@@ -23,32 +22,17 @@ use vnode_store::{Batch, Changes, RowKey};
 
 use super::entity::effects_text;
 use super::past::{Past, check_reach};
+use crate::cli::args::RestoreService;
 use crate::cli::backup::remote::Remote;
-use crate::cli::output::{Session, warn};
+use crate::cli::output::Session;
 use crate::cli::progress::spin_while;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::sdk_tables::{Header, lost_index_text};
-use crate::cli::service_args::name;
+use crate::text::warn;
 
 /// The size of one request that loads rows.
 const LOAD_BYTES: usize = 1 << 20;
 const EFFECTS_MAX: usize = 100;
-
-#[derive(Args, Debug)]
-pub(in crate::cli) struct Restore {
-    /// Name of the service, which is not changed
-    #[arg(value_parser = name)]
-    name: String,
-    /// A time such as 2026-01-31T14:05:00Z, or a duration ago, such as 10m
-    #[arg(long, value_name = "TIME")]
-    to: String,
-    /// Name of the new service; its timers, messages and HTTP requests start paused
-    #[arg(long = "as", value_name = "NEW", value_parser = name)]
-    copy: String,
-    /// Only show how the new service would differ
-    #[arg(long)]
-    dry_run: bool,
-}
 
 /// How the copy differs from the service.
 #[derive(Default, Serialize)]
@@ -71,9 +55,12 @@ struct Plan {
     lost_indexes: BTreeSet<String>,
 }
 
-pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyhow::Result<Exit> {
+pub(in crate::cli) fn run(
+    session: &mut Session<'_>,
+    options: &RestoreService,
+) -> anyhow::Result<Exit> {
     let remote = Remote::new(session)?;
-    let past = Past::of(&remote, &options.name)?;
+    let past = Past::of(&remote, &options.service)?;
     let to_ms = time::parse_past(&options.to, past.outline.now_ms).map_err(Failure::usage)?;
     check_reach(past.outline.since_ms, to_ms)?;
     let (origin, request) = request(&remote, options, past.outline.now_ms)?;
@@ -107,7 +94,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Restore) -> anyho
 /// The definition of the service, and the request that restores its copy.
 fn request(
     remote: &Remote,
-    options: &Restore,
+    options: &RestoreService,
     now_ms: u64,
 ) -> anyhow::Result<(ServiceDefinition, RestoreRequest)> {
     let catalog = remote.fetch_catalog()?;
@@ -121,12 +108,14 @@ fn request(
             .next("nothing was changed; give --as an unused name, or purge that service")
             .into());
     }
-    let origin = find(&options.name);
+    let origin = find(&options.service);
     let origin =
-        origin.ok_or_else(|| Failure::new(format!("there is no service {}", options.name)))?;
+        origin.ok_or_else(|| Failure::new(format!("there is no service {}", options.service)))?;
     if let Some(obstacle) = &origin.obstacle {
-        let failure =
-            Failure::refused(format!("{} cannot be copied now: {obstacle}", options.name));
+        let failure = Failure::refused(format!(
+            "{} cannot be copied now: {obstacle}",
+            options.service
+        ));
         return Err(failure
             .next("nothing was changed; try again afterwards")
             .into());
@@ -182,7 +171,7 @@ impl Copy<'_> {
             if !own.iter().any(|own| own.eq_ignore_ascii_case(service)))
     }
 
-    fn plan(&self, options: &Restore) -> anyhow::Result<Plan> {
+    fn plan(&self, options: &RestoreService) -> anyhow::Result<Plan> {
         let mut plan = Plan {
             service: self.origin.name.clone(),
             copy: options.copy.clone(),

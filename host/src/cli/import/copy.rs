@@ -4,10 +4,13 @@ use redis::{Cmd, Value};
 
 use super::ledger::{self, Ledger};
 use super::plan::{self, Entry, Kind, Limits};
+use super::rerun::check_interrupt;
 use super::source::{Page, Reader, Source};
 use super::summary::{Reason, Skip, Summary};
 use super::target::Target;
-use super::{Import, Interrupt, wire};
+use super::wire;
+use crate::cli::args::Import;
+use crate::cli::interrupt::Interrupt;
 use crate::cli::reply::quoted;
 use crate::cli::report::Failure;
 
@@ -119,7 +122,7 @@ impl Copier {
         self.summary.set_leftovers_removed(&leftovers);
         let mut cursor = 0;
         loop {
-            self.interrupt.check().map_err(Stop::Orderly)?;
+            check_interrupt(&self.interrupt).map_err(Stop::Orderly)?;
             ledger.renew(&mut self.target)?;
             let (next, keys) = self.source.scan(cursor).map_err(Stop::Orderly)?;
             let (entries, existing) = self.choose(keys)?;
@@ -205,7 +208,7 @@ impl Copier {
                 }
                 _ => progress(&self.summary, "keys"),
             }
-            self.interrupt.check().map_err(Stop::Orderly)?;
+            check_interrupt(&self.interrupt).map_err(Stop::Orderly)?;
             let readers = open.iter_mut().map(|job| &mut job.reader).collect();
             let pages = self.source.read(readers).map_err(Stop::Orderly)?;
             let (mut writes, mut new_keys) = (Vec::new(), Vec::new());

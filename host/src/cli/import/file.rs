@@ -16,13 +16,14 @@ use vnode_ring::map::web::TOKEN_KEY;
 use vnode_ring::{ObjectRef, is_private};
 use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
 
-use super::Import;
+use crate::cli::args::Import;
 use crate::cli::backup::remote::Remote;
 use crate::cli::export;
-use crate::cli::output::{Session, warn};
+use crate::cli::output::Session;
 use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::sdk_tables;
+use crate::text::warn;
 
 /// Maximum length of a line. The largest value fits within this limit, even if JSON escapes every
 /// byte.
@@ -54,10 +55,10 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     };
     let name = args
         .service
-        .as_ref()
-        .or(header.as_ref().map(|one| &one.service));
+        .name()
+        .or(header.as_ref().map(|one| one.service.as_str()));
     let name = name.ok_or_else(|| {
-        Failure::usage("the file does not specify a service").next("add --service NAME")
+        Failure::usage("the file does not specify a service").next("use `host import SERVICE FILE`")
     })?;
     let remote = Remote::new(session)?;
     let catalog = remote.fetch_catalog()?;

@@ -13,10 +13,12 @@ use std::time::{Duration, Instant};
 use redis::Value;
 
 use super::plan::Limits;
+use super::rerun::{RUN_AGAIN, check_interrupt};
 use super::target::Target;
-use super::{Interrupt, RUN_AGAIN, wire};
-use crate::cli::output::warn;
+use super::wire;
+use crate::cli::interrupt::Interrupt;
 use crate::cli::report::Failure;
+use crate::text::warn;
 
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
@@ -77,7 +79,7 @@ impl Ledger {
                       lease expires",
                 );
             }
-            interrupt.check()?;
+            check_interrupt(interrupt)?;
             std::thread::sleep(POLL);
         }
     }

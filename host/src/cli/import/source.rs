@@ -1,35 +1,19 @@
 //! Reads keys from the source Redis server of an import. Every command here is read-only.
 
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use redis::{Cmd, Connection, ConnectionInfo, ErrorKind, RedisError, Value, cmd};
 
-use super::RUN_AGAIN;
 use super::plan::{Entry, Kind};
+use super::rerun::RUN_AGAIN;
 use super::summary::{Reason, Skip};
 use super::wire::{self, Info};
+use crate::cli::args::SourceUrl;
 use crate::cli::report::Failure;
 
 const SCAN_COUNT: usize = 500;
 const FORM: &str = "write the URL as redis://[USER:PASSWORD@]HOST:PORT[/DB], and percent-encode \
                     / ? # @ and % in the password";
-
-/// The source URL as the user typed it. It is never printed, since it may contain a password.
-#[derive(Clone)]
-pub(super) struct SourceUrl(String);
-
-impl From<String> for SourceUrl {
-    fn from(text: String) -> Self {
-        Self(text)
-    }
-}
-
-impl fmt::Debug for SourceUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SourceUrl(..)")
-    }
-}
 
 impl SourceUrl {
     /// Returns the path if the text names an existing file rather than a URL.

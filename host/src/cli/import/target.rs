@@ -11,11 +11,13 @@ use vnode_api::cluster::{Cluster, Member};
 
 use super::link::Link;
 use super::plan::Limits;
+use super::rerun::{RUN_AGAIN, check_interrupt};
 use super::wire::{self, Info};
-use super::{Import, Interrupt, RUN_AGAIN};
+use crate::cli::args::Import;
 use crate::cli::client::Client;
+use crate::cli::interrupt::Interrupt;
 use crate::cli::report::Failure;
-use crate::cli::trust;
+use crate::cli::resp_tls;
 
 /// Maximum number of commands in flight at once.
 const WINDOW: usize = 512;
@@ -89,7 +91,7 @@ impl Target {
             database: args.into_db,
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
-            tls: trust::resp_tls(client)?,
+            tls: resp_tls::config(client)?,
             login: client.resp_login(),
             connections: Vec::new(),
             source_run_id: source.get("run_id").map(str::to_owned),
@@ -254,7 +256,7 @@ impl Target {
             let Some(why) = trouble else {
                 return Ok(replies.into_iter().flatten().collect());
             };
-            self.interrupt.check()?;
+            check_interrupt(&self.interrupt)?;
             let patience = self.timeout.saturating_mul(PATIENCE_TIMEOUTS);
             if last_progress.elapsed() > patience {
                 let patience = humantime::format_duration(patience);

@@ -90,7 +90,7 @@ pub struct BenchRun {
 
 /// Parses `--duration`, from 100 ms to 7 days.
 fn duration(text: &str) -> Result<Duration, String> {
-    let duration = super::args::duration(text).map_err(|error| error.to_string())?;
+    let duration = super::values::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
     match sensible.contains(&duration) {
         true => Ok(duration),
@@ -100,7 +100,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses `--window`, from 10 ms to 1 h.
 fn window(text: &str) -> Result<Duration, String> {
-    let window = super::args::duration(text).map_err(|error| error.to_string())?;
+    let window = super::values::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(10)..=Duration::from_secs(3600);
     match sensible.contains(&window) {
         true => Ok(window),

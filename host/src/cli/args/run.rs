@@ -31,7 +31,7 @@ impl RunArgs {
     ///
     /// # Errors
     /// Fails if the settings file is unusable or a setting is invalid.
-    pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
+    pub(crate) fn resolve(&self) -> Result<Config, ConfigError> {
         let file = match &self.file {
             Some(path) => FileContents::read(expand_home(path).as_ref().unwrap_or(path))?,
             None => FileContents::default(),

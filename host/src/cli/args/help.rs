@@ -1,6 +1,19 @@
-//! The layout of `--help`: which settings the top level shows, and how `host run` groups them.
+//! The layout of `--help`: the groups of commands, and the groups of settings.
 
+use clap::Command;
 use vnode_config::{SETTINGS, Setting};
+
+pub(super) const WIDTH_MAX: usize = 120;
+
+/// The first command and the title of each group in `host --help`.
+const TASKS: [(&str, &str); 6] = [
+    ("new", "Write an application"),
+    ("service", "Deploy and manage services"),
+    ("entity", "Inspect, copy and restore data"),
+    ("run", "Run a cluster"),
+    ("status", "Diagnose and repair"),
+    ("completions", "Set up the shell"),
+];
 
 /// The settings that `host --help` shows. `host run --help` shows all.
 const COMMON: [&str; 5] = ["vnode", "name", "port", "data", "join"];
@@ -70,13 +83,32 @@ pub(super) fn grouped_settings() -> Vec<&'static Setting> {
     settings
 }
 
-/// Hides the less common settings from the top-level help. They are still accepted there.
-pub(super) fn shorten(command: clap::Command) -> clap::Command {
-    command.mut_args(|arg| {
-        let key = arg.get_id().as_str();
-        let is_rare = !COMMON.contains(&key) && vnode_config::setting(key).is_some();
-        if is_rare { arg.hide(true) } else { arg }
-    })
+/// Groups the commands of the top-level help by task, and hides the less common settings.
+///
+/// Clap has one heading for all commands, so this hides them and puts the groups in the template.
+/// The result is therefore unsuitable for completions, man pages and error messages.
+pub(super) fn lay_out(tree: Command) -> Command {
+    let task = |command: &Command| TASKS.iter().find(|(first, _)| *first == command.get_name());
+    let commands = Vec::from_iter(tree.get_subcommands());
+    let mut template = "{about}\n\n{usage-heading} {usage} [COMMAND]\n\n".to_owned();
+    let groups = commands.chunk_by(|_, next| task(next).is_none());
+    for (group, (_, title)) in groups.zip(TASKS) {
+        let mut section = Command::new("host")
+            .subcommands(group.iter().copied().cloned())
+            .subcommand_help_heading(title)
+            .disable_help_flag(true)
+            .disable_help_subcommand(true)
+            .max_term_width(WIDTH_MAX)
+            .help_template("{all-args}");
+        template += &format!("{}\n", section.render_help().ansi());
+    }
+    tree.help_template(template + "{all-args}{after-help}")
+        .mut_subcommands(|command| command.hide(true))
+        .mut_args(|arg| {
+            let key = arg.get_id().as_str();
+            let is_rare = !COMMON.contains(&key) && vnode_config::setting(key).is_some();
+            if is_rare { arg.hide(true) } else { arg }
+        })
 }
 
 #[cfg(test)]
@@ -86,6 +118,19 @@ mod tests {
     fn help(words: &[&str]) -> String {
         let words = words.iter().map(Into::into);
         crate::cli::parse(words).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn top_level_help_groups_the_commands_by_task() {
+        let help = help(&["host", "--help"]);
+        for (first, title) in TASKS {
+            assert!(
+                help.contains(&format!("\n\n{title}:\n  {first} ")),
+                "{help}"
+            );
+        }
+        assert_eq!(help.matches("\n  backup ").count(), 1, "{help}");
+        assert!(!help.contains("older form"), "{help}");
     }
 
     #[test]

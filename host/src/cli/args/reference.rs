@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::{Arg, CommandFactory};
 use vnode_config::{Config, SETTINGS, Setting};
 
-use super::Cli;
+use super::CommandLine;
 use super::help::{Group, grouped_settings};
 
 const COMMANDS_INTRODUCTION: &str = "\
@@ -18,7 +18,11 @@ const COMMANDS_INTRODUCTION: &str = "\
 `host` without a command starts a node, as `host run` does; [Settings](settings.md) lists its flags.
 The admin commands call the HTTP API of one node, and [log in](../guides/access.md#logging-in) with
 `VNODE_TOKEN`, or `VNODE_USER` and `VNODE_PASSWORD`. [Errors](errors.md#exit-codes) lists the exit
-codes. Every command accepts these options:
+codes.
+
+A command that acts on a service takes its name as the first argument; `--as` names a new service.
+`--dry-run` shows a change without making it. Every command that asks for `--yes` also has
+`--dry-run`, which wins if both are given. Every command accepts these options:
 ";
 
 const SETTINGS_INTRODUCTION: &str = "\
@@ -89,7 +93,7 @@ fn describe_subcommands(command: &clap::Command, path: &str, page: &mut String) 
 }
 
 fn commands_page() -> String {
-    let mut command = Cli::command();
+    let mut command = CommandLine::command();
     command.build();
     let mut page = COMMANDS_INTRODUCTION.to_owned();
     page += &argument_table(command.get_arguments().filter(|arg| arg.is_global_set()));

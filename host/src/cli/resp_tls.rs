@@ -9,11 +9,12 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::cli::client::Client;
+use super::client::Client;
+use super::trust::read_ca;
 
 /// Returns the TLS configuration for RESP connections, or `None` if the HTTP endpoint does not use
 /// TLS.
-pub(in crate::cli) fn resp_tls(client: &Client) -> anyhow::Result<Option<Arc<ClientConfig>>> {
+pub(super) fn config(client: &Client) -> anyhow::Result<Option<Arc<ClientConfig>>> {
     if !client.uses_tls() {
         return Ok(None);
     }
@@ -39,7 +40,7 @@ fn roots(ca_file: Option<&Path>) -> anyhow::Result<RootCertStore> {
         return Ok(webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect());
     };
     let mut roots = RootCertStore::empty();
-    let certificates = super::read_ca(file)?;
+    let certificates = read_ca(file)?;
     roots.add_parsable_certificates(
         certificates
             .iter()

@@ -6,77 +6,85 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use vnode_api::service::ServiceChange;
-use vnode_protocol::descriptor::check_service_name;
 
-use super::args::duration;
-use super::rollout::milliseconds;
+use super::effects::DeadLetterArgs;
+use super::history::{HistorySettings, RestoreService};
+use super::values::{duration, milliseconds, service_name};
+use super::web::{StaticFiles, WebSettings};
 
 /// Subcommands of `host service`.
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Add a service, or redeploy a removed service; returns when every node that is up serves it
-    #[command(arg = super::web::mount_arg(), args = super::web::static_args())]
-    Deploy {
-        /// A .wasm component, or the name of a built-in guest
-        file: PathBuf,
-        /// Name of the service [default: the name that the component declares]
-        #[arg(long = "as", value_name = "NAME", value_parser = name)]
-        name: Option<String>,
-        /// The settings of the service.
-        #[command(flatten)]
-        settings: ServiceSettings,
-    },
+    Deploy(Box<Deploy>),
     /// List the services, including removed ones that still have rows
     List,
     /// Show a service's guest, settings, configuration and commands
     Show {
         /// Name of the service
-        #[arg(value_parser = name)]
-        name: String,
+        #[arg(value_parser = service_name)]
+        service: String,
     },
     /// Change a service's settings or configuration without stopping it
-    #[command(args = super::web::setting_args(), args = super::history::setting_args())]
-    Set {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        name: String,
-        /// The settings to change.
-        #[command(flatten)]
-        settings: ServiceSettings,
-    },
-    /// List, retry or delete the timers, messages and HTTP requests that have failed too often
-    DeadLetters(DeadLetterArgs),
+    Set(Box<SetService>),
     /// Stop serving a service; its rows are kept for a later deploy
-    Remove {
-        /// Name of the service
-        #[arg(value_parser = name)]
-        name: String,
-        /// Also delete its rows on every node; needs --yes
-        #[arg(long)]
-        purge: bool,
-        /// Confirm that the rows are to be deleted for good
-        #[arg(long, requires = "purge")]
-        yes: bool,
-    },
+    Remove(RemoveService),
+    /// The older form of `host effects dead-letters`
+    #[command(hide = true)]
+    DeadLetters(DeadLetterArgs),
+    /// The older form of `host history restore-service`
+    #[command(hide = true)]
+    Restore(RestoreService),
 }
 
-/// The arguments of `host service dead-letters`.
+/// Arguments of `host service deploy`.
 #[derive(Args, Debug)]
-pub struct DeadLetterArgs {
-    /// Name of the service that set the timer or sent the message
-    #[arg(value_parser = name)]
-    pub(super) name: String,
-    /// Try this dead letter again, or `all` of them; repeatable
-    #[arg(long, value_name = "ID", value_parser = id)]
-    pub(super) retry: Vec<String>,
-    /// Delete this dead letter for good, or `all` of them; repeatable
-    #[arg(long, value_name = "ID", value_parser = id)]
-    pub(super) delete: Vec<String>,
+pub struct Deploy {
+    /// A .wasm component, or the name of a built-in guest
+    pub(crate) file: PathBuf,
+    /// Name of the service [default: the name that the component declares]
+    #[arg(long = "as", value_name = "NAME", value_parser = service_name)]
+    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) settings: ServiceSettings,
+    #[command(flatten)]
+    pub(crate) files: StaticFiles,
+}
+
+/// Arguments of `host service set`.
+#[derive(Args, Debug)]
+pub struct SetService {
+    /// Name of the service
+    #[arg(value_parser = service_name)]
+    pub(crate) service: String,
+    #[command(flatten)]
+    pub(crate) settings: ServiceSettings,
+    #[command(flatten)]
+    pub(crate) web: WebSettings,
+    #[command(flatten)]
+    pub(crate) history: HistorySettings,
+}
+
+/// Arguments of `host service remove`.
+#[derive(Args, Debug)]
+pub struct RemoveService {
+    /// Name of the service
+    #[arg(value_parser = service_name)]
+    pub(crate) service: String,
+    /// Also delete its rows on every node; needs --yes
+    #[arg(long)]
+    pub(crate) purge: bool,
+    /// Confirm that the rows are to be deleted for good
+    #[arg(long, requires = "purge")]
+    pub(crate) yes: bool,
+    /// Only show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// The settings of a service.
 #[derive(Args, Debug)]
-pub struct ServiceSettings {
+pub(crate) struct ServiceSettings {
     /// How the service is replicated [default: as its guest declares]. Changing a causal service to
     /// strong converts its rows and cannot be undone; commands wait during the conversion
     #[arg(long, value_name = "MODE", value_parser = ["causal", "strong"])]
@@ -137,11 +145,14 @@ pub struct ServiceSettings {
     /// Remove a URL prefix that was added with --allow-http; repeatable
     #[arg(long, value_name = "URL")]
     deny_http: Vec<String>,
+    /// Serve the routes and files on this host name, under this prefix, or both [default: /]
+    #[arg(long, value_name = "HOST/PREFIX", help_heading = "Web")]
+    pub(crate) mount: Option<String>,
 }
 
 impl ServiceSettings {
-    /// Builds the request that applies these settings.
-    pub(super) fn change(&self) -> ServiceChange {
+    /// Builds the request that applies these settings, except the mount.
+    pub(crate) fn change(&self) -> ServiceChange {
         // A value of 0 would reset the limit, so round a nonzero duration up to at least 1 ms.
         let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
         ServiceChange {
@@ -164,20 +175,5 @@ impl ServiceSettings {
             set: self.set.clone(),
             unset: self.unset.clone(),
         }
-    }
-}
-
-/// Validates a service name on the client too, because the name becomes part of a URL.
-pub(super) fn name(text: &str) -> Result<String, String> {
-    check_service_name(text).map_err(|error| error.to_string())?;
-    Ok(text.to_owned())
-}
-
-/// Validates a dead letter's id, because the id becomes part of a URL.
-fn id(text: &str) -> Result<String, String> {
-    let is_part = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric());
-    match text.split('-').all(is_part) {
-        true => Ok(text.to_owned()),
-        false => Err("copy an id from `host service dead-letters NAME`".into()),
     }
 }

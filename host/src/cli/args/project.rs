@@ -1,0 +1,80 @@
+//! The arguments of `host new`, `dev`, `call` and `client`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use crate::cli::language::Language;
+use crate::cli::templates::Template;
+
+/// Arguments of `host new`.
+#[derive(Args, Debug)]
+pub struct New {
+    /// Name of the project, its directory and its service
+    pub name: String,
+    /// Language of the guest
+    #[arg(long, value_enum, ignore_case = true, default_value = "rust")]
+    pub lang: Language,
+    /// Template to start from, for Rust [default: kv]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub template: Option<Template>,
+    /// The guest-sdk to depend on, for Rust: a directory or a version
+    #[arg(long, value_name = "PATH|VERSION")]
+    pub sdk: Option<String>,
+}
+
+/// Arguments of `host dev`.
+#[derive(Args, Debug)]
+pub struct Dev {
+    /// Directory of a guest project, or a component
+    #[arg(default_value = ".", value_name = "FILE|DIR")]
+    pub source: PathBuf,
+    /// Number of nodes in the cluster; their data is deleted on exit
+    #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
+    pub nodes: u16,
+    /// RESP port of the first node; each node also uses the next three for HTTP, peers and the web,
+    /// and consecutive nodes are 10 ports apart; 0 picks free ports
+    #[arg(long, default_value = "7379", value_name = "PORT")]
+    pub port: u16,
+}
+
+/// Arguments of `host call`.
+#[derive(Args, Debug)]
+pub struct Call {
+    /// Also show what each vnode did; put this flag before the command
+    #[arg(long)]
+    pub trace: bool,
+    /// COMMAND or SERVICE.COMMAND (case-insensitive), followed by its arguments
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "CMD [ARG]…"
+    )]
+    pub words: Vec<OsString>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Client {
+    /// Write a client for a component, or for a running service
+    Generate {
+        /// A .wasm file, or the name of a service
+        #[arg(value_name = "FILE|SERVICE")]
+        source: String,
+        /// Language of the client
+        #[arg(long, value_enum)]
+        lang: ClientLanguage,
+        /// Directory for the client's files; it is created if it does not exist
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum ClientLanguage {
+    /// For browsers and Node.js, with a React hook
+    Typescript,
+    /// A package for asyncio
+    Python,
+}
