@@ -1,4 +1,4 @@
-//! The request and response types of the HTTP API, shared by the server and the CLI.
+//! The routes of the HTTP API and their types, shared by the server and the CLI.
 //!
 //! Fields are serialized in declaration order, and their doc comments are the descriptions in
 //! `/v1/openapi.json`. Within `/v1`, fields and values are only ever added, so:
@@ -9,6 +9,7 @@
 //! - `None` is sent as `null`, unless the field has `skip_serializing_if`.
 
 mod encoding;
+mod legacy;
 
 pub mod backup;
 #[doc(hidden)]
@@ -30,6 +31,8 @@ pub mod problem;
 pub mod quotas;
 pub mod ring;
 pub mod rollout;
+#[doc(hidden)]
+pub mod routes;
 #[doc(hidden)]
 pub mod scrub;
 pub mod service;

@@ -8,6 +8,7 @@ use vnode_ring::rollout::shadow::Tally;
 
 use crate::command::Binary;
 use crate::encoding::string_enum;
+use crate::legacy::with_successor;
 
 /// A WebAssembly component in binary form.
 #[derive(Clone, Debug, ToSchema)]
@@ -47,6 +48,8 @@ pub struct RolloutQuery {
     pub unguarded: bool,
 }
 
+with_successor! {
+
 /// The query of `POST /v1/services/{service}/rollouts/current/{action}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -56,6 +59,16 @@ pub struct ActionQuery {
     /// old version. The request can safely be repeated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restore: bool,
+}
+
+/// All options of a [`RolloutAction`].
+pub struct ControlQuery {
+    ..,
+    /// Go ahead even if a running workflow can then neither continue nor compensate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
 }
 
 /// The keys that the new version wrote during a guarded rollout, in commands that the old version

@@ -7,6 +7,7 @@ use utoipa::{IntoParams, ToSchema};
 use vnode_protocol::descriptor::{self, CommandSpec};
 
 use crate::encoding::string_enum;
+use crate::legacy::with_successor;
 use crate::ring::ReplicaKind;
 use crate::rollout::{Release, Rollout};
 
@@ -113,6 +114,8 @@ pub struct ServiceLimits {
     pub delivery_attempts: Option<u64>,
 }
 
+with_successor! {
+
 /// The service settings to change. Used as the body of a `PATCH` request, and as the query string
 /// of a deploy request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema, IntoParams)]
@@ -191,6 +194,17 @@ pub struct ServiceChange {
     /// Keys of the configuration to delete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unset: Vec<String>,
+}
+
+/// The query of a deploy request.
+pub struct DeployQuery {
+    ..,
+    /// Where the web listener serves the service, as HOST/PREFIX
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub mount: Option<String>,
+}
+
 }
 
 /// The query of `DELETE /v1/services/{service}`.

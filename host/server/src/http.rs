@@ -4,12 +4,13 @@
 //! on the control threads and reads snapshots, so it responds even if every guest is stuck in an
 //! infinite loop. Only commands wait for guests, and they have a deadline.
 //!
-//! Request bodies and query strings use the types of `vnode_api`. The doc comment and
-//! `utoipa::path` attribute of a handler define both its route and its entry in `/v1/openapi.json`.
+//! `vnode_api::routes` declares and documents each route. Its handler has the same name, and is
+//! listed in `handlers`.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod access;
 mod backups;
+mod binding;
 mod body;
 mod changes;
 mod cluster;
@@ -27,10 +28,10 @@ mod history;
 pub(crate) mod loading;
 mod monitoring;
 mod observe;
-mod openapi;
 mod placement;
 mod plan;
 mod problem;
+mod query;
 mod quotas;
 mod ring;
 mod rollouts;
@@ -63,11 +64,9 @@ use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Router};
 use tokio::sync::oneshot;
-use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
-use utoipa_axum::routes;
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
-use self::access::session;
+use self::binding::{Binding, bind};
 use self::problem::Problem;
 use crate::shared::Shared;
 
@@ -95,8 +94,15 @@ pub fn router(shared: Arc<Shared>) -> Router {
     let guards = |State(node): Node, request: Request, next: Next| async move {
         guarded(&node, request, |request| next.run(request)).await
     };
-    Router::from(routes(shared.config.limits.component_bytes_max))
-        .route_layer(from_fn_with_state(Arc::clone(&shared), access::layer))
+    let mut router = Router::new();
+    for Binding { route, handler } in handlers(shared.config.limits.component_bytes_max) {
+        let check = move |State(node): Node, request: Request, next: Next| async move {
+            access::check(&node, route, request, |request| next.run(request)).await
+        };
+        let check = from_fn_with_state(Arc::clone(&shared), check);
+        router = router.route(route.path, handler.route_layer(check));
+    }
+    router
         .fallback(|| async {
             Problem::new(StatusCode::NOT_FOUND, "there is no such route")
                 .hint("GET /v1/openapi.json lists the routes")
@@ -129,100 +135,69 @@ where
     body::with_timeout(node.config.limits.request_read_timeout, request, next).await
 }
 
-/// Builds the router from the handlers and their OpenAPI descriptions. The `routes!` macro accepts
-/// only handlers that have such a description.
-fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
-    let component_limit = DefaultBodyLimit::max(component_bytes_max);
-    let rows_limit = DefaultBodyLimit::max(vnode_backup::format::CHUNK_BYTES_MAX);
-    let secret_limit = DefaultBodyLimit::max(vnode_ring::map::web::SECRET_BYTES_MAX);
-    OpenApiRouter::default()
-        .routes(routes!(dashboard::dashboard))
-        .routes(routes!(dashboard::dashboard_file))
-        .routes(routes!(monitoring::liveness))
-        .routes(routes!(monitoring::readiness))
-        .routes(routes!(monitoring::metrics))
-        .routes(routes!(monitoring::status))
-        .routes(routes!(stats::stats))
-        .routes(routes!(observe::read_logs))
-        .routes(routes!(observe::hot_keys))
-        .routes(routes!(observe::slow_log))
-        .routes(routes!(observe::log_level, observe::set_log_level))
-        .routes(routes!(scrub::show_scrub, scrub::start_scrub))
-        .routes(routes!(events::events))
-        .routes(routes!(cluster::cluster))
-        .routes(routes!(cluster::drain))
-        .routes(routes!(ring::ring))
-        .routes(routes!(ring::preflist))
-        .routes(routes!(changes::stage_change, changes::clear_changes))
-        .routes(routes!(plan::plan))
-        .routes(routes!(plan::commit_plan))
-        .routes(routes!(transfers::list_transfers))
-        .routes(routes!(transfers::limit_transfers))
-        .routes(routes!(transfers::pause_transfers))
-        .routes(routes!(transfers::resume_transfers))
-        .routes(routes!(transfers::repair_partition))
-        .routes(routes!(services::list_services))
-        .routes(routes!(deploys::deploy_service).layer(component_limit))
-        .routes(routes!(services::show_service))
-        .routes(routes!(deploys::deploy_service_as).layer(component_limit))
-        .routes(routes!(deploys::change_service, deploys::remove_service))
-        .routes(routes!(services::list_vnodes))
-        .routes(routes!(command::run_command))
-        .routes(routes!(subscribe::subscribe))
-        .routes(routes!(effects::list_effects))
-        .routes(routes!(effects::pause_effects))
-        .routes(routes!(effects::resume_effects))
-        .routes(routes!(quotas::list_quotas))
-        .routes(routes!(quotas::change_quota))
-        .routes(routes!(web::show_web))
-        .routes(routes!(web::change_web))
-        .routes(routes!(web::describe_service))
-        .routes(routes!(workflows::list_workflows))
-        .routes(routes!(workflows::show_workflow))
-        .routes(routes!(workflows::signal_workflow))
-        .routes(routes!(workflows::cancel_workflow))
-        .routes(routes!(workflows::retry_workflow))
-        .routes(routes!(workflows::terminate_workflow))
-        .routes(routes!(history::show_history, history::change_history))
-        .routes(routes!(history::read_changes))
-        .routes(routes!(history::read_past))
-        .routes(routes!(history::entity::show_entity))
-        .routes(routes!(history::entity::show_entity_history))
-        .routes(routes!(history::entity::restore_entity))
-        .routes(routes!(history::entity::erase_entity))
-        .routes(routes!(secrets::list_secrets))
-        .routes(routes!(secrets::set_secret, secrets::remove_secret).layer(secret_limit))
-        .routes(routes!(dead_letters::list_dead_letters))
-        .routes(routes!(dead_letters::retry_dead_letter))
-        .routes(routes!(dead_letters::delete_dead_letter))
-        .routes(routes!(rollouts::start_rollout).layer(component_limit))
-        .routes(routes!(rollouts::current_rollout))
-        .routes(routes!(rollouts::list_writes))
-        .routes(routes!(differences::list_differences))
-        .routes(routes!(rollouts::control_rollout))
-        .routes(routes!(shadow::start_shadow).layer(component_limit))
-        .routes(routes!(shadow::shadow_report, shadow::stop_shadow))
-        .routes(routes!(users::list_users, users::add_user))
-        .routes(routes!(users::change_user, users::remove_user))
-        .routes(routes!(users::issue_token, users::revoke_tokens))
-        .routes(routes!(
-            session::show_session,
-            session::log_in,
-            session::log_out
-        ))
-        .routes(routes!(backups::erasures::list_erasures))
-        .routes(routes!(backups::backup_catalog))
-        .routes(routes!(backups::backup_component))
-        .routes(routes!(backups::read_rows))
-        .routes(routes!(backups::changes::follow_changes))
-        .routes(routes!(backups::hold_messages))
-        .routes(routes!(backups::leases::step_lease))
-        .routes(routes!(backups::restore::offer_component).layer(component_limit))
-        .routes(routes!(backups::restore::begin_restore))
-        .routes(routes!(backups::restore::load_rows).layer(rows_limit))
-        .routes(routes!(backups::restore::finish_restore))
-        .routes(routes!(backups::settings::backup_settings))
-        .routes(routes!(backups::settings::switch_restore))
-        .routes(routes!(backups::restore::import_rows).layer(rows_limit))
-        .routes(routes!(openapi::openapi))
+/// The handler of each route. A name in parentheses is the size limit of its binary body.
+fn handlers(component: usize) -> Vec<Binding> {
+    let rows = vnode_backup::format::CHUNK_BYTES_MAX;
+    let secret = vnode_ring::map::web::SECRET_BYTES_MAX;
+    bind! {
+        access::session { show_session, log_in, log_out }
+        backups { backup_catalog, backup_component, read_rows, hold_messages }
+        backups::changes { follow_changes }
+        backups::erasures { list_erasures }
+        backups::leases { step_lease }
+        backups::restore {
+            offer_component(component), begin_restore, load_rows(rows), finish_restore,
+            import_rows(rows)
+        }
+        backups::settings { backup_settings, switch_restore }
+        changes { stage_change, clear_changes }
+        cluster { cluster, drain }
+        command { run_command }
+        dashboard { dashboard, dashboard_file }
+        dead_letters { list_dead_letters, retry_dead_letter, delete_dead_letter }
+        deploys {
+            deploy_service(component), deploy_service_as(component), remove_service, change_service
+        }
+        differences { list_differences }
+        effects { list_effects, pause_effects, resume_effects }
+        events { events }
+        history { show_history, change_history, read_changes, read_past }
+        history::entity { show_entity, show_entity_history, restore_entity, erase_entity }
+        monitoring { liveness, readiness, metrics, status, openapi }
+        observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
+        plan { plan, commit_plan }
+        quotas { list_quotas, change_quota }
+        ring { ring, preflist }
+        rollouts { start_rollout(component), current_rollout, list_writes, control_rollout }
+        scrub { show_scrub, start_scrub }
+        secrets { list_secrets, set_secret(secret), remove_secret }
+        services { list_services, show_service, list_vnodes }
+        shadow { shadow_report, start_shadow(component), stop_shadow }
+        stats { stats }
+        subscribe { subscribe }
+        transfers {
+            list_transfers, limit_transfers, pause_transfers, resume_transfers, repair_partition
+        }
+        users { list_users, add_user, remove_user, change_user, issue_token, revoke_tokens }
+        web { show_web, change_web, describe_service }
+        workflows {
+            list_workflows, show_workflow, signal_workflow, cancel_workflow, retry_workflow,
+            terminate_workflow
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_declared_route_has_one_handler() {
+        let mut bound: Vec<_> = super::handlers(0)
+            .iter()
+            .map(|one| one.route.name)
+            .collect();
+        let mut declared: Vec<_> = vnode_api::routes::all().map(|route| route.name).collect();
+        bound.sort_unstable();
+        declared.sort_unstable();
+        assert_eq!(bound, declared);
+    }
 }

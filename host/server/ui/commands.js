@@ -70,7 +70,7 @@ function hotKeyTable({ keys }) {
   );
 }
 
-/** @param {Api.SlowLog} log */
+/** @param {Api.ExplainedLog} log */
 function slowTable({ entries }) {
   if (entries.length === 0) return empty('No slow command has been recorded.');
   const newest = entries.toSorted((a, b) => b.id - a.id).slice(0, LISTED_MAX);
@@ -96,7 +96,7 @@ function slowTable({ entries }) {
 export function commandsPage(store) {
   /** @type {Resource<Api.HotKeys>} */
   const hotKeys = new Resource();
-  /** @type {Resource<Api.SlowLog>} */
+  /** @type {Resource<Api.ExplainedLog>} */
   const slowLog = new Resource();
   const terminal = consoleCard(store, () => selectedService(store));
   const [top, bottom] = [h('div', { class: 'stack' }), h('div', { class: 'columns even' })];

@@ -1,136 +1,82 @@
-// The parts of the HTTP API that the dashboard reads. /v1/openapi.json describes the fields.
+// The API's types that the scripts mention. /v1/openapi.json describes the fields.
+// Generated from the code: UPDATE_DOCS=1 make unit CRATE=api FILTER=dashboard
 
+// prettier-ignore
 declare namespace Api {
-  interface Session {
-    access_control: boolean;
-    user: string | null;
-    role: string | null;
-  }
-  interface HealthProblem {
-    code: string;
-    text: string;
-    since?: string | null;
-    hint?: string | null;
-  }
-  interface Status {
-    verdict: string;
-    problems: HealthProblem[];
-    as_seen_by: string;
-    version: string;
-    uptime_seconds: number;
-    storage_used_bytes?: number;
-  }
-  interface Event {
-    id: number;
-    at: string;
-    kind: string;
-    text: string;
-  }
-
-  interface Member {
-    name: string;
-    status: string;
-    up: boolean;
-    votes: boolean;
-    ring_share: number;
-    partitions: number;
-    next_partitions: number;
-    host_version: string | null;
-    location: string | null;
-    weight: number;
-    addresses: { resp: string; http: string };
-    guests: { name: string; version: string; digest: string; next_digest?: string | null }[];
-  }
-  interface Change {
-    action: string;
+  type Addresses = {
+    resp: string;
+    http: string;
+    peer: string;
+  };
+  type Aggregate = string;
+  type Binary = {
+    base64: string;
+  };
+  type Change = {
+    action: ChangeAction;
     node: string;
     by?: string;
     location?: string | null;
     weight?: number;
     ring_size?: number;
-  }
-  interface Cluster {
+  };
+  type ChangeAction = string;
+  type ChangedCommand = {
+    command: string;
+    what: Array<string>;
+  };
+  type ChangedRow = RowName & {
+    before?: unknown;
+    after?: unknown;
+    expires: string | null;
+  };
+  type Cluster = {
     as_seen_by: string;
+    cluster: string;
     epoch: number;
     claimant: string | null;
+    feature_level?: number;
+    feature_level_supported?: number;
     ring_size: number;
     n: number;
-    resize: { from: number; to: number; stage: string } | null;
+    resize: Resize | null;
+    ready: boolean;
     moving_ranges: number;
-    members: Member[];
-    staged: Change[];
-  }
-  interface Move {
-    partition: number;
-    from: string;
-    to: string;
-  }
-  interface Ring {
-    size: number;
-    epoch: number;
-    hash: string;
-    owners: string[];
-    pending: Move[];
-    fallbacks: { partition: number; nodes: string[] }[];
-  }
-  interface Preflist {
-    key: string;
-    service: string;
-    hash: string;
-    replicas: { partition: number; node: string; kind: string; instead_of?: string }[];
-  }
-  interface Cost {
-    partitions: number;
-    objects: number;
-    bytes: number;
-    estimated_seconds: number;
-  }
-  interface Plan {
-    id: string;
-    changes: Change[];
-    warnings: string[];
-    moves: Move[];
-    members: { name: string; status: string | null; partitions: number; next_partitions: number }[];
-    transfers: (Cost & { from: string; to: string; lossy: boolean })[];
-    resize?: { from: number; to: number; bytes: number; estimated_seconds: number } | null;
-    total: Cost & { unknown_partitions: number };
-    safety: { n: number; nodes: { bad: number[] }; locations: { bad: number[] }; cures: string[] };
-  }
-  interface Transfer {
-    id: number;
-    kind: string;
-    service: string | null;
-    partition: number | null;
-    from: string;
-    to: string;
-    state: string;
-    phase: string;
-    done_ratio: number;
-    bytes: number | null;
-    moved_bytes: number;
-    rate_bytes_per_second: number;
-    eta_seconds: number | null;
-    reason: string | null;
-  }
-  interface Transfers {
-    running: number;
-    transfers: Transfer[];
-    silent: string[];
-    limits: {
-      in: number;
-      out: number;
-      bytes_per_second: number;
-      paused: boolean;
-      node: { paused: boolean };
-    };
-  }
-
-  interface Sample {
-    time: string;
-    clients: number;
-    services: Record<string, { commands: number; failed: number; latency_counts: number[] }>;
-  }
-  interface CommandStats {
+    members: Array<Member>;
+    staged: Array<Change>;
+  };
+  type Command = {
+    name: string;
+    summary: string;
+    syntax: string;
+    arity: number;
+    kind: CommandKind;
+    keys: KeyRange | null;
+    blind: boolean;
+    aggregate: Aggregate;
+    n: number | null;
+    r: number | null;
+    w: number | null;
+    calls: number;
+    errors: number;
+  };
+  type CommandChanges = {
+    added: Array<string>;
+    removed: Array<string>;
+    changed: Array<ChangedCommand>;
+    needs_force: Array<string>;
+  };
+  type CommandDifferences = {
+    command: string;
+    tally: Tally;
+    example: Difference | null;
+  };
+  type CommandKind = string;
+  type CommandReply = {
+    value: unknown;
+    replicas?: Array<TraceStep>;
+  };
+  type CommandStats = {
     service: string;
     command: string;
     ok: number;
@@ -138,83 +84,526 @@ declare namespace Api {
     trap: number;
     timeout: number;
     busy: number;
-    latency_counts: number[];
-  }
-  interface Stats {
-    samples: Sample[];
-    latency_bounds_us: number[];
-    commands_seconds: number;
-    commands: CommandStats[];
-  }
-  interface TraceStep {
-    node: string;
+    latency_counts: Array<number>;
+  };
+  type Consistency = string;
+  type Demands = {
+    pr: number;
+    pw: number;
+    dw: number;
+    node_confirms: number;
+  };
+  type Difference = {
+    command: string;
+    key: string;
+    what: DifferenceKind;
+    running: string;
+    shadow: string;
+  };
+  type DifferenceKind = string;
+  type Differences = {
+    rollout: number;
+    commands: Array<CommandDifferences>;
+  };
+  type Entity = {
+    tag?: unknown;
     partition: number;
+    nodes: Array<string>;
+    rows: Array<EntityRow>;
+    tasks: Array<EntityTask>;
+    workflows: Array<Workflow>;
+    limited: boolean;
+    next: string | null;
+  };
+  type EntityChange = {
+    id: string;
+    tag?: unknown;
+    time: string;
+    source: string;
+    command: string;
+    args: Array<unknown>;
+    reply?: unknown;
+    withheld: boolean;
+    caller: string | null;
+    version: string | null;
+    effects: Array<string>;
+    rows: Array<ChangedRow>;
+  };
+  type EntityHistory = {
+    changes: Array<EntityChange>;
+    since: string;
+    next: string | null;
+  };
+  type EntityRestored = {
+    to: string;
+    restored: boolean;
+    changes: number;
+    rows: Array<ChangedRow>;
+    effects: Array<SentEffect>;
+    effect_count: number;
+  };
+  type EntityRow = RowName & {
+    value?: unknown;
+    expires: string | null;
+  };
+  type EntityTask = {
     kind: string;
-    outcome: string;
-    microseconds: number;
-  }
-  interface CommandReply {
-    value: unknown;
-    replicas?: TraceStep[];
-  }
-  interface HotKeys {
-    keys: { service: string; key: unknown; per_second: number }[];
-  }
-  interface SlowLog {
-    entries: {
-      id: number;
-      time: string;
-      duration_us: number;
-      arguments: unknown[];
-      client: string;
-      stages?: Record<string, number>;
-    }[];
-  }
-  interface LogEntry {
+    action: string;
+    due: string | null;
+    attempts: number;
+    error: string;
+  };
+  type Event = {
+    id: number;
+    at: string;
+    kind: EventKind;
+    text: string;
+    node?: string;
+    epoch: number;
+  };
+  type EventKind = string;
+  type ExplainedCommand = SlowCommand & {
+    stages: StageTimes;
+  };
+  type ExplainedLog = {
+    entries: Array<ExplainedCommand>;
+  };
+  type Fallback = {
+    partition: number;
+    nodes: Array<string>;
+  };
+  type Gate = {
+    state: GateState;
+    text: string;
+    watched_milliseconds: number;
+    new: GateSample;
+    old: GateSample;
+    compared: GateComparison;
+  };
+  type GateComparison = {
+    compared: number;
+    differ: number;
+    replies: number;
+    effects: number;
+    errors: number;
+    traps: number;
+    overruns: number;
+  };
+  type GateSample = {
+    commands: number;
+    errors: number;
+    traps: number;
+    p99_microseconds: number | null;
+  };
+  type GateState = string;
+  type GuardState = string;
+  type HashFunction = string;
+  type HealthProblem = {
+    code: string;
+    text: string;
+    since: string;
+    hint: string;
+  };
+  type HotKey = {
+    service: string;
+    key: string;
+    per_second: number;
+  };
+  type HotKeys = {
+    keys: Array<HotKey>;
+    silent: Array<string>;
+  };
+  type InSyncSet = {
+    members: Array<string>;
+    ranges: Array<number>;
+  };
+  type Key = string | Binary;
+  type KeyRange = {
+    first: number;
+    last: number;
+    step: number;
+    prefix: string;
+  };
+  type LimitOverrides = {
+    out: number | null;
+    in: number | null;
+    bytes_per_second: number | null;
+    paused: boolean;
+  };
+  type Limits = {
+    in: number;
+    out: number;
+    bytes_per_second: number;
+    paused: boolean;
+    cluster: LimitOverrides;
+    node: LimitOverrides;
+  };
+  type LogEntry = {
     time: string;
     node: string;
     partition: number | null;
     level: string;
     kind: string;
     message: string;
-  }
-  interface Logs {
-    entries: LogEntry[];
-    silent: string[];
-  }
-
-  interface Command {
+  };
+  type Logs = {
+    entries: Array<LogEntry>;
+    next: string;
+    missed: number;
+    silent: Array<string>;
+  };
+  type Member = {
     name: string;
-    summary: string;
-    syntax: string;
-    kind: string;
-  }
-  interface Service {
+    status: MemberStatus;
+    up: boolean;
+    heard: boolean;
+    votes: boolean;
+    ring_share: number;
+    pending_share: number | null;
+    partitions: number;
+    next_partitions: number;
+    host_version: string | null;
+    guests: Array<MemberGuest>;
+    location: string | null;
+    weight: number;
+    addresses: Addresses;
+  };
+  type MemberGuest = {
     name: string;
     version: string;
     digest: string;
-    commands: Command[];
+    next_version: string | null;
+    next_digest: string | null;
+  };
+  type MemberStatus = string;
+  type MergePolicy = string;
+  type PendingMove = {
+    partition: number;
+    from: string;
+    to: string;
+    phase: TransferPhase;
+  };
+  type Placement = string;
+  type Plan = {
+    id: string;
+    epoch: number;
+    changes: Array<Change>;
+    warnings: Array<string>;
+    members: Array<PlannedMember>;
+    transfers: Array<PlannedTransfer>;
+    moves: Array<PlannedMove>;
+    resize: PlannedResize | null;
+    total: PlanTotal;
+    safety: Safety;
+  };
+  type PlanTotal = {
+    partitions: number;
+    unknown_partitions: number;
+    objects: number;
+    bytes: number;
+    estimated_seconds: number;
+    rate_bytes_per_second: number;
+  };
+  type PlannedMember = {
+    name: string;
+    status: MemberStatus | null;
+    ring_share: number;
+    next_share: number;
+    partitions: number;
+    next_partitions: number;
+  };
+  type PlannedMove = {
+    partition: number;
+    from: string;
+    to: string;
+    lossy: boolean;
+    objects: number | null;
+    bytes: number | null;
+  };
+  type PlannedResize = {
+    from: number;
+    to: number;
+    objects: number;
+    bytes: number;
+    estimated_seconds: number;
+  };
+  type PlannedStage = {
+    stage: string;
+    partitions: number;
+  };
+  type PlannedTransfer = {
+    from: string;
+    to: string;
+    lossy: boolean;
+    partitions: number;
+    unknown_partitions: number;
+    objects: number;
+    bytes: number;
+    estimated_seconds: number;
+  };
+  type Preflist = {
+    key: string;
+    service: string;
+    hash: string;
+    partition: number;
+    replicas: Array<Replica>;
+  };
+  type Release = {
+    version: string;
+    digest: string;
+    bytes: number;
+    schema_reads_from: number;
+    schema_writes: number;
+    schema_stores_from: number;
+  };
+  type Replica = {
+    partition: number;
+    node: string;
+    kind: ReplicaKind;
+    instead_of: string | null;
+    up: boolean;
+  };
+  type ReplicaKind = string;
+  type Resize = {
+    id: number;
+    from: number;
+    to: number;
+    stage: string;
+    filled: Array<string> | null;
+    left: Array<string> | null;
+  };
+  type RetainedRows = {
+    service: string;
+    partition: number;
+    objects: number;
+    bytes: number;
+    seconds_left: number | null;
+  };
+  type Ring = {
+    size: number;
+    epoch: number;
+    hash: HashFunction;
+    owners: Array<string>;
+    pending: Array<PendingMove>;
+    letters: Record<string, string>;
+    indexes: Array<string>;
+    fallbacks: Array<Fallback>;
+  };
+  type Rollout = {
+    service: string;
+    id: number;
+    epoch: number;
+    from: Release;
+    to: Release;
+    state: RolloutState;
+    stage: string;
+    step: number;
+    moved: number;
+    partitions: number;
+    canaries: Array<number>;
+    waits_for: Array<string>;
+    unreachable: Array<string>;
+    paused: string | null;
+    why: string | null;
+    gate: Gate | null;
+    soak_milliseconds: number;
+    all_at_once: boolean;
+    forced: boolean;
+    expected_divergence: Array<string>;
+    guard: GuardState;
+    writes: Writes | null;
+  };
+  type RolloutPlan = {
+    service: string;
+    from: Release;
+    to: Release;
+    changes: CommandChanges;
+    way_back: boolean;
+    canaries: Array<number>;
+    stages: Array<PlannedStage>;
+    soak_milliseconds: number;
+    warnings: Array<string>;
+    migrates: boolean;
+    guarded: boolean;
+  };
+  type RolloutState = string;
+  type RowName = {
+    key?: unknown;
+    kind: string | null;
+    table: string | null;
+    label: string | null;
+  };
+  type Safety = {
+    n: number;
+    nodes: Spread;
+    locations: Spread;
+    cures: Array<string>;
+  };
+  type Sample = {
+    time: string;
+    clients: number;
+    services: Record<string, ServiceSample>;
+  };
+  type SentEffect = {
+    time: string;
+    action: string;
+  };
+  type Service = {
+    name: string;
+    version: string;
+    digest: string;
+    commands: Array<Command>;
     n: number;
     r: number;
     w: number;
-    merge: string;
+    demands: Demands;
+    merge: MergePolicy;
+    schema_reads_from: number;
     schema_writes: number;
-    consistency: string;
-    placement: string;
+    partitions: number;
+    versions: Versions | null;
+    id: number | null;
     config: Record<string, string>;
-    in_sync: { members: string[]; ranges: number[] }[];
-    versions?: { partitions: string[]; rollout?: Rollout | null } | null;
-  }
-  interface Services {
-    services: Service[];
-  }
-  interface Vnode {
+    limits: ServiceLimits;
+    qualified_commands: Array<string>;
+    consistency: Consistency;
+    placement: Placement;
+    in_sync: Array<InSyncSet>;
+    allow_http: Array<string>;
+  };
+  type ServiceLimits = {
+    request_timeout_ms: number | null;
+    command_budget_ms: number | null;
+    memory_bytes: number | null;
+    tombstone_grace_ms: number | null;
+    delivery_attempts: number | null;
+  };
+  type ServiceSample = {
+    commands: number;
+    failed: number;
+    latency_p50_us: number | null;
+    latency_p99_us: number | null;
+    latency_counts: Array<number>;
+  };
+  type Services = {
+    services: Array<Service>;
+    removed: Array<Service>;
+  };
+  type Session = {
+    access_control: boolean;
+    user: string | null;
+    role: string | null;
+  };
+  type SlowCommand = {
+    id: number;
+    time: string;
+    duration_us: number;
+    arguments: Array<string>;
+    client: string;
+  };
+  type Spread = {
+    wanted: number;
+    bad: Array<number>;
+    unavoidable: number;
+    bad_after_loss: number;
+  };
+  type StageTimes = {
+    procedure_us: number;
+    queue_us: number;
+    guest_us: number;
+    sync_us: number;
+    replication_us: number;
+  };
+  type Stats = {
+    node: string;
+    interval_seconds: number;
+    samples: Array<Sample>;
+    latency_bounds_us: Array<number>;
+    commands_seconds: number;
+    commands: Array<CommandStats>;
+  };
+  type Status = {
+    verdict: Verdict;
+    problems: Array<HealthProblem>;
+    as_seen_by: string;
+    epoch: number;
+    version?: string;
+    uptime_seconds?: number;
+    storage?: Storage;
+    storage_used_bytes?: number;
+    storage_max_bytes?: number | null;
+  };
+  type Storage = {
+    backend: StorageBackend;
+    sync: SyncMode | null;
+    sync_interval_milliseconds?: number;
+  };
+  type StorageBackend = string;
+  type SyncMode = string;
+  type Tally = {
+    compared: number;
+    differ: number;
+    replies_differ: number;
+    effects_differ: number;
+    errors: number;
+    traps: number;
+    overruns: number;
+  };
+  type TraceStep = {
+    node: string;
+    partition: number;
+    kind: ReplicaKind;
+    outcome: string;
+    microseconds: number;
+    version: string | null;
+  };
+  type Transfer = {
+    id: number;
+    kind: TransferKind;
+    service: string | null;
+    partition: number | null;
+    from_size: number | null;
+    to_size: number | null;
+    from: string;
+    to: string;
+    state: TransferState;
+    phase: TransferPhase;
+    done_ratio: number;
+    objects: number | null;
+    bytes: number | null;
+    moved_objects: number;
+    moved_bytes: number;
+    rate_bytes_per_second: number;
+    eta_seconds: number | null;
+    reason: string | null;
+    since: string | null;
+    next_try: string | null;
+  };
+  type TransferKind = string;
+  type TransferPhase = string;
+  type TransferState = string;
+  type Transfers = {
+    running: number;
+    transfers: Array<Transfer>;
+    silent: Array<string>;
+    retained: Array<RetainedRows>;
+    limits: Limits;
+  };
+  type Verdict = string;
+  type Versions = {
+    current: Release;
+    past: Array<Release>;
+    running: Record<string, number>;
+    partitions: Array<string>;
+    rollout: Rollout | null;
+  };
+  type Vnode = {
     service: string;
     partition: number;
     node: string;
-    state: string;
-    kind: string;
-    why?: string | null;
+    state: VnodeState;
+    kind: ReplicaKind;
+    why: string | null;
     mailbox: number;
     version: string;
     objects: number;
@@ -222,83 +611,13 @@ declare namespace Api {
     guest_memory_bytes: number;
     traps: number;
     restarts: number;
-  }
-  interface Vnodes {
-    vnodes: Vnode[];
-  }
-
-  interface Release {
-    version: string;
-    digest: string;
-  }
-  interface GateSample {
-    commands: number;
-    errors: number;
-    traps: number;
-    p99_microseconds: number | null;
-  }
-  interface Writes {
-    restored: unknown[];
-    kept: unknown[];
-    gaps: string[];
-  }
-  interface Rollout {
-    service: string;
-    id: number;
-    from: Release;
-    to: Release;
-    state: string;
-    stage: string;
-    moved: number;
-    partitions: number;
-    waits_for: string[];
-    unreachable: string[];
-    paused?: string | null;
-    why?: string | null;
-    soak_milliseconds: number;
-    all_at_once: boolean;
-    expected_divergence: string[];
-    guard: string;
-    writes?: Writes | null;
-    gate?: {
-      state: string;
-      text: string;
-      watched_milliseconds: number;
-      new: GateSample;
-      old: GateSample;
-    } | null;
-  }
-  interface RolloutPlan {
-    from: Release;
-    to: Release;
-    way_back: boolean;
-    guarded: boolean;
-    migrates: boolean;
-    warnings: string[];
-    soak_milliseconds: number;
-    stages: { stage: string; partitions: number }[];
-    changes: {
-      added: string[];
-      removed: string[];
-      changed: { command: string; what: string[] }[];
-      needs_force: string[];
-    };
-  }
-  interface Differences {
-    rollout: number;
-    commands: {
-      command: string;
-      tally: {
-        compared: number;
-        replies_differ: number;
-        effects_differ: number;
-        traps: number;
-        overruns: number;
-      };
-      example: { key: string; what: string; running: string; shadow: string } | null;
-    }[];
-  }
-  interface Workflow {
+    overruns: number;
+  };
+  type VnodeState = string;
+  type Vnodes = {
+    vnodes: Array<Vnode>;
+  };
+  type Workflow = {
     id: string;
     name: string;
     state: string;
@@ -306,13 +625,15 @@ declare namespace Api {
     finished_at_ms: number | null;
     step_count: number;
     error: string | null;
-  }
-  interface Workflows {
-    workflows: Workflow[];
-    counts: Record<string, number>;
-    complete: boolean;
-  }
-  interface WorkflowStep {
+  };
+  type WorkflowDetails = Workflow & {
+    args: Array<unknown>;
+    result?: unknown;
+    cancel_requested: boolean;
+    unread_events: Array<string>;
+    steps: Array<WorkflowStep>;
+  };
+  type WorkflowStep = {
     name: string;
     kind: string;
     target: string;
@@ -321,73 +642,17 @@ declare namespace Api {
     begun_at_ms: number;
     due_at_ms: number | null;
     finished_at_ms: number | null;
-    result: unknown;
+    result?: unknown;
     error: string | null;
-  }
-  interface WorkflowDetails extends Workflow {
-    args: unknown[];
-    result: unknown;
-    cancel_requested: boolean;
-    unread_events: string[];
-    steps: WorkflowStep[];
-  }
-  interface RowName {
-    key: unknown;
-    kind?: string;
-    table?: string;
-    label?: string;
-  }
-  interface EntityRow extends RowName {
-    value: unknown;
-    expires?: string;
-  }
-  interface ChangedRow extends RowName {
-    before: unknown;
-    after: unknown;
-  }
-  interface Entity {
-    tag: unknown;
-    partition: number;
-    nodes: string[];
-    rows: EntityRow[];
-    tasks: { action: string; due: string | null; attempts: number; error: string }[];
-    workflows: Workflow[];
-    next: string | null;
-  }
-  interface EntityChange {
-    id: string;
-    time: string;
-    source: string;
-    command: string;
-    args: unknown[];
-    reply: unknown;
-    withheld: boolean;
-    caller: string | null;
-    version: string | null;
-    effects: string[];
-    rows: ChangedRow[];
-  }
-  interface EntityHistory {
-    changes: EntityChange[];
-    since: string;
-    next: string | null;
-  }
-  interface EntityRestored {
-    changes: number;
-    rows: ChangedRow[];
-    effects: { action: string }[];
-    effect_count: number;
-  }
-}
-
-/** What can be put into an element. Strings and numbers always become text nodes. */
-type Content = Node | string | number | false | null | undefined | Content[];
-
-/** One page of the dashboard. It lives until another page is opened. */
-interface Page {
-  content: Content;
-  /** Fetches what the page shows. */
-  load(): Promise<unknown>;
-  render(): void;
-  close?(): void;
+  };
+  type Workflows = {
+    workflows: Array<Workflow>;
+    counts: Record<string, number>;
+    complete: boolean;
+  };
+  type Writes = {
+    restored: Array<Key>;
+    kept: Array<Key>;
+    gaps: Array<string>;
+  };
 }

@@ -1,28 +1,25 @@
 //! Authentication and authorization for every route.
 //!
-//! `routes` lists the role that each route needs. If a request names resources in its body or query
-//! string, the handler takes an [`Identity`] and authorizes access to them itself.
+//! A route's declaration has the role that it needs. If a request names resources in its body or
+//! query string, the handler takes an [`Identity`] and authorizes access to them itself.
 
 mod audit;
-mod routes;
 pub(super) mod session;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use axum::extract::{ConnectInfo, FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use vnode_access::{Caller, Credentials, Forbidden, LoginError, Resource, Role};
+use vnode_api::routes::{Needs, Route};
 use vnode_runtime::client::login::log_in;
 
 use self::audit::Entry;
-pub(super) use self::routes::{Needs, needs};
-use super::Node;
 use super::problem::Problem;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
@@ -72,26 +69,15 @@ impl Identity {
     }
 }
 
-/// The router's middleware that runs [`check`]. Small command requests bypass the router, so
-/// `dispatch` runs the check for them.
-pub(super) async fn layer(
-    State(node): Node,
-    route: MatchedPath,
-    request: Request,
-    next: Next,
-) -> Response {
-    check(&node, route.as_str(), request, |request| next.run(request)).await
-}
-
 /// Runs `next` if the sender has the role that the route requires, and writes an audit record for
 /// administrative actions.
 pub(super) async fn check<F: Future<Output = Response>>(
     node: &Arc<Shared>,
-    route: &str,
+    route: &Route,
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
-    let Some(needs) = needs(request.method(), route) else {
+    let Some(role) = route.needs.role() else {
         return next(request).await;
     };
     let (mut parts, body) = request.into_parts();
@@ -103,9 +89,9 @@ pub(super) async fn check<F: Future<Output = Response>>(
         Ok(identity) => identity,
         Err(problem) => return challenge(node, problem),
     };
-    let allowed = authorize(&identity, needs, &mut parts).await;
+    let allowed = authorize(&identity, route.needs, &mut parts).await;
     let user = identity.caller().map(|caller| &**caller.name());
-    let is_audited = needs.role() >= Role::Deploy && !parts.method.is_safe() || allowed.is_err();
+    let is_audited = role >= Role::Deploy && !parts.method.is_safe() || allowed.is_err();
     let entry = is_audited.then(|| Entry::of(&parts, user));
     parts.extensions.insert(identity.clone());
     let response = match allowed {
@@ -119,9 +105,9 @@ pub(super) async fn check<F: Future<Output = Response>>(
 }
 
 /// Whether `--recover-users` exempts this request from authentication.
-fn is_recovery(node: &Shared, route: &str, parts: &Parts) -> bool {
+fn is_recovery(node: &Shared, route: &Route, parts: &Parts) -> bool {
     node.config.recover_users
-        && route.starts_with("/v1/users")
+        && route.path.starts_with("/v1/users")
         && address(parts).to_canonical().is_loopback()
 }
 
@@ -140,6 +126,7 @@ async fn identify(node: &Arc<Shared>, parts: &Parts) -> Result<Identity, Problem
 
 async fn authorize(identity: &Identity, needs: Needs, parts: &mut Parts) -> Result<(), Problem> {
     match needs {
+        Needs::Nothing => Ok(()),
         Needs::Cluster(role) => identity.authorize(role, Resource::Cluster),
         Needs::AllServices(role) => identity.authorize(role, Resource::AllServices),
         Needs::Service(role) => {

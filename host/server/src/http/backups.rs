@@ -18,8 +18,8 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_api::backup::{
-    Binary, Catalog, CatalogEntry, HoldAction, HoldRequest, INTERRUPTED, ReadQuery,
-    ServiceDefinition, StepDone,
+    Catalog, CatalogEntry, HoldAction, HoldRequest, INTERRUPTED, ReadQuery, ServiceDefinition,
+    StepDone,
 };
 use vnode_handoff::survey::survey;
 use vnode_protocol::descriptor::MergePolicy;
@@ -41,16 +41,6 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 const HOLD_GRACE: Duration = Duration::from_millis(250);
 const DONE: Json<StepDone> = Json(StepDone { done: true });
 
-/// List the services to back up
-#[utoipa::path(
-    get,
-    path = "/v1/backups/catalog",
-    tag = "backups",
-    responses(
-        (status = 200, description = "The services and their definitions", body = Catalog),
-        (status = 409, description = "At least one member has not been upgraded"),
-    ),
-)]
 pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, Problem> {
     require_upgraded(&node)?;
     let adopted = node.rollouts().adopt().await;
@@ -164,18 +154,6 @@ fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Optio
     ))
 }
 
-/// Get the component of a service
-#[utoipa::path(
-    get,
-    path = "/v1/backups/services/{service}/component",
-    tag = "backups",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The WebAssembly component of the service's current guest version", body = Binary,
-            content_type = "application/octet-stream"),
-        (status = 404, description = "The service does not exist"),
-    ),
-)]
 pub(super) async fn backup_component(
     State(node): Node,
     Path(name): Path<String>,
@@ -191,23 +169,6 @@ pub(super) async fn backup_component(
         .map_err(unavailable)
 }
 
-/// Read a page of the rows of a service
-///
-/// The body is the position returned with the previous page, or empty for the first page.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/services/{service}/read",
-    tag = "backups",
-    params(("service" = String, Path, description = "The name of the service"), ReadQuery),
-    request_body(content = Binary, content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "A page of the service's rows, in the backup format", body = Binary,
-            content_type = "application/octet-stream"),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The read must restart from the beginning of the service's rows"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(super) async fn read_rows(
     State(node): Node,
     Path(name): Path<String>,
@@ -251,18 +212,6 @@ fn read_failed(error: ReadError) -> Problem {
     }
 }
 
-/// Pause message delivery of services during a backup
-#[utoipa::path(
-    post,
-    path = "/v1/backups/holds",
-    tag = "backups",
-    request_body = HoldRequest,
-    responses(
-        (status = 200, description = "Message delivery was paused or resumed in every range", body = StepDone),
-        (status = 409, description = "The pause of message delivery was interrupted, or too many backups are running"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(super) async fn hold_messages(
     State(node): Node,
     JsonBody(request): JsonBody<HoldRequest>,

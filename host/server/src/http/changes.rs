@@ -23,23 +23,6 @@ use crate::shared::Shared;
 const ACTIONS: &str = "the actions are join, leave, replace, force-replace, force-remove, down, \
                        location, weight and resize";
 
-/// Stage a change
-///
-/// `join` makes this node join the cluster at `address`; the other actions change this node's
-/// cluster. No data moves until a plan is committed. `down` takes effect at once, and `leave` of a
-/// node that is still joining withdraws its join.
-#[utoipa::path(
-    post,
-    path = "/v1/changes",
-    tag = "cluster",
-    request_body = ChangeRequest,
-    responses(
-        (status = 200, description = "The change was accepted", body = ChangeOutcome),
-        (status = 404, description = "The node is not a member"),
-        (status = 409, description = "The state of the cluster does not allow the change"),
-        (status = 422, description = "A field is missing or invalid"),
-    ),
-)]
 pub(super) async fn stage_change(
     State(node): Node,
     headers: HeaderMap,
@@ -238,13 +221,6 @@ async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Prob
     })
 }
 
-/// Discard the staged changes
-#[utoipa::path(
-    delete,
-    path = "/v1/changes",
-    tag = "cluster",
-    responses((status = 200, description = "The staged changes were discarded", body = Cleared)),
-)]
 pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Problem> {
     let staged = node.runtime().view().map().staged();
     let joins = staged.iter().filter(|one| one.change == Change::Join);

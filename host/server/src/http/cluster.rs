@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
+use axum::response::IntoResponseParts;
 use vnode_api::cluster::{Addresses, Cluster, Member, MemberGuest, Resize};
 use vnode_api::node::Draining;
 use vnode_cluster::FeatureLevel;
@@ -18,14 +18,7 @@ use super::Node;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
-/// Get the cluster and its members
-#[utoipa::path(
-    get,
-    path = "/v1/cluster",
-    tag = "cluster",
-    responses((status = 200, description = "The cluster as this node sees it", body = Cluster)),
-)]
-pub(super) async fn cluster(State(node): Node) -> impl IntoResponse {
+pub(super) async fn cluster(State(node): Node) -> (impl IntoResponseParts, Json<Cluster>) {
     // Report the current peer address in a header, because the cluster map may still list an
     // address from before this node's restart.
     let peer_address = node.config.advertised(node.addresses.peer);
@@ -170,16 +163,6 @@ pub(super) fn share(partitions: usize, view: &View) -> f64 {
     partitions / f64::from(view.ring().size().get())
 }
 
-/// Drain this node
-///
-/// The node stops accepting commands, finishes those in progress, and exits. It keeps its
-/// partitions.
-#[utoipa::path(
-    post,
-    path = "/v1/node/drain",
-    tag = "cluster",
-    responses((status = 202, description = "The node is draining", body = Draining)),
-)]
 pub(super) async fn drain(State(node): Node) -> (StatusCode, Json<Draining>) {
     node.drain.notify_one();
     let draining = Draining {

@@ -39,8 +39,6 @@ use super::problem::Problem;
 use super::{Node, body, services};
 use crate::shared::Shared;
 
-/// The route of [`run_command`].
-pub(super) const ROUTE: &str = "/v1/services/{service}/commands/{command}";
 /// The largest request body or reply that is converted from or to JSON on an executor thread.
 /// Larger ones are converted on the control runtime.
 pub(super) const SMALL_BYTES_MAX: usize = 64 * 1024;
@@ -49,39 +47,6 @@ const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists 
 /// Number of chunks of a streamed response that are buffered for a slow client.
 const STREAM_PARTS: usize = 4;
 
-/// Run a command
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/commands/{command}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        ("command" = String, Path, description = "The name of the command, in any case"),
-        (
-            "Idempotency-Key" = Option<String>,
-            Header,
-            nullable = false,
-            description = "Makes retries safe in a strong service: requests with the same key are \
-                           applied once, and all get the first request's reply",
-        ),
-    ),
-    request_body = CommandRequest,
-    responses(
-        (
-            status = 200,
-            description = "The command's reply, or one JSON object per line if `stream` is set",
-            content((CommandReply = "application/json"), (StreamLine = "application/jsonl")),
-        ),
-        (status = 400, description = "The arguments are wrong, or the guest returned an error"),
-        (status = 404, description = "The service or the command does not exist"),
-        (status = 413, description = "The request or the reply exceeds a size limit"),
-        (status = 422, description = "The Idempotency-Key was used for another request"),
-        (status = 500, description = "The guest trapped"),
-        (status = 503, description = "The node is busy, or too few replicas are up"),
-        (status = 504, description = "The command timed out and may still have run"),
-        (status = 507, description = "The memory limit is reached"),
-    ),
-)]
 pub(super) async fn run_command(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,

@@ -51,28 +51,10 @@ const FILES: &[(&str, &str)] = embed![
     "vendor/uPlot.min.css",
 ];
 
-/// Open the dashboard
-#[utoipa::path(
-    get,
-    path = "/",
-    tag = "monitoring",
-    responses((status = 200, description = "The page", body = String, content_type = "text/html")),
-)]
 pub(super) async fn dashboard() -> Response {
     respond("index.html", include_str!("../../ui/index.html"))
 }
 
-/// Get a file of the dashboard
-#[utoipa::path(
-    get,
-    path = "/ui/{file}",
-    tag = "monitoring",
-    params(("file" = String, Path, description = "The name of the file")),
-    responses(
-        (status = 200, description = "A script, style sheet or image", body = String),
-        (status = 404, description = "The file does not exist"),
-    ),
-)]
 pub(super) async fn dashboard_file(Path(file): Path<String>) -> Result<Response, Problem> {
     let has_name = |path: &str| path.rsplit('/').next() == Some(file.as_str());
     match FILES.iter().find(|(path, _)| has_name(path)) {

@@ -16,18 +16,6 @@ use crate::shared::Shared;
 const PAGE_MAX: usize = 100;
 const ACTION_CHARS_MAX: usize = 1024;
 
-/// List the dead letters of a service
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/dead-letters",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service"), DeadLettersQuery),
-    responses(
-        (status = 200, description = "A page of dead letters", body = DeadLetters),
-        (status = 404, description = "The service does not exist"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(super) async fn list_dead_letters(
     State(node): Node,
     Path(service): Path<String>,
@@ -41,23 +29,6 @@ pub(super) async fn list_dead_letters(
     Ok(Json(DeadLetters { dead_letters, next }))
 }
 
-/// Retry a dead letter
-///
-/// Its attempt count is reset. A message is queued after its sender's pending messages.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/dead-letters/{id}/retry",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the dead letter"),
-    ),
-    responses(
-        (status = 200, description = "The task is pending again", body = Settled),
-        (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "The range that stores the dead letter is unavailable"),
-    ),
-)]
 pub(super) async fn retry_dead_letter(
     State(node): Node,
     Path(names): Path<(String, String)>,
@@ -65,21 +36,6 @@ pub(super) async fn retry_dead_letter(
     settle(&node, names, Settlement::Revived).await
 }
 
-/// Delete a dead letter
-#[utoipa::path(
-    delete,
-    path = "/v1/services/{service}/dead-letters/{id}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the dead letter"),
-    ),
-    responses(
-        (status = 200, description = "The dead letter was deleted", body = Settled),
-        (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "The range that stores the dead letter is unavailable"),
-    ),
-)]
 pub(super) async fn delete_dead_letter(
     State(node): Node,
     Path(names): Path<(String, String)>,

@@ -11,8 +11,7 @@ use axum::{Extension, Json};
 use tokio::time::{Instant, sleep};
 use vnode::service::{Service, settings};
 use vnode_access::{Resource, Role};
-use vnode_api::rollout::Component;
-use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
+use vnode_api::service::{self as api, DeployQuery, RemoveQuery, Removed, ServiceChange};
 use vnode_api::web::WebServiceChange;
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
@@ -25,6 +24,7 @@ use super::backups::leases::require_unleased;
 use super::body::JsonBody;
 use super::changes::propose_problem;
 use super::problem::Problem;
+use super::query::ListQuery;
 use super::{Node, endpoints, services, static_files, web};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
@@ -37,52 +37,20 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// How often the nodes are polled while they catch up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(100);
 
-/// Deploy a service under the name that its component declares
-#[utoipa::path(
-    post,
-    path = "/v1/services",
-    tag = "services",
-    params(ServiceChange, ("mount" = Option<String>, Query, nullable = false, description = "Where the web listener serves the service, as HOST/PREFIX")),
-    request_body(content = inline(Component), content_type = "application/wasm"),
-    responses(
-        (status = 200, description = "Every live node serves the service", body = api::Service),
-        (status = 409, description = "The service name is already in use, or not all members have been upgraded"),
-        (status = 422, description = "The component or a setting is invalid"),
-    ),
-)]
 pub(super) async fn deploy_service(
     State(node): Node,
     Extension(identity): Extension<Identity>,
-    RawQuery(query): RawQuery,
+    query: ListQuery<DeployQuery>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
     deploy(&node, &identity, None, query, body).await
 }
 
-/// Deploy a service under a given name
-///
-/// Redeploying a removed service makes its kept rows available again. Repeating a deploy changes
-/// nothing.
-#[utoipa::path(
-    put,
-    path = "/v1/services/{service}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        ServiceChange,
-    ),
-    request_body(content = inline(Component), content_type = "application/wasm"),
-    responses(
-        (status = 200, description = "Every live node serves the service", body = api::Service),
-        (status = 409, description = "The service name is already in use, or not all members have been upgraded"),
-        (status = 422, description = "The component or a setting is invalid"),
-    ),
-)]
 pub(super) async fn deploy_service_as(
     State(node): Node,
     Path(name): Path<String>,
     Extension(identity): Extension<Identity>,
-    RawQuery(query): RawQuery,
+    query: ListQuery<DeployQuery>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
     deploy(&node, &identity, Some(name), query, body).await
@@ -92,17 +60,16 @@ async fn deploy(
     node: &Shared,
     identity: &Identity,
     name: Option<String>,
-    query: Option<String>,
+    ListQuery(query): ListQuery<DeployQuery>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
     let mut bytes = component(body)?;
-    // `ServiceChange` is a released type, so it cannot gain the field `mount`.
-    let pairs = query.as_deref().unwrap_or_default().split('&');
-    let (mount, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| pair.starts_with("mount="));
-    let mount: WebServiceChange = serde_html_form::from_str(&mount.join("&"))
-        .map_err(|error| invalid(format!("the query: {error}")))?;
-    let change = serde_html_form::from_str(&others.join("&"));
-    let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
+    let mut query = query.map_err(|error| invalid(format!("the query: {error}")))?;
+    let mount = WebServiceChange {
+        mount: query.mount.take(),
+        ..WebServiceChange::default()
+    };
+    let change = to_change(query.into())?;
     let mut guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
@@ -222,19 +189,6 @@ async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<()
     Ok(())
 }
 
-/// Change the settings or the configuration of a service
-#[utoipa::path(
-    patch,
-    path = "/v1/services/{service}",
-    tag = "services",
-    params(("service" = String, Path, description = "The name of the service")),
-    request_body = ServiceChange,
-    responses(
-        (status = 200, description = "Every live node uses the new settings", body = api::Service),
-        (status = 404, description = "The service does not exist"),
-        (status = 422, description = "A setting is invalid, or the guest does not start with it"),
-    ),
-)]
 pub(super) async fn change_service(
     State(node): Node,
     Path(name): Path<String>,
@@ -256,23 +210,6 @@ pub(super) async fn change_service(
     Ok(Json(services::describe(&node, &service)))
 }
 
-/// Remove a service
-///
-/// Unless `purge` is set, its rows are kept and are still handed off when the ring changes.
-#[utoipa::path(
-    delete,
-    path = "/v1/services/{service}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        RemoveQuery,
-    ),
-    responses(
-        (status = 200, description = "The service was removed from every live node", body = Removed),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "A rollout, a restore or an import is under way"),
-    ),
-)]
 pub(super) async fn remove_service(
     State(node): Node,
     Path(name): Path<String>,

@@ -7,19 +7,6 @@ use vnode_api::differences::{CommandDifferences, Differences};
 use super::problem::Problem;
 use super::{Node, rollouts, services};
 
-/// Compare the two guest versions of the current or last rollout
-///
-/// The comparison results are kept only in the nodes' memory.
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/rollouts/current/differences",
-    tag = "rollouts",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "For each command, how often the two guest versions differed, with one example", body = Differences),
-        (status = 404, description = "The service does not exist or has had no rollout"),
-    ),
-)]
 pub(super) async fn list_differences(
     State(node): Node,
     Path(service): Path<String>,

@@ -15,6 +15,7 @@ use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use vnode_api::routes::{Endpoint, run_command};
 
 use super::placement::{Executors, Placement};
 use super::transport::Handler;
@@ -49,7 +50,7 @@ impl Handler for Api {
         let (node, threads) = (&self.node, Some((placement, &self.executors)));
         let run =
             |request| command::run(node, names, request, threads).map(IntoResponse::into_response);
-        let checked = |request| access::check(node, command::ROUTE, request, run);
+        let checked = |request| access::check(node, run_command::ROUTE, request, run);
         guarded(node, request, checked).await
     }
 }
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn http_fast_path_matches_only_command_urls() {
         let names = |path| small_command(&Method::POST, path, Some(0));
-        let path = command::ROUTE.replace("{service}", "a");
+        let path = run_command::ROUTE.path.replace("{service}", "a");
         let path = path.replace("{command}", "b");
         assert_eq!(names(&path), Some(("a", "b")));
         for path in [

@@ -11,13 +11,6 @@ use super::problem::Problem;
 use super::{Node, deploys, services};
 use crate::shared::Shared;
 
-/// Count the pending timers, messages and HTTP requests
-#[utoipa::path(
-    get,
-    path = "/v1/effects",
-    tag = "services",
-    responses((status = 200, description = "The number of pending timers, messages and HTTP requests of each service", body = AllEffects)),
-)]
 pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     let (runtime, view) = (node.runtime(), node.runtime().view());
     let mut described = Vec::new();
@@ -33,21 +26,6 @@ pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     Json(all)
 }
 
-/// Pause the effects of a service
-///
-/// Its timers, messages and HTTP requests wait, and its commands can still add more. Attempts in
-/// progress run to completion.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/effects/pause",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    responses(
-        (status = 200, description = "The effects are paused; no live node starts a new delivery attempt", body = Effects),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded"),
-    ),
-)]
 pub(super) async fn pause_effects(
     State(node): Node,
     Path(service): Path<String>,
@@ -55,18 +33,6 @@ pub(super) async fn pause_effects(
     set_paused(&node, &service, true).await
 }
 
-/// Resume the effects of a service
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/effects/resume",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    responses(
-        (status = 200, description = "The service's effects were resumed; any that are due start running", body = Effects),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded"),
-    ),
-)]
 pub(super) async fn resume_effects(
     State(node): Node,
     Path(service): Path<String>,

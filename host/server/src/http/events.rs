@@ -33,24 +33,6 @@ pub(super) fn event_stream(frames: mpsc::Receiver<String>) -> Response {
     (headers, body).into_response()
 }
 
-/// Follow events
-///
-/// The stream begins with the recent events that the node still has in memory. The `data` field of
-/// each event is an `Event` in JSON.
-#[utoipa::path(
-    get,
-    path = "/v1/events",
-    tag = "monitoring",
-    params(("Last-Event-ID" = Option<u64>, Header, description = "Resume after this event")),
-    responses(
-        (
-            status = 200,
-            description = "Server-sent events",
-            body = String,
-            content_type = "text/event-stream",
-        ),
-    ),
-)]
 pub(super) async fn events(State(node): Node, headers: HeaderMap) -> Response {
     let (lines, received) = mpsc::channel(EVENTS_WAITING);
     let cluster = Arc::clone(&node.cluster);

@@ -20,7 +20,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::{Resource, Role};
-use vnode_api::backup::Binary;
 use vnode_api::history::{Feed, FeedQuery, HistoryChange, HistoryStatus, LATEST};
 use vnode_api::time;
 use vnode_ring::map::history::RetentionChange;
@@ -40,18 +39,6 @@ const LIMIT_DEFAULT: usize = 1000;
 const LIMIT_MAX: usize = 10_000;
 const WAIT_MAX_MS: u64 = 60_000;
 
-/// Show what the history of a service holds
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/history",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service")),
-    responses(
-        (status = 200, description = "Its limits and its size", body = HistoryStatus),
-        (status = 404, description = "The service does not exist"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(super) async fn show_history(
     State(node): Node,
     Path(name): Path<String>,
@@ -59,20 +46,6 @@ pub(super) async fn show_history(
     status(&node, &*find(&node, &name)?).await
 }
 
-/// Turn the history of a service on or off, or change its limits
-#[utoipa::path(
-    patch,
-    path = "/v1/services/{service}/history",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body = HistoryChange,
-    responses(
-        (status = 200, description = "The new limits, now in force", body = HistoryStatus),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded"),
-        (status = 422, description = "The service is not strong, or a limit is out of range"),
-    ),
-)]
 pub(super) async fn change_history(
     State(node): Node,
     Path(name): Path<String>,
@@ -104,23 +77,6 @@ async fn status(node: &Shared, service: &Service) -> Result<Json<HistoryStatus>,
     Ok(Json(status))
 }
 
-/// Read the change feed of a service
-///
-/// Every change arrives at least once, and in order for its entity. A cursor stays valid through
-/// failovers and changes of the ring.
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/changes",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service"), FeedQuery),
-    responses(
-        (status = 200, description = "The next changes", body = Feed),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service keeps no history"),
-        (status = 410, description = "Changes after the cursor are no longer kept"),
-        (status = 503, description = "A range is unavailable; repeat the request"),
-    ),
-)]
 pub(super) async fn read_changes(
     State(node): Node,
     Path(name): Path<String>,
@@ -153,25 +109,6 @@ pub(super) async fn read_changes(
     }))
 }
 
-/// Read raw rows and records
-///
-/// This route is for `host service restore` and `host guest replay`, and its format is internal.
-/// An admin gets all that a backup would have, and other users what the change feed shows them.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/history/read",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body(content = Binary, content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "The answer to one step", body = Binary,
-            content_type = "application/octet-stream"),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service keeps no history"),
-        (status = 410, description = "The history has been turned off since the first step"),
-        (status = 503, description = "A range is unavailable; repeat the request"),
-    ),
-)]
 pub(super) async fn read_past(
     State(node): Node,
     Path(name): Path<String>,

@@ -1,5 +1,6 @@
 //! The health checks and metrics of one node.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
@@ -7,6 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use vnode_api::node::{HealthProblem, ReadinessQuery, Status, Storage, StorageBackend, SyncMode};
+use vnode_api::routes;
 use vnode_config::{Config, StorageKind};
 use vnode_store::MemoryBudget;
 
@@ -15,32 +17,10 @@ use super::problem::Problem;
 use crate::health::{self, verdict};
 use crate::metrics::to_prometheus_text;
 
-/// Check liveness
-#[utoipa::path(
-    get,
-    path = "/healthz",
-    tag = "monitoring",
-    responses((status = 200, description = "The process answers", body = String)),
-)]
 pub(super) async fn liveness() -> &'static str {
     "ok\n"
 }
 
-/// Check readiness
-#[utoipa::path(
-    get,
-    path = "/readyz",
-    tag = "monitoring",
-    params(ReadinessQuery),
-    responses(
-        (status = 200, description = "The node accepts commands", body = String),
-        (
-            status = 503,
-            description = "The node is not ready; lists the failing checks",
-            body = String,
-        ),
-    ),
-)]
 pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQuery>) -> Response {
     let checks = health::readiness::checks(node.runtime());
     let ready = checks.iter().all(|(_, good)| *good);
@@ -61,18 +41,6 @@ pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQu
     (status, text).into_response()
 }
 
-/// Scrape metrics
-///
-/// Names begin with `vnode_` or `process_`. The format is OpenMetrics if the `Accept` header asks
-/// for it.
-#[utoipa::path(
-    get,
-    path = "/metrics",
-    tag = "monitoring",
-    responses(
-        (status = 200, description = "Metrics in the Prometheus text format", body = String),
-    ),
-)]
 pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Response, Problem> {
     let text = node.metrics.text().map_err(|_| {
         Problem::new(
@@ -96,13 +64,11 @@ pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Res
     Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
 }
 
-/// Get the health verdict and current problems
-#[utoipa::path(
-    get,
-    path = "/v1/status",
-    tag = "monitoring",
-    responses((status = 200, description = "This node's overall health and its current problems", body = Status)),
-)]
+pub(super) async fn openapi() -> Response {
+    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", routes::document()));
+    ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response()
+}
+
 pub(super) async fn status(State(node): Node) -> Json<Status> {
     let problems = node.health().problems();
     let verdict = verdict(&problems).into();

@@ -24,17 +24,6 @@ const LIMIT_DEFAULT: u32 = 100;
 const LIMIT_MAX: u32 = 1000;
 const FILTER_BYTES_MAX: usize = 1024;
 
-/// Read the log lines and traps of a service's guest on all nodes
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/logs",
-    tag = "monitoring",
-    params(("service" = String, Path, description = "Name of the service"), LogsQuery),
-    responses(
-        (status = 200, description = "A page of the log", body = Logs),
-        (status = 404, description = "The service does not exist"),
-    ),
-)]
 pub(super) async fn read_logs(
     State(node): Node,
     Path(service): Path<String>,
@@ -64,26 +53,10 @@ fn limit(requested: Option<u32>) -> u32 {
     requested.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX)
 }
 
-/// List the most used keys of the cluster
-#[utoipa::path(
-    get,
-    path = "/v1/hot-keys",
-    tag = "monitoring",
-    params(LimitQuery),
-    responses((status = 200, description = "The most frequently accessed keys, with their access rates", body = HotKeys)),
-)]
 pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>) -> Json<HotKeys> {
     Json(observe::hot_keys::of_cluster(node.runtime(), limit(query.limit)).await)
 }
 
-/// List the node's latest slow commands
-#[utoipa::path(
-    get,
-    path = "/v1/slowlog",
-    tag = "monitoring",
-    params(LimitQuery),
-    responses((status = 200, description = "The slow commands", body = ExplainedLog)),
-)]
 pub(super) async fn slow_log(
     State(node): Node,
     Query(query): Query<LimitQuery>,
@@ -111,30 +84,10 @@ pub(super) async fn slow_log(
     })
 }
 
-/// Get the node's log level
-#[utoipa::path(
-    get,
-    path = "/v1/log-level",
-    tag = "monitoring",
-    responses((status = 200, description = "The filter in effect", body = LogLevel)),
-)]
 pub(super) async fn log_level(State(node): Node) -> Json<LogLevel> {
     Json(describe(&node))
 }
 
-/// Change the node's log level until it restarts
-#[utoipa::path(
-    put,
-    path = "/v1/log-level",
-    tag = "monitoring",
-    request_body = SetLogLevel,
-    responses(
-        (status = 200, description = "The filter in effect", body = LogLevel),
-        (status = 409, description = "The node cannot set its log filter, because it is still \
-                                      starting or is embedded in another program"),
-        (status = 422, description = "The filter is invalid; nothing has changed"),
-    ),
-)]
 pub(super) async fn set_log_level(
     State(node): Node,
     body: Result<JsonBody<SetLogLevel, FILTER_BYTES_MAX>, Problem>,

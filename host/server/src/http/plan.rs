@@ -27,16 +27,6 @@ use crate::shared::Shared;
 /// objects transfer faster.
 const RATE_BYTES_PER_SECOND: u64 = 25_000_000;
 
-/// Plan the staged changes
-#[utoipa::path(
-    get,
-    path = "/v1/plan",
-    tag = "cluster",
-    responses(
-        (status = 200, description = "What a commit would do", body = api::Plan),
-        (status = 409, description = "No changes are staged, or no plan can be computed for the staged changes"),
-    ),
-)]
 pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> {
     let view = node.runtime().view();
     let plan = view.map().plan().map_err(refused)?;
@@ -294,17 +284,6 @@ fn cure(cure: &Cure, located: bool) -> String {
     }
 }
 
-/// Commit a plan
-#[utoipa::path(
-    post,
-    path = "/v1/plan/{id}/commit",
-    tag = "cluster",
-    params(("id" = String, Path, description = "A plan id, or `shown` for the plan that this node returned most recently")),
-    responses(
-        (status = 200, description = "The plan is committed", body = Committed),
-        (status = 409, description = "The cluster has changed since the plan was made"),
-    ),
-)]
 pub(super) async fn commit_plan(
     State(node): Node,
     Path(id): Path<String>,

@@ -12,33 +12,12 @@ use super::body::JsonBody;
 use super::problem::Problem;
 use super::{Node, deploys, services};
 
-/// List the quotas
-#[utoipa::path(
-    get,
-    path = "/v1/quotas",
-    tag = "services",
-    responses((status = 200, description = "What each service may use of each node", body = Quotas)),
-)]
 pub(super) async fn list_quotas(State(node): Node) -> Json<Quotas> {
     let services = node.runtime().services().filter(|one| !one.is_staged());
     let services = services.map(|one| describe(node.runtime(), one)).collect();
     Json(Quotas { services })
 }
 
-/// Change the quota of a service
-#[utoipa::path(
-    patch,
-    path = "/v1/services/{service}/quota",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body = QuotaChange,
-    responses(
-        (status = 200, description = "The new quota; every live node has it", body = ServiceQuota),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded"),
-        (status = 422, description = "A limit is out of range"),
-    ),
-)]
 pub(super) async fn change_quota(
     State(node): Node,
     Path(name): Path<String>,

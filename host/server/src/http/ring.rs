@@ -16,13 +16,6 @@ use super::{Node, services, transfers};
 /// Largest ring for which fallbacks are listed; finding them is quadratic in the ring size.
 const FALLBACK_RING_SIZE_MAX: u16 = 256;
 
-/// Get the ring
-#[utoipa::path(
-    get,
-    path = "/v1/ring",
-    tag = "cluster",
-    responses((status = 200, description = "The owner of each partition", body = Ring)),
-)]
 pub(super) async fn ring(State(node): Node) -> Json<Ring> {
     let view = node.runtime().view();
     let ring = view.ring();
@@ -72,17 +65,6 @@ fn fallbacks(view: &View) -> Vec<Fallback> {
     found.collect()
 }
 
-/// Find the replicas of a key
-#[utoipa::path(
-    get,
-    path = "/v1/ring/preflist",
-    tag = "cluster",
-    params(PreflistQuery),
-    responses(
-        (status = 200, description = "The preference list", body = Preflist),
-        (status = 404, description = "The service does not exist"),
-    ),
-)]
 pub(super) async fn preflist(
     State(node): Node,
     query: Result<Query<PreflistQuery>, QueryRejection>,

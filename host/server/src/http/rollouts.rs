@@ -13,10 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
-use vnode_api::rollout::{
-    self as api, ActionQuery, Component, RolloutAction, RolloutPlan, RolloutQuery,
-};
-use vnode_api::workflows::ForceQuery;
+use vnode_api::rollout::{self as api, ControlQuery, RolloutAction, RolloutQuery};
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
@@ -41,26 +38,6 @@ use crate::shared::Shared;
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
 
-/// Roll out another version of a guest
-///
-/// Every node fetches, checks and compiles the component before anything changes. The partitions
-/// then switch in stages.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/rollouts",
-    tag = "rollouts",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        RolloutQuery,
-    ),
-    request_body(content = inline(Component), content_type = "application/wasm"),
-    responses(
-        (status = 200, description = "The rollout's plan, if `plan` is set; no rollout is started", body = RolloutPlan),
-        (status = 202, description = "The rollout has begun", body = api::Rollout),
-        (status = 409, description = "The rollout requires the `force` option, or another rollout is in progress"),
-        (status = 422, description = "The component or an option is invalid"),
-    ),
-)]
 pub(super) async fn start_rollout(
     State(node): Node,
     Path(service): Path<String>,
@@ -255,17 +232,6 @@ fn expected(commands: &str, guest: &Guest) -> Result<Expected, Problem> {
     }
 }
 
-/// Get the current or last rollout
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/rollouts/current",
-    tag = "rollouts",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The rollout", body = api::Rollout),
-        (status = 404, description = "The service does not exist or has had no rollout"),
-    ),
-)]
 pub(super) async fn current_rollout(
     State(node): Node,
     Path(service): Path<String>,
@@ -274,28 +240,10 @@ pub(super) async fn current_rollout(
     Ok(Json(rollout_report(&node, &service).await?))
 }
 
-/// Pause, advance, finalize or roll back a rollout
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/rollouts/current/{action}",
-    tag = "rollouts",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        ("action" = inline(RolloutAction), Path, description = "What to do"),
-        ActionQuery,
-        ForceQuery,
-    ),
-    responses(
-        (status = 200, description = "The state of the rollout after the action was applied", body = api::Rollout),
-        (status = 404, description = "There is no such service, rollout or action"),
-        (status = 409, description = "The state of the rollout does not allow the action, or a rollback needs `force`"),
-    ),
-)]
 pub(super) async fn control_rollout(
     State(node): Node,
     Path((service, action)): Path<(String, String)>,
-    Query(ActionQuery { restore }): Query<ActionQuery>,
-    Query(ForceQuery { force, .. }): Query<ForceQuery>,
+    Query(ControlQuery { restore, force }): Query<ControlQuery>,
     _: IgnoredBody,
 ) -> Result<Json<api::Rollout>, Problem> {
     let service = services::find(&node, &service)?;
@@ -378,21 +326,6 @@ async fn unchecked_writes(
     Ok(report::writes(restored.await?))
 }
 
-/// List the keys that the new version wrote without a check by the old version
-///
-/// These writes come from commands that only the new version has, or that are listed in
-/// `expect_divergence`.
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/rollouts/current/writes",
-    tag = "rollouts",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The keys", body = api::Writes),
-        (status = 404, description = "The service has had no rollout"),
-        (status = 409, description = "The rollout is unguarded or finalized, so there is no record of its writes"),
-    ),
-)]
 pub(super) async fn list_writes(
     State(node): Node,
     Path(service): Path<String>,

@@ -14,24 +14,10 @@ use crate::shared::Shared;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// Show the latest scrub of each member
-#[utoipa::path(
-    get,
-    path = "/v1/scrub",
-    tag = "monitoring",
-    responses((status = 200, description = "The progress or result on each member", body = Scrubs)),
-)]
 pub(super) async fn show_scrub(State(node): Node) -> Json<Scrubs> {
     of_members(&node, false).await
 }
 
-/// Make every member verify its files, and repair what is damaged
-#[utoipa::path(
-    post,
-    path = "/v1/scrub",
-    tag = "monitoring",
-    responses((status = 200, description = "The members that answer have begun", body = Scrubs)),
-)]
 pub(super) async fn start_scrub(State(node): Node) -> Json<Scrubs> {
     of_members(&node, true).await
 }

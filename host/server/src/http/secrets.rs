@@ -6,7 +6,6 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use vnode_api::backup::Binary;
 use vnode_api::web::Secrets;
 use vnode_ring::map::apps::{AppEvent, Ciphertext};
 use vnode_ring::map::web::{Secret, WebEvent};
@@ -18,17 +17,6 @@ use crate::shared::Shared;
 
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(5);
 
-/// List the names of a service's secrets
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/secrets",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    responses(
-        (status = 200, description = "The names", body = Secrets),
-        (status = 404, description = "The service does not exist"),
-    ),
-)]
 pub(super) async fn list_secrets(
     State(node): Node,
     Path(service): Path<String>,
@@ -36,24 +24,6 @@ pub(super) async fn list_secrets(
     Ok(names(&node, services::find(&node, &service)?.name()))
 }
 
-/// Set a secret
-#[utoipa::path(
-    put,
-    path = "/v1/services/{service}/secrets/{name}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("name" = String, Path, description = "Name of the secret"),
-    ),
-    request_body(content = inline(Binary), content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "The names; every live node has the secret", body = Secrets),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "At least one member has not been upgraded, or lacks the secrets key"),
-        (status = 413, description = "The value is longer than 8 KiB"),
-        (status = 422, description = "The name or the value is invalid"),
-    ),
-)]
 pub(super) async fn set_secret(
     State(node): Node,
     Path((service, name)): Path<(String, String)>,
@@ -80,20 +50,6 @@ pub(super) async fn set_secret(
     Ok(names(&node, service))
 }
 
-/// Remove a secret
-#[utoipa::path(
-    delete,
-    path = "/v1/services/{service}/secrets/{name}",
-    tag = "services",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("name" = String, Path, description = "Name of the secret"),
-    ),
-    responses(
-        (status = 200, description = "The remaining names", body = Secrets),
-        (status = 404, description = "The service or the secret does not exist"),
-    ),
-)]
 pub(super) async fn remove_secret(
     State(node): Node,
     Path((service, name)): Path<(String, String)>,

@@ -24,19 +24,6 @@ use crate::metrics::CommandTotals;
 use crate::shared::Shared;
 use crate::vnodes::{self, VnodeStatus};
 
-/// List services
-#[utoipa::path(
-    get,
-    path = "/v1/services",
-    tag = "services",
-    responses(
-        (
-            status = 200,
-            description = "The guests, their commands and call counts",
-            body = Services,
-        ),
-    ),
-)]
 pub(super) async fn list_services(
     State(node): Node,
     Extension(identity): Extension<Identity>,
@@ -52,17 +39,6 @@ pub(super) async fn list_services(
     })
 }
 
-/// Get a service
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}",
-    tag = "services",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The service", body = api::Service),
-        (status = 404, description = "The service does not exist or was removed"),
-    ),
-)]
 pub(super) async fn show_service(
     State(node): Node,
     Extension(identity): Extension<Identity>,
@@ -187,18 +163,6 @@ fn in_sync_sets(view: &View, service: &Service) -> Vec<api::InSyncSet> {
         .collect()
 }
 
-/// List the vnodes of a node
-#[utoipa::path(
-    get,
-    path = "/v1/vnodes",
-    tag = "services",
-    params(VnodesQuery),
-    responses(
-        (status = 200, description = "The vnodes", body = Vnodes),
-        (status = 404, description = "The node is not a member"),
-        (status = 503, description = "The requested node did not respond"),
-    ),
-)]
 pub(super) async fn list_vnodes(
     State(node): Node,
     Query(query): Query<VnodesQuery>,

@@ -12,7 +12,6 @@ use axum::{Extension, Json};
 use vnode::comparison::{Seen, Standing};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
-use vnode_api::rollout::Component;
 use vnode_api::shadow::{
     self as api, ComparedCommand, PeakMemory, ShadowQuery, ShadowReport, ShadowState, ShadowVnode,
     SkippedCommand, Timing, Timings,
@@ -36,25 +35,6 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(30);
 /// Maximum duration of a shadow run; every shadowed call delays client commands.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Try a version on this node's live commands
-///
-/// The shadow runs the same commands on the same rows as the running version. Its replies and
-/// writes are compared and then discarded.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/shadow",
-    tag = "rollouts",
-    params(
-        ("service" = String, Path, description = "The name of the service"),
-        ShadowQuery,
-    ),
-    request_body(content = inline(Component), content_type = "application/wasm"),
-    responses(
-        (status = 202, description = "The shadow has begun", body = ShadowReport),
-        (status = 409, description = "Another shadow run or a rollout is in progress"),
-        (status = 422, description = "The component or an option is invalid"),
-    ),
-)]
 pub(super) async fn start_shadow(
     State(node): Node,
     Path(service): Path<String>,
@@ -109,17 +89,6 @@ pub(super) async fn start_shadow(
     Ok((StatusCode::ACCEPTED, Json(current_report(&node, &service)?)))
 }
 
-/// Get the report of the current or last shadow run
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/shadow",
-    tag = "rollouts",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The report", body = ShadowReport),
-        (status = 404, description = "The service does not exist or has had no shadow run"),
-    ),
-)]
 pub(super) async fn shadow_report(
     State(node): Node,
     Path(service): Path<String>,
@@ -128,17 +97,6 @@ pub(super) async fn shadow_report(
     Ok(Json(current_report(&node, &service)?))
 }
 
-/// Stop the shadow run
-#[utoipa::path(
-    delete,
-    path = "/v1/services/{service}/shadow",
-    tag = "rollouts",
-    params(("service" = String, Path, description = "The name of the service")),
-    responses(
-        (status = 200, description = "The final report", body = ShadowReport),
-        (status = 404, description = "The service does not exist or has had no shadow run"),
-    ),
-)]
 pub(super) async fn stop_shadow(
     State(node): Node,
     Path(service): Path<String>,

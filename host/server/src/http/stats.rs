@@ -14,14 +14,6 @@ use super::problem::Problem;
 use crate::shared::Shared;
 use crate::stats::{EVERY, RecentCommands, Record, trimmed};
 
-/// Get the node's per-second statistics for the last 15 minutes
-#[utoipa::path(
-    get,
-    path = "/v1/stats",
-    tag = "monitoring",
-    params(StatsQuery),
-    responses((status = 200, description = "The samples", body = Stats)),
-)]
 pub(super) async fn stats(
     State(node): Node,
     Query(query): Query<StatsQuery>,

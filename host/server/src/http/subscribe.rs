@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use tokio::sync::mpsc;
@@ -17,35 +17,16 @@ use super::Node;
 use super::access::Identity;
 use super::events::{COMMENT, KEEP_ALIVE, event_stream};
 use super::problem::Problem;
+use super::query::ListQuery;
 
-/// Subscribe to channels
-///
-/// The stream begins with a comment, once the subscription is active. The `data` of each event is a
-/// JSON object with `channel` and `message`. A client that stops reading is disconnected.
-#[utoipa::path(
-    get,
-    path = "/v1/subscribe",
-    tag = "services",
-    params(SubscribeQuery),
-    responses(
-        (
-            status = 200,
-            description = "Server-sent events",
-            body = String,
-            content_type = "text/event-stream",
-        ),
-        (status = 400, description = "The request names no channel or pattern, or too many of them"),
-    ),
-)]
 pub(super) async fn subscribe(
     State(node): Node,
     Extension(identity): Extension<Identity>,
-    RawQuery(query): RawQuery,
+    ListQuery(query): ListQuery<SubscribeQuery>,
 ) -> Result<Response, Problem> {
     let bad = |why: String| {
         Problem::new(StatusCode::BAD_REQUEST, why).hint("add ?channel=NAME or ?pattern=GLOB")
     };
-    let query = serde_html_form::from_str(&query.unwrap_or_default());
     let SubscribeQuery { channel, pattern } = query.map_err(|error| bad(error.to_string()))?;
     let channels = channel
         .iter()

@@ -22,13 +22,6 @@ use super::cluster::names;
 use super::problem::Problem;
 use crate::shared::Shared;
 
-/// List transfers
-#[utoipa::path(
-    get,
-    path = "/v1/transfers",
-    tag = "transfers",
-    responses((status = 200, description = "The transfers of all nodes", body = api::Transfers)),
-)]
 pub(super) async fn list_transfers(State(node): Node) -> Json<api::Transfers> {
     let coordinator = &node.coordinator;
     let found = coordinator.transfer_report().cluster_transfers().await;
@@ -123,17 +116,6 @@ fn body<T>(body: Body<T>) -> Result<T, Problem> {
     })
 }
 
-/// Set the limits on partition transfers
-#[utoipa::path(
-    post,
-    path = "/v1/transfers/limit",
-    tag = "transfers",
-    request_body = LimitRequest,
-    responses(
-        (status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged),
-        (status = 422, description = "A limit is invalid"),
-    ),
-)]
 pub(super) async fn limit_transfers(
     State(node): Node,
     request: Body<LimitRequest>,
@@ -152,14 +134,6 @@ pub(super) async fn limit_transfers(
     .await
 }
 
-/// Pause transfers
-#[utoipa::path(
-    post,
-    path = "/v1/transfers/pause",
-    tag = "transfers",
-    request_body = PauseRequest,
-    responses((status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged)),
-)]
 pub(super) async fn pause_transfers(
     State(node): Node,
     request: Body<PauseRequest>,
@@ -167,14 +141,6 @@ pub(super) async fn pause_transfers(
     change(&node, body(request)?.here, |limits| limits.paused = true).await
 }
 
-/// Resume transfers
-#[utoipa::path(
-    post,
-    path = "/v1/transfers/resume",
-    tag = "transfers",
-    request_body = PauseRequest,
-    responses((status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged)),
-)]
 pub(super) async fn resume_transfers(
     State(node): Node,
     request: Body<PauseRequest>,
@@ -204,18 +170,6 @@ async fn change(
     }))
 }
 
-/// Refill a partition from its other replicas
-#[utoipa::path(
-    post,
-    path = "/v1/transfers/repair",
-    tag = "transfers",
-    request_body = RepairRequest,
-    responses(
-        (status = 200, description = "The repair has begun", body = RepairStarted),
-        (status = 404, description = "The partition does not exist"),
-        (status = 409, description = "The partition cannot be repaired now"),
-    ),
-)]
 pub(super) async fn repair_partition(
     State(node): Node,
     request: Body<RepairRequest>,

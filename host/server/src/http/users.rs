@@ -33,13 +33,6 @@ const CONFIRM_POLL: Duration = Duration::from_millis(10);
 
 const EXAMPLE: &str = r#"send {"name": "ada", "role": "admin", "password": "…"}"#;
 
-/// List users
-#[utoipa::path(
-    get,
-    path = "/v1/users",
-    tag = "users",
-    responses((status = 200, description = "The users, without their secrets", body = api::Users)),
-)]
 pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
     let users = node.runtime().access.users();
     let users = users.iter().map(|(name, user)| api::User {
@@ -55,20 +48,6 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
     })
 }
 
-/// Add a user
-///
-/// The first user must be an admin. Adding the first user turns access control on.
-#[utoipa::path(
-    post,
-    path = "/v1/users",
-    tag = "users",
-    request_body = UserRequest,
-    responses(
-        (status = 200, description = "The user exists", body = UserChanged),
-        (status = 409, description = "The user name is already in use, or not all members have been upgraded"),
-        (status = 422, description = "A field is missing or invalid"),
-    ),
-)]
 pub(super) async fn add_user(
     State(node): Node,
     JsonBody(request): JsonBody<UserRequest>,
@@ -81,22 +60,6 @@ pub(super) async fn add_user(
     apply(&node, name, UserEvent::Added(grant, hash(password).await?)).await
 }
 
-/// Change the role, the limits or the password of a user
-///
-/// The connections that the change affects are closed.
-#[utoipa::path(
-    patch,
-    path = "/v1/users/{user}",
-    tag = "users",
-    params(("user" = String, Path, description = "The name of the user")),
-    request_body = UserRequest,
-    responses(
-        (status = 200, description = "The user is changed", body = UserChanged),
-        (status = 404, description = "The user does not exist"),
-        (status = 409, description = "The change would leave the cluster without an admin"),
-        (status = 422, description = "A field is invalid"),
-    ),
-)]
 pub(super) async fn change_user(
     State(node): Node,
     Path(name): Path<String>,
@@ -116,20 +79,6 @@ pub(super) async fn change_user(
     apply_keeping_grant(&node, &name, UserEvent::Changed(grant, password)).await
 }
 
-/// Remove a user
-///
-/// The user's connections are closed. The workflows that it has started continue.
-#[utoipa::path(
-    delete,
-    path = "/v1/users/{user}",
-    tag = "users",
-    params(("user" = String, Path, description = "The name of the user"), RemoveUserQuery),
-    responses(
-        (status = 200, description = "The user is removed", body = UserChanged),
-        (status = 404, description = "The user does not exist"),
-        (status = 409, description = "The change would leave the cluster without an admin"),
-    ),
-)]
 pub(super) async fn remove_user(
     State(node): Node,
     Path(name): Path<String>,
@@ -139,20 +88,6 @@ pub(super) async fn remove_user(
     apply_keeping_grant(&node, &name, UserEvent::Removed { may_be_last }).await
 }
 
-/// Issue a token
-///
-/// The token has the rights of its user until it is revoked.
-#[utoipa::path(
-    post,
-    path = "/v1/users/{user}/tokens",
-    tag = "users",
-    params(("user" = String, Path, description = "The name of the user")),
-    responses(
-        (status = 200, description = "The token", body = UserChanged),
-        (status = 404, description = "The user does not exist"),
-        (status = 409, description = "The user has too many tokens"),
-    ),
-)]
 pub(super) async fn issue_token(
     State(node): Node,
     Path(name): Path<String>,
@@ -163,19 +98,6 @@ pub(super) async fn issue_token(
     Ok(changed)
 }
 
-/// Revoke the tokens of a user
-///
-/// The connections that use them are closed.
-#[utoipa::path(
-    delete,
-    path = "/v1/users/{user}/tokens",
-    tag = "users",
-    params(("user" = String, Path, description = "The name of the user"), RevokeQuery),
-    responses(
-        (status = 200, description = "The tokens are revoked", body = UserChanged),
-        (status = 404, description = "The user does not exist"),
-    ),
-)]
 pub(super) async fn revoke_tokens(
     State(node): Node,
     Path(name): Path<String>,

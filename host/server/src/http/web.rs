@@ -2,6 +2,7 @@
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use vnode_access::{Resource, Role};
 use vnode_api::web::{Web, WebService, WebServiceChange};
@@ -16,13 +17,6 @@ use super::problem::Problem;
 use super::{Node, deploys, services};
 use crate::shared::Shared;
 
-/// Show the web listener and what it serves
-#[utoipa::path(
-    get,
-    path = "/v1/web",
-    tag = "services",
-    responses((status = 200, description = "The listener of this node", body = Web)),
-)]
 pub(super) async fn show_web(State(node): Node) -> Json<Web> {
     let Some(listener) = node.health().web.get() else {
         return Json(Web::default());
@@ -38,24 +32,14 @@ pub(super) async fn show_web(State(node): Node) -> Json<Web> {
     })
 }
 
-/// Describe the public calls and routes of a service in OpenAPI
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/openapi.json",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    responses(
-        (status = 200, description = "An OpenAPI 3.1 document for the web listener", body = Object),
-        (status = 404, description = "The service does not exist, or has nothing for the web listener"),
-    ),
-)]
 pub(super) async fn describe_service(
     State(node): Node,
     Path(name): Path<String>,
-) -> Result<Json<serde_json::Value>, Problem> {
+) -> Result<Response, Problem> {
     let (service, listener) = (services::find(&node, &name)?, node.health().web.get());
     let document = listener.and_then(|one| Some(one.web.sites().named(service.name())?.describe()));
-    document.map(Json).ok_or_else(|| {
+    let response = document.map(|document| Json(document).into_response());
+    response.ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_FOUND,
             format!("{} has no public calls or routes", service.name()),
@@ -64,20 +48,6 @@ pub(super) async fn describe_service(
     })
 }
 
-/// Change the web settings of a service
-#[utoipa::path(
-    patch,
-    path = "/v1/services/{service}/web",
-    tag = "services",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body = WebServiceChange,
-    responses(
-        (status = 200, description = "The new settings; every live node has them", body = WebService),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The routes would clash with another service's, or a member has not been upgraded"),
-        (status = 422, description = "A setting is invalid"),
-    ),
-)]
 pub(super) async fn change_web(
     State(node): Node,
     Path(name): Path<String>,

@@ -36,18 +36,6 @@ const NAMED_MAX: usize = 5;
 const ROLLBACK_CHECK_WITHIN: Duration = Duration::from_secs(10);
 const EVENT_BYTES_MAX: usize = 1 << 20;
 
-/// List the workflows of a service
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/workflows",
-    tag = "workflows",
-    params(("service" = String, Path, description = "Name of the service"), WorkflowsQuery),
-    responses(
-        (status = 200, description = "The newest workflows", body = Workflows),
-        (status = 404, description = "The service does not exist, or has no workflows"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(super) async fn list_workflows(
     State(node): Node,
     Path(service): Path<String>,
@@ -93,21 +81,6 @@ pub(super) async fn list_workflows(
     Ok(Json(all))
 }
 
-/// Show a workflow and its steps
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/workflows/{id}",
-    tag = "workflows",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the workflow"),
-    ),
-    responses(
-        (status = 200, description = "The workflow", body = WorkflowDetails),
-        (status = 404, description = "The service or the workflow does not exist"),
-        (status = 503, description = "The workflow's range is unavailable"),
-    ),
-)]
 pub(super) async fn show_workflow(
     State(node): Node,
     Path((service, id)): Path<(String, String)>,
@@ -115,25 +88,6 @@ pub(super) async fn show_workflow(
     show(&node, &*find(&node, &service)?, &id).await
 }
 
-/// Send an event to a workflow
-///
-/// The workflow keeps the event until it asks for it.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/workflows/{id}/signal",
-    tag = "workflows",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the workflow"),
-    ),
-    request_body = WorkflowEvent,
-    responses(
-        (status = 200, description = "The workflow", body = WorkflowDetails),
-        (status = 404, description = "The service or the workflow does not exist"),
-        (status = 409, description = "The workflow has finished"),
-        (status = 503, description = "The workflow's range is unavailable"),
-    ),
-)]
 pub(super) async fn signal_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
@@ -148,24 +102,6 @@ pub(super) async fn signal_workflow(
     .await
 }
 
-/// Cancel a workflow
-///
-/// The steps that it waits for fail with `CANCELLED`, so that it can compensate.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/workflows/{id}/cancel",
-    tag = "workflows",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the workflow"),
-    ),
-    responses(
-        (status = 200, description = "The workflow", body = WorkflowDetails),
-        (status = 404, description = "The service or the workflow does not exist"),
-        (status = 409, description = "The workflow has finished"),
-        (status = 503, description = "The workflow's range is unavailable"),
-    ),
-)]
 pub(super) async fn cancel_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
@@ -174,25 +110,6 @@ pub(super) async fn cancel_workflow(
     control(&node, names, Command::Cancel, &[]).await
 }
 
-/// Retry a workflow
-///
-/// A workflow that is stuck or backs off continues now. One that has failed with its last step runs
-/// that step again.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/workflows/{id}/retry",
-    tag = "workflows",
-    params(
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the workflow"),
-    ),
-    responses(
-        (status = 200, description = "The workflow", body = WorkflowDetails),
-        (status = 404, description = "The service or the workflow does not exist"),
-        (status = 409, description = "The workflow has finished in another way"),
-        (status = 503, description = "The workflow's range is unavailable"),
-    ),
-)]
 pub(super) async fn retry_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,
@@ -201,26 +118,6 @@ pub(super) async fn retry_workflow(
     control(&node, names, Command::Retry, &[]).await
 }
 
-/// Terminate a workflow
-///
-/// It ends as cancelled without running its code, so nothing is compensated. A workflow that is
-/// neither stuck nor cancelled needs `force`.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/workflows/{id}/terminate",
-    tag = "workflows",
-    params(
-        ForceQuery,
-        ("service" = String, Path, description = "Name of the service"),
-        ("id" = String, Path, description = "Id of the workflow"),
-    ),
-    responses(
-        (status = 200, description = "The workflow", body = WorkflowDetails),
-        (status = 404, description = "The service or the workflow does not exist"),
-        (status = 409, description = "The workflow has finished, or needs `force`"),
-        (status = 503, description = "The workflow's range is unavailable"),
-    ),
-)]
 pub(super) async fn terminate_workflow(
     State(node): Node,
     Path(names): Path<(String, String)>,

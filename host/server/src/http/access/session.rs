@@ -6,7 +6,6 @@
 use axum::Json;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
-use axum::response::IntoResponse;
 use vnode_access::{AUDIT, Caller, Credentials, Sessions};
 use vnode_api::users::{Login, Session};
 
@@ -15,13 +14,8 @@ use crate::http::body::JsonBody;
 use crate::http::problem::Problem;
 use crate::shared::Shared;
 
-/// Get the current login
-#[utoipa::path(
-    get,
-    path = "/v1/session",
-    tag = "users",
-    responses((status = 200, description = "The logged-in user, if any", body = Session)),
-)]
+type SetCookie = [(HeaderName, String); 1];
+
 pub(in crate::http) async fn show_session(State(node): Node, request: Request) -> Json<Session> {
     let (parts, _) = request.into_parts();
     let identity = super::identify(&node, &parts).await.ok();
@@ -31,24 +25,10 @@ pub(in crate::http) async fn show_session(State(node): Node, request: Request) -
     )
 }
 
-/// Log in
-///
-/// The response sets a cookie that this node accepts for 12 hours, or until it restarts.
-#[utoipa::path(
-    post,
-    path = "/v1/session",
-    tag = "users",
-    request_body = Login,
-    responses(
-        (status = 200, description = "The client is logged in", body = Session),
-        (status = 401, description = "The user or the password is wrong"),
-        (status = 429, description = "Too many logins from this address have failed"),
-    ),
-)]
 pub(in crate::http) async fn log_in(
     State(node): Node,
     request: Request,
-) -> Result<impl IntoResponse, Problem> {
+) -> Result<(SetCookie, Json<Session>), Problem> {
     let (parts, body) = request.into_parts();
     let (client, headers) = (super::address(&parts), parts.headers.clone());
     let JsonBody::<Login>(login) = JsonBody::from_request(Request::from_parts(parts, body), &())
@@ -72,14 +52,10 @@ pub(in crate::http) async fn log_in(
     Ok((cookie, describe(&node, Some(&caller))))
 }
 
-/// Log out
-#[utoipa::path(
-    delete,
-    path = "/v1/session",
-    tag = "users",
-    responses((status = 200, description = "The session cookie has been invalidated", body = Session)),
-)]
-pub(in crate::http) async fn log_out(State(node): Node, headers: HeaderMap) -> impl IntoResponse {
+pub(in crate::http) async fn log_out(
+    State(node): Node,
+    headers: HeaderMap,
+) -> (SetCookie, Json<Session>) {
     if let Some(id) = id(&node, &headers) {
         node.runtime().access.sessions.close(id);
     }
@@ -116,12 +92,7 @@ fn id<'a>(node: &Shared, headers: &'a HeaderMap) -> Option<&'a str> {
     cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
 }
 
-fn set_cookie(
-    node: &Shared,
-    request: &HeaderMap,
-    id: &str,
-    seconds: u64,
-) -> [(HeaderName, String); 1] {
+fn set_cookie(node: &Shared, request: &HeaderMap, id: &str, seconds: u64) -> SetCookie {
     // Detect HTTPS from the `Origin` header, which shows the browser's scheme even behind a
     // TLS-terminating proxy.
     let origin = request.get(header::ORIGIN);

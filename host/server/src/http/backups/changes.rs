@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
-use vnode_api::backup::{Binary, ChangesQuery, ChangesStep};
+use vnode_api::backup::{ChangesQuery, ChangesStep};
 use vnode_backup::format::Page;
 use vnode_cluster::features::FeatureLevel;
 use vnode_handoff::survey::survey;
@@ -17,24 +17,6 @@ use crate::http::Node;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 
-/// Follow the changes of a service during a backup
-///
-/// The body is the position returned by the previous step, or empty for the first. A page without
-/// corrections means that every range has been read up to some moment since the last such page.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/services/{service}/changes",
-    tag = "backups",
-    params(("service" = String, Path, description = "The name of the service"), ChangesQuery),
-    request_body(content = Binary, content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "A page of corrections, in the backup format", body = Binary,
-            content_type = "application/octet-stream"),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "Changes were lost, or at least one member has not been upgraded"),
-        (status = 503, description = "A range is unavailable"),
-    ),
-)]
 pub(in crate::http) async fn follow_changes(
     State(node): Node,
     Path(name): Path<String>,

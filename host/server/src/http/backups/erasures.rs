@@ -6,13 +6,6 @@ use vnode_api::entity::Erasures;
 
 use crate::http::Node;
 
-/// Show how long ago entities were erased
-#[utoipa::path(
-    get,
-    path = "/v1/backups/erasures",
-    tag = "backups",
-    responses((status = 200, description = "The latest erasure of each service", body = Erasures)),
-)]
 pub(in crate::http) async fn list_erasures(State(node): Node) -> Json<Erasures> {
     let (view, now_ms) = (node.runtime().view(), node.runtime().clock.now_ms());
     let mut erasures = Erasures::default();

@@ -12,20 +12,6 @@ use super::super::{Node, services};
 use super::DONE;
 use crate::shared::Shared;
 
-/// Take, renew or end the lease of a restore or an import
-///
-/// A restore takes its lease when it begins. Ending that lease abandons the restore.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/leases",
-    tag = "backups",
-    request_body = LeaseRequest,
-    responses(
-        (status = 200, description = "The lease was updated", body = StepDone),
-        (status = 409, description = "Another operation on the service is under way"),
-        (status = 501, description = "The cluster is below feature level 3"),
-    ),
-)]
 pub(in crate::http) async fn step_lease(
     State(node): Node,
     JsonBody(request): JsonBody<LeaseRequest>,

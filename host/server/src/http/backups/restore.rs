@@ -11,10 +11,9 @@ use axum::{Extension, Json};
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_api::backup::{
-    Binary, ImportQuery, LoadQuery, RestoreQuery, RestoreRequest, ServiceDefinition, StepDone,
+    ImportQuery, LoadQuery, RestoreQuery, RestoreRequest, ServiceDefinition, StepDone,
 };
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
-use vnode_api::rollout::Component;
 use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::leases::Switch;
@@ -39,19 +38,6 @@ use crate::shared::Shared;
 /// Maximum request body size. It is large enough for a restore of the maximum number of services.
 pub(super) const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Upload a component for a later restore
-///
-/// The nodes keep the component for five minutes.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/components",
-    tag = "backups",
-    request_body(content = inline(Component), content_type = "application/wasm"),
-    responses(
-        (status = 200, description = "The nodes can run the component", body = StepDone),
-        (status = 422, description = "The component is invalid"),
-    ),
-)]
 pub(in crate::http) async fn offer_component(
     State(node): Node,
     Extension(identity): Extension<Identity>,
@@ -66,22 +52,6 @@ pub(in crate::http) async fn offer_component(
     Ok(DONE)
 }
 
-/// Begin a restore
-///
-/// The services are added without rows, alongside the services that they will replace. The restore
-/// holds a lease on their names, which each load request renews.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/restore",
-    tag = "backups",
-    params(RestoreQuery),
-    request_body = RestoreRequest,
-    responses(
-        (status = 200, description = "The restore is ready to receive rows", body = StepDone),
-        (status = 409, description = "A service already exists or is busy, a member is down, or the backup uses another key hash"),
-        (status = 422, description = "A definition is invalid"),
-    ),
-)]
 pub(in crate::http) async fn begin_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,
@@ -160,20 +130,6 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Load rows of a backup into a service that is being restored
-#[utoipa::path(
-    post,
-    path = "/v1/backups/services/{service}/load",
-    tag = "backups",
-    params(("service" = String, Path, description = "The name of the service"), LoadQuery),
-    request_body(content = Binary, content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "All replicas have the rows on disk", body = StepDone),
-        (status = 409, description = "The specified restore is not in progress"),
-        (status = 422, description = "The rows are invalid"),
-        (status = 503, description = "A range is unavailable; the request can be repeated"),
-    ),
-)]
 pub(in crate::http) async fn load_rows(
     State(node): Node,
     Path(name): Path<String>,
@@ -207,21 +163,6 @@ pub(super) fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>
     service.ok_or_else(|| unavailable(format!("this node does not run {name} yet")))
 }
 
-/// Finish a restore
-///
-/// The restored services atomically replace the services with the same names. Their end users must
-/// sign in again.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/restore/finish",
-    tag = "backups",
-    params(RestoreQuery),
-    request_body = RestoreRequest,
-    responses(
-        (status = 200, description = "The restore is finished, and the restored services accept commands", body = StepDone),
-        (status = 409, description = "The specified restore is not in progress"),
-    ),
-)]
 pub(in crate::http) async fn finish_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,
@@ -251,23 +192,6 @@ pub(super) fn switch_of(request: &RestoreRequest, query: &RestoreQuery) -> Switc
     switch
 }
 
-/// Write rows into a service, bypassing its guest
-///
-/// The rows replace the values and expiry times of existing keys.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/services/{service}/import",
-    tag = "backups",
-    params(("service" = String, Path, description = "The name of the service"), ImportQuery),
-    request_body(content = Binary, content_type = "application/octet-stream"),
-    responses(
-        (status = 200, description = "All replicas have the rows on disk", body = StepDone),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The lease has ended, or belongs to another operation"),
-        (status = 422, description = "The request contains invalid rows; no rows were written"),
-        (status = 503, description = "A range is unavailable; the request can be repeated"),
-    ),
-)]
 pub(in crate::http) async fn import_rows(
     State(node): Node,
     Path(name): Path<String>,

@@ -26,18 +26,6 @@ use crate::http::problem::Problem;
 use crate::http::{Node, sessions};
 use crate::shared::Shared;
 
-/// Get the settings that a backup stores for each service
-///
-/// A secret's value is included only if it is encrypted.
-#[utoipa::path(
-    get,
-    path = "/v1/backups/settings",
-    tag = "backups",
-    responses(
-        (status = 200, description = "The settings", body = BackupSettings),
-        (status = 409, description = "At least one member has not been upgraded"),
-    ),
-)]
 pub(in crate::http) async fn backup_settings(
     State(node): Node,
 ) -> Result<Json<BackupSettings>, Problem> {
@@ -56,21 +44,6 @@ pub(in crate::http) async fn backup_settings(
     Ok(Json(settings))
 }
 
-/// Finish a restore, with the settings of its backup
-///
-/// The restored services atomically replace the services with the same names.
-#[utoipa::path(
-    post,
-    path = "/v1/backups/restore/switch",
-    tag = "backups",
-    params(RestoreQuery),
-    request_body = SwitchRequest,
-    responses(
-        (status = 200, description = "The restore is finished, or could be", body = Switched),
-        (status = 409, description = "The restore is not in progress, or a member has not been upgraded"),
-        (status = 422, description = "A setting is invalid"),
-    ),
-)]
 pub(in crate::http) async fn switch_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,

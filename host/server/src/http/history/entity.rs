@@ -44,18 +44,6 @@ use crate::shared::Shared;
 /// A page of an entity ends after this many rows.
 const ROWS_MAX: usize = 1000;
 
-/// Show the rows, timers, messages and workflows of an entity
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/entity",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service"), EntityQuery),
-    responses(
-        (status = 200, description = "A page of what the entity stores", body = Entity),
-        (status = 404, description = "The service does not exist"),
-        (status = 503, description = "The entity's range is unavailable"),
-    ),
-)]
 pub(in crate::http) async fn show_entity(
     State(node): Node,
     Path(name): Path<String>,
@@ -180,19 +168,6 @@ fn workflow_in(row: RowKey<'_>, object: &[u8]) -> Option<Head> {
     decode(Replica::internal_value(row.key, object).filter(|_| is_head)?)
 }
 
-/// List the changes of an entity
-#[utoipa::path(
-    get,
-    path = "/v1/services/{service}/entity/history",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service"), EntityQuery),
-    responses(
-        (status = 200, description = "A page of changes, newest first", body = EntityHistory),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service keeps no history"),
-        (status = 503, description = "The entity's range is unavailable"),
-    ),
-)]
 pub(in crate::http) async fn show_entity_history(
     State(node): Node,
     Path(name): Path<String>,
@@ -221,26 +196,6 @@ pub(in crate::http) async fn show_entity_history(
     }))
 }
 
-/// Restore an entity to an earlier time
-///
-/// Its rows and timers are written back in one commit, which is recorded like any other. Messages,
-/// HTTP requests and workflows are not taken back. The service's own tokens from after that time
-/// are refused.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/entity/restore",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body = EntityRestore,
-    responses(
-        (status = 200, description = "What was changed, or would be", body = EntityRestored),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service keeps no history"),
-        (status = 410, description = "The entity's history does not reach back that far"),
-        (status = 422, description = "The time is invalid, or the rows cannot be written"),
-        (status = 503, description = "The entity's range is unavailable"),
-    ),
-)]
 pub(in crate::http) async fn restore_entity(
     State(node): Node,
     Path(name): Path<String>,
@@ -331,23 +286,6 @@ fn action(
     }
 }
 
-/// Erase an entity and its history
-///
-/// This deletes its rows, timers, dead letters, stored replies and finished workflows, and cannot
-/// be undone. The nodes then rewrite their files. The change feed reports only the tag.
-#[utoipa::path(
-    post,
-    path = "/v1/services/{service}/entity/erase",
-    tag = "history",
-    params(("service" = String, Path, description = "Name of the service")),
-    request_body = Erasure,
-    responses(
-        (status = 200, description = "The entity and its history are deleted", body = Erasure),
-        (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service does not allow it, or the entity is busy"),
-        (status = 503, description = "The entity's range is unavailable; repeat the request"),
-    ),
-)]
 pub(in crate::http) async fn erase_entity(
     State(node): Node,
     Path(name): Path<String>,

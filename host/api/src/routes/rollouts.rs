@@ -1,0 +1,87 @@
+//! The routes for rollouts and shadow runs.
+
+use super::media::Wasm;
+use crate::differences::Differences;
+use crate::rollout::{ControlQuery, Rollout, RolloutAction, RolloutPlan, RolloutQuery, Writes};
+use crate::shadow::{ShadowQuery, ShadowReport};
+
+routes! {
+
+tag "rollouts";
+{service} as String: "The name of the service";
+{action} as RolloutAction: "What to do";
+
+/// Roll out another version of a guest
+///
+/// Every node fetches, checks and compiles the component before anything changes. The partitions
+/// then switch in stages.
+POST "/v1/services/{service}/rollouts" needs Service(Deploy);
+fn start_rollout(service) query(RolloutQuery) body(Wasm) -> Rollout {
+    200 as RolloutPlan: "The rollout's plan, if `plan` is set; no rollout is started",
+    202: "The rollout has begun",
+    409: "The rollout requires the `force` option, or another rollout is in progress",
+    422: "The component or an option is invalid",
+}
+
+// Reports contain the service's keys and replies, so they need access to the service.
+/// Get the current or last rollout
+GET "/v1/services/{service}/rollouts/current" needs Service(Read);
+fn current_rollout(service) -> Rollout {
+    200: "The rollout",
+    404: "The service does not exist or has had no rollout",
+}
+
+/// List the keys that the new version wrote without a check by the old version
+///
+/// These writes come from commands that only the new version has, or that are listed in
+/// `expect_divergence`.
+GET "/v1/services/{service}/rollouts/current/writes" needs Service(Read);
+fn list_writes(service) -> Writes {
+    200: "The keys",
+    404: "The service has had no rollout",
+    409: "The rollout is unguarded or finalized, so there is no record of its writes",
+}
+
+/// Compare the two guest versions of the current or last rollout
+///
+/// The comparison results are kept only in the nodes' memory.
+GET "/v1/services/{service}/rollouts/current/differences" needs Service(Read);
+fn list_differences(service) -> Differences {
+    200: "For each command, how often the two guest versions differed, with one example",
+    404: "The service does not exist or has had no rollout",
+}
+
+/// Pause, advance, finalize or roll back a rollout
+POST "/v1/services/{service}/rollouts/current/{action}" needs Service(Deploy);
+fn control_rollout(service, action) query(ControlQuery) -> Rollout {
+    200: "The state of the rollout after the action was applied",
+    404: "There is no such service, rollout or action",
+    409: "The state of the rollout does not allow the action, or a rollback needs `force`",
+}
+
+/// Get the report of the current or last shadow run
+GET "/v1/services/{service}/shadow" needs Service(Read);
+fn shadow_report(service) -> ShadowReport {
+    200: "The report",
+    404: "The service does not exist or has had no shadow run",
+}
+
+/// Try a version on this node's live commands
+///
+/// The shadow runs the same commands on the same rows as the running version. Its replies and
+/// writes are compared and then discarded.
+POST "/v1/services/{service}/shadow" needs Service(Deploy);
+fn start_shadow(service) query(ShadowQuery) body(Wasm) -> ShadowReport {
+    202: "The shadow has begun",
+    409: "Another shadow run or a rollout is in progress",
+    422: "The component or an option is invalid",
+}
+
+/// Stop the shadow run
+DELETE "/v1/services/{service}/shadow" needs Service(Deploy);
+fn stop_shadow(service) -> ShadowReport {
+    200: "The final report",
+    404: "The service does not exist or has had no shadow run",
+}
+
+}

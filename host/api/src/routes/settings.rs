@@ -1,0 +1,75 @@
+//! The routes for the quotas, web settings and secrets of services.
+
+use super::media::{Bytes, Object};
+use super::{NO_SERVICE, NOT_UPGRADED};
+use crate::quotas::{QuotaChange, Quotas, ServiceQuota};
+use crate::web::{Secrets, Web, WebService, WebServiceChange};
+
+routes! {
+
+tag "services";
+{service} as String: "Name of the service";
+{name} as String: "Name of the secret";
+
+/// List the quotas
+GET "/v1/quotas" needs Cluster(Read);
+fn list_quotas() -> Quotas {
+    200: "What each service may use of each node",
+}
+
+/// Change the quota of a service
+PATCH "/v1/services/{service}/quota" needs Cluster(Admin);
+fn change_quota(service) body(QuotaChange) -> ServiceQuota {
+    200: "The new quota; every live node has it",
+    404: NO_SERVICE,
+    409: NOT_UPGRADED,
+    422: "A limit is out of range",
+}
+
+/// Show the web listener and what it serves
+GET "/v1/web" needs Cluster(Read);
+fn show_web() -> Web {
+    200: "The listener of this node",
+}
+
+/// Change the web settings of a service
+PATCH "/v1/services/{service}/web" needs Service(Deploy);
+fn change_web(service) body(WebServiceChange) -> WebService {
+    200: "The new settings; every live node has them",
+    404: NO_SERVICE,
+    409: "The routes would clash with another service's, or a member has not been upgraded",
+    422: "A setting is invalid",
+}
+
+/// Describe the public calls and routes of a service in OpenAPI
+GET "/v1/services/{service}/openapi.json" needs Cluster(Read);
+fn describe_service(service) -> Object {
+    200: "An OpenAPI 3.1 document for the web listener",
+    404: "The service does not exist, or has nothing for the web listener",
+}
+
+/// List the names of a service's secrets
+GET "/v1/services/{service}/secrets" needs Service(Deploy);
+fn list_secrets(service) -> Secrets {
+    200: "The names",
+    404: NO_SERVICE,
+}
+
+/// Set a secret
+PUT "/v1/services/{service}/secrets/{name}" needs Service(Deploy);
+fn set_secret(service, name) body(Bytes) -> Secrets {
+    200: "The names; every live node has the secret",
+    404: NO_SERVICE,
+    409: "At least one member has not been upgraded, or lacks the secrets key",
+    413: "The value is longer than 8 KiB",
+    422: "The name or the value is invalid",
+}
+
+/// Remove a secret
+DELETE "/v1/services/{service}/secrets/{name}" needs Service(Deploy);
+fn remove_secret(service, name) -> Secrets {
+    200: "The remaining names",
+    404: "The service or the secret does not exist",
+}
+
+}
