@@ -205,14 +205,17 @@ export function rolloutCard(store) {
   /** @param {Api.Rollout} rollout */
   async function rollBack(rollout) {
     const restore = h('input', { type: 'checkbox' });
+    const force = h('input', { type: 'checkbox' });
     const confirmed = await confirmAction(
       `Roll ${rollout.service} back to ${rollout.from.version}?`,
       'Roll back',
       h('p', {}, 'Every vnode returns to the old version.'),
       rollout.guard !== 'off' &&
         tick('Also restore the keys that only the new version wrote', restore),
+      tick('Roll back even if running workflows get stuck', force),
     );
-    if (confirmed) await control(rollout, restore.checked ? 'rollback?restore=true' : 'rollback');
+    if (confirmed)
+      await control(rollout, `rollback?restore=${restore.checked}&force=${force.checked}`);
   }
 
   /** @param {Api.Rollout} rollout */
