@@ -57,7 +57,7 @@ pub(super) async fn add_user(
     else {
         return Err(invalid("a new user needs a name, a role and a password").hint(EXAMPLE));
     };
-    apply(&node, name, UserEvent::Added(grant, hash(password).await?)).await
+    apply_keeping_grant(&node, name, UserEvent::Added(grant, hash(password).await?)).await
 }
 
 pub(super) async fn change_user(
