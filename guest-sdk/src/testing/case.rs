@@ -1,4 +1,4 @@
-//! Runs a recorded command that `host guest replay --case` has printed.
+//! Runs a recorded command that `host history replay --case` has printed.
 
 use super::TestVnode;
 use crate::memory::{self, Access, within};
@@ -21,7 +21,7 @@ struct Case {
 }
 
 impl<T: Vnode> TestVnode<T> {
-    /// Runs a case from `host guest replay --case`: sets the clock and the caller, stores the
+    /// Runs a case from `host history replay --case`: sets the clock and the caller, stores the
     /// entity's rows, and sends the recorded command. Returns its reply.
     pub fn run_case(&mut self, case: &str) -> Result<Reply> {
         let case = Case::parse(case)?;

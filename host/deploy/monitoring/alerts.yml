@@ -151,7 +151,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Timers or messages of {{ $labels.service }} have failed for good.
-          description: '`host service dead-letters {{ $labels.service }}` lists, retries and deletes them.'
+          description: '`host effects dead-letters {{ $labels.service }}` lists, retries and deletes them.'
 
       - alert: VnodeLoginFailures
         expr: sum by (job) (rate(vnode_access_logins_total{outcome!="ok"}[5m])) * 60 > 1

@@ -321,7 +321,7 @@ tests:
           - exp_labels: {job: vnode, service: kv, severity: warning}
             exp_annotations:
               summary: Timers or messages of kv have failed for good.
-              description: '`host service dead-letters kv` lists, retries and deletes them.'
+              description: '`host effects dead-letters kv` lists, retries and deletes them.'
 
   - interval: 1m
     input_series:

@@ -69,7 +69,7 @@ fn importing_a_malformed_export_file_stores_no_rows() {
         let path = file(&format!("{header}\n{row}\n{last}"));
         node.refuses(&["import", path.to_str().unwrap()], &words);
     }
-    node.refuses(&["import", file(row).to_str().unwrap()], &["--service"]);
+    node.refuses(&["import", file(row).to_str().unwrap()], &["SERVICE"]);
     node.refuses(&["export", "nothing"], &["there is no service"]);
     assert!(rows(&node, "kv").is_empty());
 }

@@ -55,7 +55,7 @@ fn a_rejected_message_blocks_its_queue_until_it_becomes_a_dead_letter() {
     eventually("the status to report the dead letters", || {
         let problems = node.json("/v1/status")["problems"].to_string();
         problems
-            .contains("host service dead-letters courier")
+            .contains("host effects dead-letters courier")
             .then_some(())
     });
     let table = node.must(&["service", "dead-letters", "courier"]);

@@ -1,4 +1,4 @@
-"""Reads a recorded command that `host guest replay --case` has printed."""
+"""Reads a recorded command that `host history replay --case` has printed."""
 
 from dataclasses import dataclass, field
 from urllib.parse import unquote_to_bytes

@@ -119,7 +119,7 @@ class TestNode(ProcedureNode):
         self.advance(0)
 
     def run_case(self, text: str) -> Any:
-        """Runs a case from `host guest replay --case`, and returns the command's reply.
+        """Runs a case from `host history replay --case`, and returns the command's reply.
 
         It sets the clock and stores the entity's rows first. Messages wait for `advance`.
         """

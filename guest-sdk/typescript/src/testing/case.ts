@@ -1,4 +1,4 @@
-// Reads a recorded command that `host guest replay --case` has printed.
+// Reads a recorded command that `host history replay --case` has printed.
 
 import { fromText, toTextLossy, type Binary } from '../binary.ts';
 import { privatePrefix, tagOf } from './keys.ts';

@@ -114,7 +114,7 @@ export class TestHost extends TestNode {
   }
 
   /**
-   * Runs a case from `host guest replay --case`: sets the clock, stores the entity's rows, and
+   * Runs a case from `host history replay --case`: sets the clock, stores the entity's rows, and
    * sends the recorded command as its caller did. Returns the reply.
    */
   runCase(text: string): Reply {

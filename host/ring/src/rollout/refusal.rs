@@ -110,7 +110,7 @@ pub enum RolloutError {
         node: NodeName,
     },
     /// The rollout is paused.
-    #[error("the rollout is paused: {why}; resume it with `host guest advance`")]
+    #[error("the rollout is paused: {why}; resume it with `host guest resume`")]
     Paused {
         /// The reason for the pause.
         why: String,

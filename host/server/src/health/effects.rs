@@ -26,7 +26,7 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         if let dead @ 1.. = census.dead {
             let text = format!("{} of {name} failed permanently", count(dead, "task"));
             let hint = format!(
-                "`host service dead-letters {name}` lists, retries and deletes the failed \
+                "`host effects dead-letters {name}` lists, retries and deletes the failed \
                     tasks"
             );
             problems.push(Problem::new("dead_letters", text, hint).about(name));

@@ -16,7 +16,7 @@ pub(super) fn undecided(runtime: &Runtime, view: &View) -> Vec<Problem> {
                 "the rollout of {service} to {} is paused: {why}",
                 rollout.to.version
             );
-            let hint = "`host guest advance` resumes the rollout; `host guest rollback` returns to \
+            let hint = "`host guest resume` resumes the rollout; `host guest rollback` returns to \
                         the old version";
             problems.push(Problem::new("rollout_paused", text, hint).about(service));
         }

@@ -264,8 +264,8 @@ fn check_tables(remote: &Remote, target: &CatalogEntry, path: &Path) -> anyhow::
         "{} has rows that the file lacks, so its count and indexes would be wrong",
         sdk_tables::describe(&table)
     );
-    let next = "nothing was imported; import into an empty service, or use `host entity restore` \
-                or `host entity erase` on that entity first";
+    let next = "nothing was imported; import into an empty service, or use `host history \
+                restore-entity` or `host entity erase` on that entity first";
     Err(Failure::refused(why).next(next).into())
 }
 

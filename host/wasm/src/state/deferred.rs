@@ -59,7 +59,7 @@ pub enum EffectError {
     /// The queue to the receiver is full.
     #[error(
         "the message queue from this key's tag to the receiver is full ({QUEUE_MAX} undelivered \
-         messages); retry with backoff, and see `host service dead-letters`"
+         messages); retry with backoff, and see `host effects dead-letters`"
     )]
     Backlog,
     /// The operator has not allowed the HTTP endpoint.
