@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use vnode_ring::map::extension::Extension;
 use vnode_ring::{ClusterMap, MemberStatus};
 
 use crate::cluster::Cluster;
 use crate::damping::Sight;
 use crate::features::FeatureLevel;
+use crate::worker::{self, Next, Stop};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -22,22 +23,23 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// `after` is zero, no member is marked as dead.
 pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Duration) {
     let (maps, begun) = (cluster.maps(), Instant::now());
-    loop {
-        sleep(CHECK_EVERY).await;
+    worker::run((), async move || {
         if !cluster.consensus().leads() || cluster.feature_level() < FeatureLevel::V3 {
-            continue;
+            return Ok(Next::After(CHECK_EVERY));
         }
         let Some(map) = maps.borrow().clone() else {
-            continue;
+            return Ok(Next::After(CHECK_EVERY));
         };
         let seen = sight.borrow().clone();
         let seen = seen.with_missing(map.members().keys(), begun);
         if let Some(event) = next_event(&map, &seen, after)
             && let Err(error) = cluster.propose(event.into()).await
         {
-            tracing::debug!(%error, "cannot mark a member as dead or alive; retrying");
+            worker::note(Stop::Failed(error.to_string()));
         }
-    }
+        Ok(Next::After(CHECK_EVERY))
+    })
+    .await;
 }
 
 fn next_event(map: &ClusterMap, sight: &Sight, after: Duration) -> Option<Extension> {

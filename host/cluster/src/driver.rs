@@ -20,6 +20,7 @@ use crate::raft::Peer;
 use crate::raft::voters::{self, Contact, Member as Voter, Seats};
 use crate::rpc::About;
 use crate::succession;
+use crate::worker::{self, Next};
 
 /// How often the cluster's background tasks check for pending work. They also check whenever the
 /// cluster map or a member's liveness changes.
@@ -262,25 +263,20 @@ pub async fn tend_voters(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>) {
 }
 
 /// Changes the voters whenever this node is the leader.
-async fn adjust_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight>) {
-    let mut maps = cluster.maps();
-    let mut ticker = tokio::time::interval(POLL_INTERVAL);
-    let begun = Instant::now();
-    loop {
-        let map = maps.borrow_and_update().clone();
-        let seen = sight.borrow_and_update().clone();
+async fn adjust_voters(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>) {
+    let (maps, begun) = (cluster.maps(), Instant::now());
+    worker::run((maps.clone(), sight.clone()), async move || {
+        let map = maps.borrow().clone();
+        let seen = sight.borrow().clone();
         if let Some(map) = map
             && cluster.consensus().leads()
         {
             let seen = seen.with_missing(map.members().keys(), begun);
             cluster.change_voters(&map, &seen).await;
         }
-        tokio::select! {
-            changed = maps.changed() => if changed.is_err() { return },
-            changed = sight.changed() => if changed.is_err() { return },
-            _ = ticker.tick() => {}
-        }
-    }
+        Ok(Next::Within(POLL_INTERVAL))
+    })
+    .await;
 }
 
 /// Logs a failed write of the membership state. The caller retries the write in its next iteration.

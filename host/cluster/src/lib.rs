@@ -21,7 +21,7 @@
 //! - `standing` persists the node's membership state; [`events`] is the event feed for operators.
 //! - [`features`] tracks which formats every member understands, for rolling upgrades.
 //! - [`mod@failpoint`] lets tests crash the node or inject a failure at named points.
-//! - [`task`] stops the node when a task that it needs panics.
+//! - [`task`] stops the node when a task that it needs panics; `worker` runs all other tasks.
 //! - `damage` detects and repairs damaged files; `watermark` shows that a log was cut short.
 //! - [`directory`] creates directories durably.
 //! - [`net`] selects the real or the simulated network.
@@ -63,6 +63,8 @@ pub mod tls;
 #[doc(hidden)]
 pub mod watermark;
 pub mod wire;
+#[doc(hidden)]
+pub mod worker;
 
 #[allow(deprecated, reason = "the released name")]
 pub use cluster::Greeter;

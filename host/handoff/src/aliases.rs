@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode::Vnode;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::{AliasState, ReplicaId};
 use vnode_ring::PartitionId;
@@ -44,24 +45,15 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Runs until the node stops. Copies rows into aliases (replicas that use another local replica's
 /// rows) when they need their own rows, and turns redundant replicas into aliases.
 pub async fn run(handoff: Arc<HandoffManager>) {
-    let mut changes = handoff.runtime.replica_state.changes();
-    loop {
-        changes.mark_unchanged();
+    let changes = handoff.runtime.replica_state.changes();
+    worker::run_with_retry(changes, RETRY_AFTER, async move || {
         let outcome = round(&handoff).await;
         if !handoff.runtime.view().map().transfers().is_empty() {
             handoff.partition_copied.notify_one();
         }
-        match outcome {
-            Ok(()) => drop(changes.changed().await),
-            Err(Stop::Held(why) | Stop::Failed(why)) => {
-                tracing::debug!(
-                    why,
-                    "cannot copy rows between this node's replicas yet; retrying"
-                );
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-        }
-    }
+        outcome.map(|()| Next::OnChange)
+    })
+    .await;
 }
 
 impl HandoffManager {

@@ -12,12 +12,14 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::service::{Mode, ServiceEvent};
 use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapEvent, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::state::Survey;
 use vnode_runtime::{Runtime, join_all};
 
 use crate::survey::survey;
@@ -34,45 +36,59 @@ pub async fn run(
     handoff: Arc<HandoffManager>,
     has_applied: impl Fn(&str, u64) -> Result<(), String>,
 ) {
-    let runtime = &handoff.runtime;
-    let mut views = runtime.router.views();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
-        let mut failed = false;
-        for service in runtime
-            .services()
-            .filter(|_| view.claimant() == Some(view.me()))
-        {
-            let entry = view.map().services().get(service.name());
-            let done = match entry.map(|entry| entry.settings.mode) {
-                Some(Mode::Converting) => match has_applied(service.name(), view.map().epoch()) {
-                    Ok(()) => convert(&handoff, &view, service).await,
-                    Err(why) => Err(why),
-                },
-                Some(Mode::Strong) => regather(runtime, &view, service).await,
+    let views = handoff.runtime.router.views();
+    worker::run(
+        views,
+        Converter {
+            handoff,
+            has_applied,
+        },
+    )
+    .await;
+}
+
+struct Converter<F> {
+    handoff: Arc<HandoffManager>,
+    has_applied: F,
+}
+
+impl<F: Fn(&str, u64) -> Result<(), String>> Worker for Converter<F> {
+    async fn round(&mut self) -> Round {
+        let (runtime, view) = (&self.handoff.runtime, self.handoff.runtime.view());
+        let mut next = Next::OnChange;
+        if view.claimant() != Some(view.me()) {
+            return Ok(next);
+        }
+        for service in runtime.services() {
+            let (name, map) = (service.name(), view.map());
+            let done = match map.services().get(name).map(|entry| entry.settings.mode) {
+                Some(Mode::Converting) => {
+                    let applied = (self.has_applied)(name, map.epoch());
+                    match applied {
+                        Ok(()) => convert(&self.handoff, &view, service).await,
+                        Err(why) => Err(Stop::Held(why)),
+                    }
+                }
+                Some(Mode::Strong) => regather(runtime, &view, service)
+                    .await
+                    .map_err(|why| Stop::in_view(&view, why)),
                 Some(Mode::Causal) | None => Ok(()),
             };
-            if let Err(why) = done {
-                tracing::debug!(
-                    service = service.name(),
-                    why,
-                    "cannot convert the service to strong mode yet; retrying"
-                );
-                failed = true;
+            if let Err(stop) = done {
+                worker::note(stop);
+                next = Next::Within(RETRY_AFTER);
             }
         }
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(RETRY_AFTER), if failed => {}
-        }
+        Ok(next)
     }
 }
 
-async fn convert(
+/// Checks that the replicas of a service have all its writes, and returns the members' reports.
+async fn check_ready(
     handoff: &HandoffManager,
     view: &View,
-    service: &Arc<Service>,
-) -> Result<(), String> {
+    service: &Service,
+) -> Result<Survey, String> {
     let (runtime, map) = (&*handoff.runtime, view.map());
     if !map.transfers().is_empty() || map.resize().is_some() {
         return Err("partitions are moving".into());
@@ -87,8 +103,17 @@ async fn convert(
     }
     let before = survey(handoff).await?;
     trim::check_caught_up(&before)?;
+    Ok(before)
+}
 
-    let ring = view.ring();
+async fn convert(
+    handoff: &HandoffManager,
+    view: &View,
+    service: &Arc<Service>,
+) -> Result<(), Stop> {
+    let ready = check_ready(handoff, view, service).await;
+    let before = ready.map_err(Stop::Held)?;
+    let (runtime, map, ring) = (&*handoff.runtime, view.map(), view.ring());
     let ranges: Vec<_> = ring.size().partitions().collect();
     let replica = |partition| To::Vnode(ring.owner(partition), partition, Role::Primary);
     for ranges in ranges.chunks(RANGES_AT_ONCE) {
@@ -99,19 +124,19 @@ async fn convert(
             gather(runtime, service, *range, others.collect(), replica(*range))
         });
         for gathered in join_all(gathered.collect()).await {
-            gathered.map_err(|failure| failure.to_string())?;
+            gathered?;
         }
     }
     failpoint("service-gathered");
-    if !before.still_holds(&survey(handoff).await?) {
-        return Err("a member stopped while the replicas were being merged".into());
+    if !before.still_holds(&survey(handoff).await.map_err(Stop::Held)?) {
+        return Err(Stop::Held("a member stopped during the merge".into()));
     }
     let event = ServiceEvent::Converted(service.name().to_owned(), map.epoch(), map.owner_ids());
     let proposed = runtime
         .cluster
         .propose(MapEvent::Service(Box::new(event)))
         .await;
-    proposed.map(drop).map_err(|error| error.to_string())
+    proposed.map(drop).map_err(|why| Stop::in_view(view, why))
 }
 
 /// Chooses a new primary for each range that [awaits its rows](Group::awaits_rows), and merges the

@@ -23,6 +23,7 @@ use vnode::failure::Failure;
 use vnode::replica::{Fetched, fetched};
 use vnode::request::{Held, Work};
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{NodeName, ObjectRef, Role};
 use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::replicas::{self, To};
@@ -41,7 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Runs hinted handoff until the node stops: sends each hint to its partition's owner.
 pub async fn hand_back(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
-    loop {
+    worker::run(views.clone(), async move || {
+        handoff.review_failures(Kind::Hinted, &mut views);
         let (view, hints) = (handoff.runtime.view(), hints::due(&handoff.runtime));
         let named: BTreeSet<TransferKey> = hints.iter().map(Hint::which).collect();
         let still_needed = |which: &TransferKey, _: &Transfer| named.contains(which);
@@ -72,16 +74,9 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
                 Err(stop) => handoff.stopped(which, stop),
             }
         }
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            changed = views.changed() => match changed {
-                // The view has changed, so an owner may be up again. Retry failed transfers without
-                // waiting for their backoff.
-                Ok(()) => handoff.transfers().hurry(),
-                Err(_) => return,
-            },
-        }
-    }
+        Ok(Next::Within(POLL_INTERVAL))
+    })
+    .await;
 }
 
 /// Sends the hints of one partition to its owner, page by page.

@@ -13,14 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use tokio::task::{JoinError, JoinSet};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
-use vnode_ring::{NodeName, PartitionId, Role};
+use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
+use vnode_ring::{NodeName, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
@@ -55,29 +56,37 @@ pub(crate) struct HandoffProgress {
 
 /// Runs outgoing ownership handoffs until the node stops.
 pub async fn carry(handoff: Arc<HandoffManager>) {
-    let mut views = handoff.runtime.router.views();
-    let mut under_way = JoinSet::new();
     handoff.transfers().reset(Kind::Ownership);
-    loop {
+    let carrier = Carrier {
+        views: handoff.runtime.router.views(),
+        running: Subtasks::default(),
+        handoff,
+    };
+    worker::run(carrier.views.clone(), carrier).await;
+}
+
+/// Starts a subtask for each handoff that is due.
+struct Carrier {
+    handoff: Arc<HandoffManager>,
+    views: watch::Receiver<Arc<View>>,
+    running: Subtasks,
+}
+
+impl Worker for Carrier {
+    async fn round(&mut self) -> Round {
+        let handoff = &self.handoff;
+        handoff.review_failures(Kind::Ownership, &mut self.views);
         handoff.forget_ended_handoffs().await;
         for (partition, to, attempt) in handoff.start_due_handoffs() {
-            let handoff = Arc::clone(&handoff);
-            under_way.spawn(async move { handoff.run_handoff(partition, &to, attempt).await });
+            let handoff = Arc::clone(handoff);
+            let job = async move { handoff.run_handoff(partition, &to, attempt).await };
+            self.running.spawn(worker::monitored(Box::pin(job)));
         }
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            Some(ended) = under_way.join_next() => {
-                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
-                    std::panic::resume_unwind(panic);
-                }
-            }
-            changed = views.changed() => match changed {
-                // The view has changed, so a next owner may be up again. Retry failed handoffs
-                // without waiting for their backoff.
-                Ok(()) => handoff.transfers().hurry(),
-                Err(_) => return,
-            },
-        }
+        Ok(Next::Within(POLL_INTERVAL))
+    }
+
+    async fn woken(&mut self) {
+        self.running.next_end().await;
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_replica::ReplicaId;
 use vnode_ring::PartitionId;
 use vnode_runtime::replication::transfer::Kind;
@@ -31,21 +32,19 @@ type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;
 
 /// Refills replicas for as long as the node runs.
 pub async fn fill(handoff: Arc<HandoffManager>) {
-    let state = &handoff.runtime.replica_state;
-    let mut changes = state.changes();
     handoff.transfers().reset(Kind::Repair);
-    loop {
-        changes.mark_unchanged();
+    let changes = handoff.runtime.replica_state.changes();
+    worker::run_with_retry(changes, RETRY_AFTER, async move || {
+        let state = &handoff.runtime.replica_state;
         let outcome = match state.is_quarantined() {
             true => restore::purge(&handoff).await,
             false => round(&handoff).await,
         };
         state.set_obstacle(outcome.clone().err());
-        match outcome {
-            Ok(()) => drop(changes.changed().await),
-            Err(_) => tokio::time::sleep(RETRY_AFTER).await,
-        }
-    }
+        // The health report already shows incomplete replicas, with this obstacle.
+        outcome.map(|()| Next::OnChange).map_err(Stop::Held)
+    })
+    .await;
 }
 
 /// Runs one round of refilling incomplete replicas. An error gives the reason why some replicas
@@ -117,7 +116,6 @@ async fn copy(
     }
     repair::pull(handoff, which, sources).await.map_err(|stop| {
         handoff.transfers().forget(which);
-        let (Stop::Held(why) | Stop::Failed(why)) = stop;
-        why
+        stop.to_string()
     })
 }

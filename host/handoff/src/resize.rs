@@ -17,13 +17,13 @@ pub(crate) mod placement;
 mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::failure::Failure;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{MapEvent, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::transfer::Amount;
@@ -34,8 +34,6 @@ use crate::{HandoffManager, aliases, partition_sizes};
 
 /// Interval between checks for resize work.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Delay before a failed step is retried.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A callback that records on disk which ring size the local rows are partitioned by, so that the
 /// next start can use it.
@@ -66,37 +64,30 @@ pub struct Resizing {
 
 /// Carries out this node's part of every resize until the node stops.
 pub async fn tend(resizer: Arc<Resizer>) {
-    tokio::select! {
-        () = follow(&resizer) => {}
-        never = wake_filling_cells(&resizer) => match never {},
-    }
+    tokio::join!(follow(Arc::clone(&resizer)), wake_filling_cells(resizer));
 }
 
 /// Periodically wakes the vnodes that are still waiting for their rows to be copied, so that their
 /// queued commands can time out. This is needed because the copy may be slow or fail repeatedly.
-async fn wake_filling_cells(resizer: &Resizer) -> Infallible {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let size = resizer.runtime.ring_size();
-        if resizer.resizing().settled == Some(size) {
-            continue;
-        }
-        for number in size
-            .partitions()
-            .flat_map(|one| resizer.runtime.scheduler.cells_of(one))
-        {
-            let cell = resizer.runtime.scheduler.cells().lock(number);
-            if cell.is_some_and(|cell| cell.is_filling()) {
-                resizer.runtime.scheduler.wake(number);
+async fn wake_filling_cells(resizer: Arc<Resizer>) {
+    worker::run((), async move || {
+        let (size, scheduler) = (resizer.runtime.ring_size(), &resizer.runtime.scheduler);
+        if resizer.resizing().settled != Some(size) {
+            for number in size.partitions().flat_map(|one| scheduler.cells_of(one)) {
+                let cell = scheduler.cells().lock(number);
+                if cell.is_some_and(|cell| cell.is_filling()) {
+                    scheduler.wake(number);
+                }
             }
         }
-    }
+        Ok(Next::After(POLL_INTERVAL))
+    })
+    .await;
 }
 
-async fn follow(resizer: &Resizer) {
-    let mut views = resizer.runtime.router.views();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+async fn follow(resizer: Arc<Resizer>) {
+    worker::run(resizer.runtime.router.views(), async move || {
+        let view = resizer.runtime.view();
         let done = match view.map().resize() {
             Some(resize) => resizer.advance_resize(&view, resize).await,
             None => {
@@ -106,16 +97,10 @@ async fn follow(resizer: &Resizer) {
                 resizer.settle(view.ring().size()).await
             }
         };
-        if let Err(why) = done {
-            tracing::warn!(%why, "cannot resize the ring on this node; retrying");
-            resizer.resizing().reason = Some(why.to_string());
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            changed = views.changed() => if changed.is_err() { return },
-        }
-    }
+        done.inspect_err(|why| resizer.resizing().reason = Some(why.to_string()))?;
+        Ok(Next::Within(POLL_INTERVAL))
+    })
+    .await;
 }
 
 /// Tracks this node's progress in a ring resize.

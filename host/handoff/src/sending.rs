@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
-use vnode::failure::Failure;
-use vnode_cluster::failpoint;
-use vnode_ring::NodeName;
+#[doc(inline)]
+pub use vnode_cluster::worker::Stop;
+use vnode_cluster::{failpoint, worker};
+use vnode_ring::{NodeName, View};
 use vnode_runtime::peer::rpc::messages::Receive;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::hints;
@@ -26,21 +28,6 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a throttled transfer checks whether its limits have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Why a transfer stopped before it was complete.
-#[derive(Debug)]
-pub enum Stop {
-    /// The transfer cannot run now, for example because of a limit or a pause.
-    Held(String),
-    /// The transfer failed with this error.
-    Failed(String),
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Stop {
-        Stop::Failed(failure.to_string())
-    }
-}
 
 /// An outgoing transfer that holds one of the limited slots for concurrent transfers.
 pub(crate) struct Sending<'a> {
@@ -84,6 +71,7 @@ impl HandoffManager {
     /// Returns whether a transfer may send more. If it is throttled, sleeps only briefly, so that
     /// changed limits take effect at once.
     pub(crate) async fn await_throttle(&self) -> Result<bool, Stop> {
+        worker::progress();
         let wait = self.transfers().wait(self.runtime.clock.steady_ms());
         let wait = wait.map_err(Stop::Held)?;
         if !wait.is_zero() {
@@ -103,6 +91,19 @@ impl HandoffManager {
                 self.transfers()
                     .fail(which, why, self.runtime.clock.steady_ms());
             }
+        }
+    }
+
+    /// Begins a round of the worker for one kind of transfer. The round counts as failed if a
+    /// transfer keeps failing. A new view ends all backoffs, because a receiver may be up again.
+    pub(crate) fn review_failures(&self, kind: Kind, views: &mut watch::Receiver<Arc<View>>) {
+        let has_changed = views.borrow_and_update().has_changed();
+        let (view, mut transfers) = (self.runtime.view(), self.transfers());
+        if has_changed {
+            transfers.hurry();
+        }
+        if let Some(why) = transfers.lasting_failure(kind, |node| view.is_up(node)) {
+            worker::note(Stop::Failed(why));
         }
     }
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::timeout;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{PartitionId, View};
 use vnode_runtime::replication::state::Survey;
 
@@ -31,11 +31,10 @@ type Ranges = BTreeSet<(u16, PartitionId)>;
 /// Copies to this node the rows of the ranges in which it replaces a dead member. Runs until the
 /// node stops.
 pub async fn fill(handoff: Arc<HandoffManager>) {
-    let mut views = handoff.runtime.router.views();
     let mut filled = BTreeMap::<PartitionId, Ranges>::new();
     let mut last = handoff.runtime.view();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(handoff.runtime.router.views(), async move || {
+        let view = handoff.runtime.view();
         // Copy all ranges again when a node comes back up. That node may have rows that the earlier
         // sources lacked, or this node may have been cut off and missed writes.
         if (view.nodes().iter()).any(|node| view.is_up(node) && !last.is_up(node)) {
@@ -51,20 +50,17 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
                     filled.insert(partition, ranges);
                     handoff.unfilled.fetch_sub(1, Ordering::Relaxed);
                 }
-                Err(why) => {
-                    tracing::debug!(%partition, why, "cannot copy a dead member's partition yet; retrying")
-                }
+                // The health report already shows unfilled substitutes.
+                Err(why) => worker::note(Stop::Held(format!("partition {partition}: {why}"))),
             }
             if handoff.runtime.view().map().dead() != view.map().dead() {
                 break;
             }
         }
-        match view.map().dead().is_empty() {
-            true => drop(views.changed().await),
-            false => drop(timeout(ROUND_PAUSE, views.changed()).await),
-        }
         last = view;
-    }
+        Ok(Next::poll_if(!last.map().dead().is_empty(), ROUND_PAUSE))
+    })
+    .await;
 }
 
 /// The ranges for which this node is a dead member's substitute. The result depends only on the

@@ -23,6 +23,8 @@ const PAUSE_MAX: u64 = 5_000;
 /// The delay before retrying a transfer whose receiver is busy, in milliseconds. It is short,
 /// because the receiver may have capacity again at any moment.
 const BUSY_PAUSE: u64 = 100;
+/// A failure is lasting once this many consecutive attempts have failed without moving a row.
+const LASTING_FAILURES: u32 = 8;
 
 /// The phase of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -84,6 +86,8 @@ pub struct Transfer {
     /// Whether the transfer occupies one of the node's slots for outgoing transfers.
     sending: bool,
     failures: u32,
+    /// The number of failures since the transfer last advanced or had to wait, and the last error.
+    streak: Option<(u32, String)>,
     rate: Rate,
 }
 
@@ -103,6 +107,7 @@ impl Transfer {
             share: None,
             sending: false,
             failures: 0,
+            streak: None,
             rate: Rate::default(),
         }
     }
@@ -337,6 +342,7 @@ impl Transfers {
         transfer.sending = false;
         transfer.enter(Phase::Waiting, now);
         transfer.reason = Some(format!("{to} is not up"));
+        transfer.streak = None;
     }
 
     /// Moves a transfer to `phase`. Returns whether the phase changed.
@@ -360,6 +366,7 @@ impl Transfers {
     pub fn explain(&mut self, which: TransferKey, why: &str) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.reason = Some(why.to_owned());
+            transfer.streak = None;
         }
     }
 
@@ -379,6 +386,7 @@ impl Transfers {
             add(&mut transfer.moved, amount);
             transfer.rate.add(amount.bytes, now);
             transfer.cursors.extend(cursor);
+            transfer.streak = None;
         }
         self.throttle.take(amount.bytes, per_second, now);
     }
@@ -416,6 +424,7 @@ impl Transfers {
             transfer.enter(Phase::Waiting, now);
             transfer.reason = Some(why);
             transfer.next_try_ms = Some(now + BUSY_PAUSE);
+            transfer.streak = None;
         }
     }
 
@@ -424,11 +433,26 @@ impl Transfers {
         self.totals.entry(which.kind).or_default().failed += 1;
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.enter(Phase::Waiting, now);
+            let earlier = transfer.streak.take().map_or(0, |(count, _)| count);
+            transfer.streak = Some((earlier + 1, why.clone()));
             transfer.reason = Some(why);
             let pause = PAUSE_MIN << transfer.failures.min(16);
             transfer.next_try_ms = Some(now + pause.min(PAUSE_MAX));
             transfer.failures += 1;
         }
+    }
+
+    /// Describes a transfer of this kind that keeps failing although its receiver is up.
+    pub(crate) fn lasting_failure(
+        &self,
+        kind: Kind,
+        is_up: impl Fn(&NodeName) -> bool,
+    ) -> Option<String> {
+        self.all.iter().find_map(|(which, one)| {
+            let (count, why) = one.streak.as_ref()?;
+            (which.kind == kind && *count >= LASTING_FAILURES && is_up(&one.to))
+                .then(|| format!("partition {} to {}: {why}", which.partition, one.to))
+        })
     }
 
     /// Cancels all backoffs. Called when the cluster's view has changed.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_replica::{AliasState, position};
 use vnode_ring::{PartitionId, Role, View};
 use vnode_runtime::Runtime;
@@ -28,16 +29,12 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Periodically removes surplus rows. Runs until the node stops.
 pub async fn run(handoff: Arc<HandoffManager>) {
-    loop {
-        tokio::time::sleep(CHECK_EVERY).await;
-        if let Err(Stop::Held(why) | Stop::Failed(why)) = round(&handoff).await {
-            tracing::debug!(
-                why,
-                "cannot yet remove the rows of ranges that a partition does not \
-                                  replicate; retrying"
-            );
-        }
-    }
+    tokio::time::sleep(CHECK_EVERY).await;
+    worker::run((), async move || {
+        round(&handoff).await?;
+        Ok(Next::After(CHECK_EVERY))
+    })
+    .await;
 }
 
 /// Lists the vnodes that this node owns and that have, or will soon have, rows of ranges that they

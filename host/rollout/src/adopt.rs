@@ -9,6 +9,7 @@ use std::time::Duration;
 use vnode::service::Service;
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::service::{
     Adoption, Deployment, Entry, Mode, Placement, ServiceEvent, Settings, State,
 };
@@ -23,20 +24,21 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Records this node's services and their command-line settings in the cluster map. Retries until
 /// the node stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
-    let mut views = rollouts.runtime.router.views();
-    let mut flags_published = false;
-    loop {
-        views.mark_unchanged();
-        let mut done = rollouts.adopt().await.is_ok_and(|adopted| adopted);
-        if done && !flags_published {
-            flags_published = rollouts.publish_flags().await.is_ok();
-            done = flags_published;
+    let (views, mut flags_published) = (rollouts.runtime.router.views(), false);
+    worker::run_with_retry(views, RETRY_AFTER, async move || {
+        let stop = |error| match error {
+            // The map refuses changes during a resize or a restore, for example.
+            ProposeError::Refused(why) => Stop::Held(why.to_string()),
+            error => Stop::in_view(&rollouts.runtime.view(), error),
+        };
+        let is_adopted = rollouts.adopt().await.map_err(stop)?;
+        if is_adopted && !flags_published {
+            rollouts.publish_flags().await.map_err(stop)?;
+            flags_published = true;
         }
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(RETRY_AFTER), if !done => {}
-        }
-    }
+        Ok(Next::poll_if(!is_adopted, RETRY_AFTER))
+    })
+    .await;
 }
 
 impl RolloutManager {

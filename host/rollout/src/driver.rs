@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::rollout::gate::{Baseline, Sample, Verdict, judge};
 use vnode_ring::rollout::shadow::{Tally, breach, slower};
 use vnode_ring::service::Guarding;
@@ -58,11 +59,9 @@ struct StageWatch {
 
 /// Drives all rollouts whenever this node is the claimant. Runs until the node stops.
 pub async fn drive(rollouts: Arc<RolloutManager>) {
-    let mut views = rollouts.runtime.router.views();
-    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     let mut watched: BTreeMap<String, StageWatch> = BTreeMap::new();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(rollouts.runtime.router.views(), async move || {
+        let view = rollouts.runtime.view();
         let leads = view.claimant() == Some(view.me());
         if !leads {
             watched.clear();
@@ -75,11 +74,9 @@ pub async fn drive(rollouts: Arc<RolloutManager>) {
                 watched.extend(watch.map(|watch| (service.clone(), watch)));
             }
         }
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            _ = ticks.tick() => {}
-        }
-    }
+        Ok(Next::Within(POLL_INTERVAL))
+    })
+    .await;
 }
 
 impl RolloutManager {
@@ -277,7 +274,8 @@ impl RolloutManager {
             event,
         };
         if let Err(error) = self.runtime.cluster.propose(event).await {
-            tracing::debug!(%error, service, "cannot commit the rollout step yet");
+            let why = format!("cannot commit a step of {service}: {error}");
+            worker::note(Stop::in_view(&self.runtime.view(), why));
         }
     }
 

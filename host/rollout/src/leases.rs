@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::View;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::ServiceError;
@@ -28,17 +29,18 @@ const IMPLY_RENEWAL_AFTER: Duration = Duration::from_secs(3);
 /// Expires leases that are not renewed, until the node stops. It runs on every node, because expiry
 /// is idempotent.
 pub async fn expire(rollouts: Arc<RolloutManager>) {
-    let mut views = rollouts.runtime.router.views();
-    loop {
-        let found = views.wait_for(|view| !view.map().leases().is_empty()).await;
-        let Ok(view) = found.map(|view| Arc::clone(&view)) else {
-            return;
-        };
+    worker::run(rollouts.runtime.router.views(), async move || {
+        let view = rollouts.runtime.view();
+        if view.map().leases().is_empty() {
+            return Ok(Next::OnChange);
+        }
         let leases = view.map().leases().iter();
         let watched =
             leases.map(|(id, lease)| rollouts.await_renewal(*id, lease.renewals, EXPIRE_AFTER));
         join_all(watched.collect()).await;
-    }
+        Ok(Next::Again)
+    })
+    .await;
 }
 
 impl RolloutManager {
@@ -133,7 +135,7 @@ impl RolloutManager {
         }
         tracing::info!(id, "ending a restore or import whose lease was not renewed");
         if let Err(error) = self.propose_lease(LeaseEvent::Expire(id, renewals)).await {
-            tracing::debug!(id, %error, "cannot expire a lease");
+            worker::note(Stop::in_view(&self.runtime.view(), error));
         }
     }
 

@@ -19,6 +19,7 @@ use vnode::replica::is_done;
 use vnode::request::Work;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::{PartitionId, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
@@ -43,13 +44,11 @@ enum MigrationMode {
 
 /// Migrates stored values to the schema of each finalized version, until the node stops.
 pub async fn keep_up(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
-    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     // For each service, the target version's digest and the cluster map epoch of the last completed
     // migration.
     let mut done: BTreeMap<u16, (Arc<str>, u64)> = BTreeMap::new();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         for service in runtime.services() {
             let Some(guest_version) = final_version(&view, service) else {
                 continue;
@@ -70,19 +69,15 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
             done.remove(&service.index);
             match migrate_service(&runtime, service, &guest_version).await {
                 Ok(()) => drop(done.insert(service.index, now)),
-                Err(why) => tracing::warn!(
-                    service = service.name(),
-                    version = &**guest_version.version(),
-                    why,
-                    "schema migration failed; retrying"
-                ),
+                Err(why) => {
+                    let why = format!("{} {}: {why}", service.name(), guest_version.version());
+                    worker::note(Stop::in_view(&view, why));
+                }
             }
         }
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            _ = ticks.tick() => {}
-        }
-    }
+        Ok(Next::Within(POLL_INTERVAL))
+    })
+    .await;
 }
 
 /// Returns the service's finalized guest version, if that version is loaded and migrates values. As

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::{JoinError, JoinSet};
 use vnode::service::{Service, ServiceSpec};
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_ring::service::Entry;
 use vnode_ring::{ClusterMap, RingSize, Versions, View};
 use vnode_runtime::blocking::run_blocking;
@@ -40,43 +40,58 @@ pub(crate) struct Progress {
 /// Installs services and keeps their guest versions in sync with the cluster map, until the node
 /// stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
-    let mut views = rollouts.runtime.router.views();
-    let (mut followers, mut followed) = (JoinSet::new(), 0);
-    let mut follow_new = |followers: &mut JoinSet<()>| {
-        for service in rollouts.runtime.registry.all().skip(followed) {
-            followers.spawn(versions::follow(Arc::clone(&rollouts), Arc::clone(service)));
-            followed += 1;
-        }
+    let views = rollouts.runtime.router.views();
+    let installer = Installer {
+        rollouts,
+        followers: Subtasks::default(),
+        followed: 0,
     };
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
-        follow_new(&mut followers);
+    worker::run(views, installer).await;
+}
+
+/// Installs new services, and starts a subtask for each that follows its guest versions.
+struct Installer {
+    rollouts: Arc<RolloutManager>,
+    followers: Subtasks,
+    /// How many of the registry's services have been given a subtask.
+    followed: usize,
+}
+
+impl Installer {
+    fn follow_new(&mut self) {
+        for service in self.rollouts.runtime.registry.all().skip(self.followed) {
+            let follower = versions::follow(Arc::clone(&self.rollouts), Arc::clone(service));
+            self.followers.spawn(follower);
+            self.followed += 1;
+        }
+    }
+}
+
+impl Worker for Installer {
+    async fn round(&mut self) -> Round {
+        let (rollouts, view) = (Arc::clone(&self.rollouts), self.rollouts.runtime.view());
+        self.follow_new();
         for name in rollouts.runtime.registry.pending(view.map()) {
             if let Err(why) = rollouts.install(&view, name).await {
                 rollouts.note_progress(name, 0, Err(why));
             }
-            follow_new(&mut followers);
+            self.follow_new();
         }
         rollouts.forget_versions();
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            Some(ended) = followers.join_next() => {
-                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
-                    std::panic::resume_unwind(panic);
-                }
-            }
-            () = tokio::time::sleep(RETRY_AFTER) => {}
-        }
+        Ok(Next::Within(RETRY_AFTER))
+    }
+
+    async fn woken(&mut self) {
+        self.followers.next_end().await;
     }
 }
 
 /// Deletes the vnodes and rows of purged services, until the node stops.
 pub async fn purge(rollouts: Arc<RolloutManager>) {
-    let (runtime, mut closed) = (&rollouts.runtime, BTreeSet::new());
-    let mut views = runtime.router.views();
+    let mut closed = BTreeSet::new();
     let mut done: Option<Arc<ClusterMap>> = None;
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(rollouts.runtime.router.views(), async move || {
+        let (runtime, view) = (&rollouts.runtime, rollouts.runtime.view());
         let retired = runtime
             .registry
             .all()
@@ -89,17 +104,15 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
         let is_done = done
             .as_ref()
             .is_some_and(|done| done.services() == view.map().services());
-        if !is_done && let Err(why) = delete_purged_rows(runtime, &view).await {
-            tracing::warn!(why, "cannot delete the rows of a purged service; retrying");
-            tokio::time::sleep(RETRY_AFTER).await;
-            continue;
+        if !is_done {
+            let deleted = delete_purged_rows(runtime, &view).await;
+            deleted.map_err(Stop::Failed)?;
         }
         done = Some(Arc::clone(view.map()));
         rollouts.progress.lock().purged_at = view.map().epoch();
-        if views.changed().await.is_err() {
-            return;
-        }
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// This node's progress in applying the cluster map to all services.
@@ -273,7 +286,8 @@ async fn delete_purged_rows(runtime: &Runtime, view: &View) -> Result<(), String
                 name.clone(),
                 partitions.clone(),
             );
-            let deleted = run_blocking(move || delete(&engine, &name, &partitions)).await;
+            let deleted = run_blocking(move || delete(&engine, &name, &partitions));
+            let deleted = worker::unmonitored(deleted).await;
             match deleted.map_err(|error| error.to_string())? {
                 Err(StoreError::Busy { .. }) => tokio::time::sleep(PURGE_PAUSE).await,
                 outcome => break outcome.map_err(|error| error.to_string())?,

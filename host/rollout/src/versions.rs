@@ -10,6 +10,7 @@ use std::time::Duration;
 use vnode::Figures;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::{
     ClusterMap, FIRST_SCHEMA, MapEvent, PartitionId, Release, Rollout, RolloutEvent, Stage,
     Versions, View,
@@ -40,29 +41,27 @@ pub(crate) enum Obstacle {
 /// service has its own task, so that a long migration dry run cannot delay another service's
 /// rollback.
 pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
-    let mut views = rollouts.runtime.router.views();
-    let mut shadow_requests = rollouts.shadows.changes();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
-        shadow_requests.mark_unchanged();
+    let inputs = (rollouts.runtime.router.views(), rollouts.shadows.changes());
+    worker::run(inputs, async move || {
+        let view = rollouts.runtime.view();
         if service.is_retired() {
-            return;
+            return Ok(Next::Done);
         }
         let name = service.name_in(view.map());
         let versions = view.map().versions().get(name);
         let mut busy = versions.and_then(Versions::under_way).is_some();
         if let Some(versions) = versions {
             let outcome = rollouts.follow_one(&view, &service, versions).await;
-            busy |= outcome.is_err();
+            if let Err(why) = &outcome {
+                worker::note(Stop::in_view(&view, format!("{name}: {why}")));
+                busy = true;
+            }
             rollouts.note_progress(name, view.map().epoch(), outcome);
         }
         busy |= rollouts.follow_shadows(&view, &service).await;
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            Ok(()) = shadow_requests.changed() => {}
-            () = tokio::time::sleep(RETRY_AFTER), if busy => {}
-        }
-    }
+        Ok(Next::poll_if(busy, RETRY_AFTER))
+    })
+    .await;
 }
 
 impl RolloutManager {

@@ -19,6 +19,7 @@ pub(crate) const HOST_STACK_BYTES: usize = 2 << 20;
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
+    vnode_cluster::worker::progress();
     match vnode_cluster::simulation::is_active() {
         true => Ok(work()),
         false => spawn_blocking(work).await,

@@ -92,7 +92,8 @@ impl Clock {
 
     /// Waits until [`Clock::is_verified`].
     pub(crate) async fn verified(&self) {
-        self.wait_until(Basis::is_verified).await;
+        // An unverified clock is reported as a problem of its own.
+        vnode_cluster::worker::unmonitored(self.wait_until(Basis::is_verified)).await;
     }
 
     async fn wait_until(&self, is_enough: fn(Basis) -> bool) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use vnode::request::Replies;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::PartitionId;
 use vnode_store::Page;
 
@@ -30,8 +31,8 @@ const PAUSE_FACTOR: u32 = 9;
 /// Removes expired rows from each partition when its next scan is due. Runs until the node stops.
 pub async fn sweep(runtime: Arc<Runtime>) {
     let mut surveyed = BTreeSet::new();
-    loop {
-        sleep(CHECK_EVERY).await;
+    sleep(CHECK_EVERY).await;
+    worker::run((), async move || {
         runtime.clock.verified().await;
         for service in runtime.services() {
             if !surveyed.contains(&service.index) && uses_expiry(&runtime, service) {
@@ -44,7 +45,9 @@ pub async fn sweep(runtime: Arc<Runtime>) {
                 sweep_partition(&runtime, service, partition).await;
             }
         }
-    }
+        Ok(Next::After(CHECK_EVERY))
+    })
+    .await;
 }
 
 fn uses_expiry(runtime: &Runtime, service: &Service) -> bool {

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::map::quotas::Quota;
 
 use crate::Runtime;
@@ -16,20 +16,16 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Checks the services that have a quota, for as long as the node runs.
 pub async fn watch(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
-    loop {
-        let (view, mut has_quotas) = (Arc::clone(&views.borrow_and_update()), false);
+    worker::run(runtime.router.views(), async move || {
+        let (view, mut has_quotas) = (runtime.view(), false);
         for service in runtime.services() {
             let quota = view.map().quota(service.name());
             has_quotas |= quota != Quota::default();
             check(&runtime, service, quota);
         }
-        tokio::select! {
-            biased;
-            changed = views.changed() => if changed.is_err() { return },
-            () = sleep(CHECK_EVERY), if has_quotas => {}
-        }
-    }
+        Ok(Next::poll_if(has_quotas, CHECK_EVERY))
+    })
+    .await;
 }
 
 fn check(runtime: &Runtime, service: &Service, quota: Quota) {

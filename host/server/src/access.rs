@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use vnode_access::{AUDIT, AccessControl, Credentials, LoginError, Resource, Role};
 use vnode_cluster::join::{JoinCredentials, NotAdmitted};
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::NodeName;
 
 use crate::shared::Shared;
@@ -44,20 +45,17 @@ pub(crate) async fn admit(
 /// Logs a warning for each endpoint that is reachable without credentials, at startup and whenever
 /// access control is turned on or off.
 pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
-    let mut users = node.runtime().access.watch();
-    loop {
-        let is_on = !users.borrow_and_update().is_empty();
-        for warning in warnings(&node, is_on) {
-            tracing::warn!("{warning}");
+    let (users, mut was_on) = (node.runtime().access.watch(), None);
+    worker::run(users.clone(), async move || {
+        let is_on = !users.borrow().is_empty();
+        if was_on.replace(is_on) != Some(is_on) {
+            for warning in warnings(&node, is_on) {
+                tracing::warn!("{warning}");
+            }
         }
-        if users
-            .wait_for(|users| users.is_empty() == is_on)
-            .await
-            .is_err()
-        {
-            return;
-        }
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// Returns a warning for each way in which this node can be accessed without credentials.

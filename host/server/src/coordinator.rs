@@ -27,7 +27,7 @@ pub struct Coordinator {
     pub(crate) resizer: Arc<Resizer>,
     pub(crate) rollouts: Arc<RolloutManager>,
     pub(crate) health: Arc<HealthReport>,
-    pub(crate) observer: Observer,
+    pub(crate) observer: Arc<Observer>,
 }
 
 impl Coordinator {
@@ -57,7 +57,7 @@ impl Coordinator {
                 Arc::clone(&handoff),
                 Arc::clone(&rollouts),
             )),
-            observer: Observer::default(),
+            observer: Arc::default(),
             rollouts,
             handoff,
             runtime,

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use vnode_api::text::{count, count_is};
+use vnode_cluster::worker::{Supervisor, Trouble};
 use vnode_handoff::HandoffManager;
 use vnode_ring::{ClusterMap, MemberStatus, NodeName, View};
 use vnode_rollout::RolloutManager;
@@ -24,7 +25,6 @@ use vnode_store::Health;
 
 use crate::certificates::Certificates;
 use crate::damage::Findings;
-use crate::supervisor::Supervisor;
 use crate::web::WebListener;
 
 pub use crate::problem::{Problem, verdict};
@@ -38,7 +38,7 @@ pub struct HealthReport {
     pub(crate) runtime: Arc<Runtime>,
     handoff: Arc<HandoffManager>,
     rollouts: Arc<RolloutManager>,
-    /// Runs the background tasks; their panics are reported as problems.
+    /// Runs the background tasks; their troubles are reported as problems.
     pub(crate) supervisor: Supervisor,
     /// The node's TLS certificates, set during startup. A simulated node has none.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
@@ -255,19 +255,25 @@ impl HealthReport {
     }
 }
 
-pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
-    let failed = supervisor.panics().into_iter();
-    let recent = failed.filter(|(_, panics)| panics.is_recent());
-    recent.map(|(task, panics)| {
-        let (count, message) = (panics.count, panics.last_message);
-        Problem::new(
-            "task_failed",
-            format!(
-                "the {task} task panicked and was restarted (panics so far: {count}): {message}"
+fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
+    supervisor.troubles().into_iter().map(|(task, trouble)| {
+        let (code, hint) = match trouble {
+            Trouble::Panicked(..) => (
+                "task_failed",
+                "this is a bug: report it with the log, and restart the node if it continues",
             ),
-            "this is a bug: report it with the log, and restart the node if it continues",
-        )
-        .about(task)
+            Trouble::Failing(_) => (
+                "worker_failing",
+                "remove the cause of the error; the node keeps retrying",
+            ),
+            Trouble::Stalled(_) => (
+                "worker_stalled",
+                "check that the disk responds; if it does, restart the node and report a bug",
+            ),
+        };
+        // An error can quote a guest.
+        let text = format!("the {task} task {trouble}").replace(char::is_control, " ");
+        Problem::new(code, text, hint).about(task)
     })
 }
 

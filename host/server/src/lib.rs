@@ -21,6 +21,5 @@ mod problem;
 mod rpc;
 mod shared;
 pub mod stats;
-mod supervisor;
 pub mod vnodes;
 mod web;

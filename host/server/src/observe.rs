@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::NodeName;
 use vnode_runtime::peer::rpc::observe::Observe;
 use vnode_runtime::peer::rpc::{self, Rpc, to_bytes};
 use vnode_runtime::{Runtime, join_all};
 
 use self::log_level::LogLevel;
-use crate::coordinator::Coordinator;
 
 /// Timeout for a member's RPC response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -37,16 +37,16 @@ impl Observer {
 }
 
 /// Counts the changes of the ring for as long as the node runs.
-pub(crate) async fn count_ring_changes(node: Arc<Coordinator>) {
-    let mut views = node.runtime.router.views();
-    let mut last = Arc::clone(&views.borrow_and_update());
-    while views.changed().await.is_ok() {
-        let view = Arc::clone(&views.borrow_and_update());
-        if view.ring().owners() != last.ring().owners() {
-            node.observer.ring_changes.fetch_add(1, Ordering::Relaxed);
+pub(crate) async fn count_ring_changes(runtime: Arc<Runtime>, observer: Arc<Observer>) {
+    let mut last = runtime.view();
+    worker::run(runtime.router.views(), async move || {
+        let before = std::mem::replace(&mut last, runtime.view());
+        if before.ring().owners() != last.ring().owners() {
+            observer.ring_changes.fetch_add(1, Ordering::Relaxed);
         }
-        last = view;
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// Handles a monitoring RPC, encoding the response as [`rpc::call_optional`] expects.

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::MissedTickBehavior;
+use tokio::time::Instant;
 use vnode::service::{DURATION_BUCKETS_US, Service};
+use vnode_cluster::worker::{self, Next};
 use vnode_runtime::clock::now_ms;
 
 use crate::coordinator::Coordinator;
@@ -16,6 +17,8 @@ use crate::metrics::CommandTotals;
 
 /// The interval between two samples.
 pub const EVERY: Duration = Duration::from_secs(1);
+/// How late a sample may be without delaying the next one.
+const JITTER: Duration = Duration::from_millis(5);
 /// Number of samples kept: 15 minutes.
 const KEPT: usize = 900;
 /// Number of samples for which per-command figures are kept: one minute.
@@ -188,12 +191,11 @@ impl Stats {
 
 /// Takes samples for as long as the node runs.
 pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
-    let mut ticks = tokio::time::interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut due = Instant::now();
     let mut before = totals(&coordinator, CommandTotals::answered);
     let mut ran_before = totals(&coordinator, CommandTotals::of);
-    loop {
-        ticks.tick().await;
+    worker::run((), async move || {
+        due = due.max(Instant::now() - JITTER) + EVERY;
         let after = totals(&coordinator, CommandTotals::answered);
         let ran = totals(&coordinator, CommandTotals::of);
         // Run the health checks, so that the time when each problem first appeared is recorded even
@@ -218,7 +220,9 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         let latencies = latencies.collect();
         stats.add(Record { sample, latencies }, commands);
         (before, ran_before) = (after, ran);
-    }
+        Ok(Next::After(due - Instant::now()))
+    })
+    .await;
 }
 
 /// The totals of each command since the node started.

@@ -9,6 +9,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vnode_cluster::task::essential;
+use vnode_cluster::worker::{self, Next};
+use vnode_ring::View;
 use vnode_web::{Settings, Web};
 
 use crate::health::Problem;
@@ -71,15 +73,13 @@ impl WebListener {
             .spawn("web listener", listener, follow);
     }
 
-    async fn follow<T>(self: Arc<Self>, mut views: watch::Receiver<T>) {
-        loop {
+    async fn follow(self: Arc<Self>, views: watch::Receiver<Arc<View>>) {
+        worker::run(views, async move || {
             self.open_if_needed();
             let has_failed = matches!(*self.state.lock(), State::Failed(_));
-            tokio::select! {
-                changed = views.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(RETRY_EVERY), if has_failed => {}
-            }
-        }
+            Ok(Next::poll_if(has_failed, RETRY_EVERY))
+        })
+        .await;
     }
 
     /// Opens the listener if a service needs it. It then stays open.

@@ -496,6 +496,28 @@ fn commands_time_out_if_a_resize_cannot_copy_their_rows_from_the_old_ring() {
     assert_all_keys(cluster);
 }
 
+#[test]
+fn the_status_reports_a_worker_while_it_keeps_failing() {
+    let cluster = &mut Cluster::faulty(1, FLAGS);
+    seed(cluster.node(1));
+    cluster.fail_at(1, "resize-changes", usize::MAX);
+    stage(cluster.node(1), 32);
+    cluster.node(1).must(&["cluster", "commit"]);
+    let reported = || {
+        let problems = cluster.node(1).json("/v1/status")["problems"].to_string();
+        Some(problems).filter(|all| all.contains("the ring resize task keeps failing"))
+    };
+    let problems = eventually("the worker to be reported", reported);
+    for part in ["worker_failing", "failure injected by a failpoint"] {
+        assert!(problems.contains(part), "{problems}");
+    }
+    eventually("the worker to recover", || {
+        // The node rewrites this count with each failure, and may overwrite a single reset.
+        cluster.fail_at(1, "resize-changes", 0);
+        reported().is_none().then_some(())
+    });
+}
+
 /// The number of rows that a node still retains after handing them off.
 fn retained(node: &Node) -> u64 {
     let transfers = node.json("/v1/transfers");

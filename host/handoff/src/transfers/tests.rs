@@ -165,3 +165,18 @@ fn setting_a_transfer_to_its_current_phase_does_not_reset_the_phase_start_time()
     assert!(!all.enter(which(0), Phase::Flip, 4));
     assert_eq!(all.totals(Kind::Ownership).finished, 1);
 }
+
+#[test]
+fn a_failure_is_lasting_only_while_the_receiver_is_up_and_no_row_moves() {
+    let mut all = transfers();
+    begin(&mut all, 3, 0).unwrap();
+    let lasting = |all: &Transfers, is_up: bool| all.lasting_failure(Kind::Ownership, |_| is_up);
+    for _ in 0..LASTING_FAILURES {
+        assert_eq!(lasting(&all, true), None);
+        all.fail(which(3), "no disk".into(), 0);
+    }
+    assert_eq!(lasting(&all, true).unwrap(), "partition 3 to b: no disk");
+    assert_eq!(lasting(&all, false), None);
+    all.moved(which(3), amount(1), None, 0);
+    assert_eq!(lasting(&all, true), None);
+}

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{NodeName, View};
 
 use super::delivery::Delivery;
@@ -108,14 +109,17 @@ fn hold_for(runtime: &Runtime) -> Duration {
 /// coordinated them while the node was down.
 pub async fn resume(runtime: Arc<Runtime>) {
     let mut hold_for = hold_for(&runtime);
-    if !runtime.handover.has_resumed() {
-        drop(timeout(hold_for, await_links(&runtime)).await);
-        set_duty(&runtime, Duty::Deferring).await;
+    if runtime.handover.has_resumed() {
+        return;
     }
-    while !runtime.handover.has_resumed() {
+    drop(timeout(hold_for, await_links(&runtime)).await);
+    set_duty(&runtime, Duty::Deferring).await;
+    worker::run((), async move || {
+        if runtime.handover.has_resumed() {
+            return Ok(Next::Done);
+        }
         if !runtime.replica_state.is_ready() || !peers_let_resume(&runtime).await {
-            sleep(RESUME_POLL).await;
-            continue;
+            return Ok(Next::After(RESUME_POLL));
         }
         set_duty(&runtime, Duty::Resuming).await;
         // Limit the wait for forwarded commands. Two nodes that resume at the same time could
@@ -129,9 +133,10 @@ pub async fn resume(runtime: Arc<Runtime>) {
         } else {
             set_duty(&runtime, Duty::Deferring).await;
             hold_for = (hold_for * 2).min(HOLD_MAX);
-            sleep(RESUME_POLL).await;
         }
-    }
+        Ok(Next::After(RESUME_POLL))
+    })
+    .await;
 }
 
 /// Waits until every peer that is up has links to this node. A peer may see the node as up before
@@ -155,10 +160,8 @@ async fn await_links(runtime: &Runtime) {
 /// any time, even after the node has resumed coordinating commands.
 #[doc(hidden)]
 pub async fn check_links(runtime: Arc<Runtime>) {
-    let (state, is_linked) = (&runtime.replica_state, &runtime.handover.is_linked);
-    let mut changes = state.changes();
-    loop {
-        changes.mark_unchanged();
+    worker::run(runtime.replica_state.changes(), async move || {
+        let (state, is_linked) = (&runtime.replica_state, &runtime.handover.is_linked);
         if !state.is_ready() {
             is_linked.store(false, Ordering::Release);
         } else if !runtime.handover.is_linked() {
@@ -170,10 +173,9 @@ pub async fn check_links(runtime: Arc<Runtime>) {
             }
             is_linked.store(state.is_ready(), Ordering::Release);
         }
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// Waits until every executor has a link to every peer that is up. A quarantined peer is skipped:

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_replica::{KeyCount, KeyCounter, position};
 use vnode_ring::PartitionId;
 
@@ -119,37 +120,42 @@ pub(super) fn other_databases(runtime: &Runtime, place: Place) -> BTreeMap<u8, K
 
 /// Counts the keys of the requested ranges by scanning them round-robin. Runs until the node stops.
 pub async fn scan(runtime: Arc<Runtime>) {
-    let counters = &runtime.keyspace.counters;
-    let mut wanted = counters.wanted.subscribe();
-    while wanted.wait_for(|wanted| !wanted.is_empty()).await.is_ok() {
-        counters
-            .known
-            .lock()
-            .retain(|_, counter| counter.strong_count() > 0);
-        let (begun, mut idle_rounds) = (Instant::now(), 0);
-        loop {
-            let places = wanted.borrow().clone();
-            if places.is_empty() || idle_rounds == IDLE_ROUNDS_MAX {
-                counters
-                    .wanted
-                    .send_modify(|wanted| wanted.retain(|one| !places.contains(one)));
-                break;
-            }
-            idle_rounds += 1;
-            for place in places {
-                let shared = Arc::clone(&runtime);
-                if let Ok(Some(took)) = run_blocking(move || step(&shared, place)).await {
-                    idle_rounds = 0;
-                    if begun.elapsed() > SCAN_WAIT {
-                        sleep(took * PAUSE_FACTOR).await;
-                    }
+    let (mut begun, mut idle_rounds) = (None, 0);
+    let changes = runtime.keyspace.counters.wanted.subscribe();
+    worker::run(changes, async move || {
+        let counters = &runtime.keyspace.counters;
+        let places = counters.wanted.borrow().clone();
+        if places.is_empty() || idle_rounds == IDLE_ROUNDS_MAX {
+            (begun, idle_rounds) = (None, 0);
+            counters.wanted.send_if_modified(|wanted| {
+                wanted.retain(|one| !places.contains(one));
+                !places.is_empty()
+            });
+            return Ok(Next::OnChange);
+        }
+        let begun = *begun.get_or_insert_with(|| {
+            counters
+                .known
+                .lock()
+                .retain(|_, one| one.strong_count() > 0);
+            Instant::now()
+        });
+        idle_rounds += 1;
+        for place in places {
+            let shared = Arc::clone(&runtime);
+            if let Ok(Some(took)) = run_blocking(move || step(&shared, place)).await {
+                idle_rounds = 0;
+                if begun.elapsed() > SCAN_WAIT {
+                    sleep(took * PAUSE_FACTOR).await;
                 }
             }
-            if idle_rounds > 0 {
-                sleep(RETRY_AFTER).await;
-            }
         }
-    }
+        Ok(match idle_rounds {
+            0 => Next::Again,
+            _ => Next::After(RETRY_AFTER),
+        })
+    })
+    .await;
 }
 
 /// Runs one step of a scan, blocking the thread. Returns the step's duration, or `None` if the

@@ -16,6 +16,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::spans::{Label, SpanKind, Stages, Tracer};
 use vnode::trace::first_word;
+use vnode_cluster::worker::{self, Next, Round, Worker};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 
@@ -210,10 +211,21 @@ pub async fn explained(runtime: &Runtime, count: usize) -> Vec<(SlowEntry, Break
 /// stops.
 #[doc(hidden)]
 pub async fn explain(runtime: Arc<Runtime>) {
-    loop {
-        runtime.observations.slow_log.has_news.notified().await;
+    worker::run((), Explainer(runtime)).await;
+}
+
+struct Explainer(Arc<Runtime>);
+
+impl Worker for Explainer {
+    async fn round(&mut self) -> Round {
+        // Let more entries arrive, so that they share the requests.
         sleep(EXPLAIN_EVERY).await;
-        explained(&runtime, 0).await;
+        explained(&self.0, 0).await;
+        Ok(Next::OnChange)
+    }
+
+    async fn woken(&mut self) {
+        self.0.observations.slow_log.has_news.notified().await;
     }
 }
 

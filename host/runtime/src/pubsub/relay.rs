@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use vnode_cluster::worker::{self, Next};
 use vnode_replica::Watcher;
 use vnode_ring::NodeName;
 
@@ -59,10 +60,10 @@ impl Peer {
 /// Maintains one queue and one sender task for each other cluster member. Runs until the node
 /// stops.
 pub async fn run(runtime: Arc<Runtime>) {
-    let (mut views, mut tasks) = (runtime.router.views(), JoinSet::new());
+    let mut tasks = JoinSet::new();
     let mut senders: BTreeMap<NodeName, tokio::task::AbortHandle> = BTreeMap::new();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         let is_peer = |node: &NodeName| node != view.me() && view.nodes().contains(node);
         {
             let mut queues = runtime.pubsub.peers.write();
@@ -85,10 +86,9 @@ pub async fn run(runtime: Arc<Runtime>) {
         while tasks.try_join_next().is_some() {}
         // A tag may have a new primary, and a query new code or new rules.
         runtime.pubsub.recheck_queries();
-        if views.changed().await.is_err() {
-            return;
-        }
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 async fn serve(runtime: Arc<Runtime>, node: NodeName, peer: Arc<Peer>) {

@@ -17,6 +17,7 @@ use vnode::failure::Failure;
 use vnode::replica::{Fetched, Summed, fetched, leaves, listed};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_replica::Digests;
 use vnode_ring::{Holder, Leaves, PartitionId};
 use vnode_store::{Batch, RowKey};
@@ -53,36 +54,38 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     // The last range compared. It is not stored as a list index, since the list changes with
     // ownership.
     let mut last = None;
-    let mut due = Instant::now();
     let mut activity = Activity::new(Instant::now());
-    loop {
-        let turns = ranges_to_compare(&runtime, &mut activity)
-            .len()
-            .div_ceil(CONCURRENT_RANGES)
-            .max(1);
-        // Advance the due time by a fixed step, so that comparisons slowed by an unresponsive peer
-        // do not delay the later ones.
-        due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
-        tokio::time::sleep_until(due).await;
-        if vnode_cluster::fails("anti-entropy") {
-            continue;
+    tokio::time::sleep(turn_interval(&runtime, &mut activity)).await;
+    worker::run((), async move || {
+        let begun = Instant::now();
+        if !vnode_cluster::fails("anti-entropy") {
+            let mine = ranges_to_compare(&runtime, &mut activity);
+            let place =
+                |(service, range): &(Arc<Service>, PartitionId)| Some((service.index, *range));
+            let first = mine.partition_point(|one| place(one) <= last);
+            let turn = mine
+                .iter()
+                .cycle()
+                .skip(first)
+                .take(CONCURRENT_RANGES.min(mine.len()));
+            let turn: Vec<_> = turn.collect();
+            last = turn.last().and_then(|one| place(one));
+            let compared = turn
+                .into_iter()
+                .map(|(service, range)| compare(&runtime, service, *range, SETTLE));
+            join_all(compared.collect()).await;
         }
-        // List the ranges again, to include those that this node gained while sleeping.
-        let mine = ranges_to_compare(&runtime, &mut activity);
-        let place = |(service, range): &(Arc<Service>, PartitionId)| Some((service.index, *range));
-        let first = mine.partition_point(|one| place(one) <= last);
-        let turn = mine
-            .iter()
-            .cycle()
-            .skip(first)
-            .take(CONCURRENT_RANGES.min(mine.len()));
-        let turn: Vec<_> = turn.collect();
-        last = turn.last().and_then(|one| place(one));
-        let compared = turn
-            .into_iter()
-            .map(|(service, range)| compare(&runtime, service, *range, SETTLE));
-        join_all(compared.collect()).await;
-    }
+        // Comparisons that an unresponsive peer has slowed must not delay the later ones.
+        let interval = turn_interval(&runtime, &mut activity);
+        Ok(Next::After(interval.saturating_sub(begun.elapsed())))
+    })
+    .await;
+}
+
+/// The time from one group of comparisons to the next, so that all ranges take one `ROUND`.
+fn turn_interval(runtime: &Runtime, activity: &mut Activity) -> Duration {
+    let ranges = ranges_to_compare(runtime, activity).len();
+    ROUND / u32::try_from(ranges.div_ceil(CONCURRENT_RANGES).max(1)).unwrap_or(u32::MAX)
 }
 
 /// Lists the ranges whose first partition this node owns, for every replicated service that is due
@@ -136,8 +139,8 @@ pub(crate) async fn compare(
             exchanged = pair.exchange(settle).await;
         }
         exchanged.unwrap_or_else(|error| {
-            let service = service.name();
-            tracing::debug!(service, %range, %error, "anti-entropy comparison failed");
+            let why = format!("range {range} of {}: {error}", service.name());
+            worker::note(Stop::in_view(&runtime.view(), why));
             0
         })
     };

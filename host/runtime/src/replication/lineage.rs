@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{NodeName, View};
 
 use crate::peer::peers_up;
@@ -56,10 +57,8 @@ pub enum Action {
 /// Sends this node's checkpoint history (its lineage) to every member after startup. Also polls the
 /// members that hold hints for this node. Runs until the node stops.
 pub async fn announce(runtime: Arc<Runtime>) {
-    let mut changes = runtime.replica_state.changes();
     let mut informed = BTreeSet::new();
-    loop {
-        changes.mark_unchanged();
+    worker::run(runtime.replica_state.changes(), async move || {
         let (view, awaited) = (
             runtime.replica_state.view(),
             runtime.replica_state.awaited(),
@@ -69,8 +68,7 @@ pub async fn announce(runtime: Arc<Runtime>) {
             .filter(|peer| !informed.contains(*peer))
             .collect();
         if peers.is_empty() {
-            drop(changes.changed().await);
-            continue;
+            return Ok(Next::OnChange);
         }
         let (me, own) = (member_number(&view), runtime.replica_state.lineage());
         let knows_me = |theirs: Summary| me.is_none_or(|me| theirs.lineage.knows(me, &own));
@@ -83,8 +81,9 @@ pub async fn announce(runtime: Arc<Runtime>) {
                 informed.insert(peer.clone());
             }
         }
-        tokio::time::sleep(ANNOUNCE_EVERY).await;
-    }
+        Ok(Next::After(ANNOUNCE_EVERY))
+    })
+    .await;
 }
 
 /// Checks that rows may be replicated over a new data link to `peer`. The two nodes exchange their

@@ -242,6 +242,7 @@ async fn send(
         To::Vnode(_, partition, role) => (partition, role),
         To::Here(partition) => (partition, Role::Fallback),
     };
+    vnode_cluster::worker::progress();
     let within = runtime.limits.request_timeout;
     let (reply_to, reply) = oneshot::channel();
     let request = Request {

@@ -27,6 +27,7 @@ use vnode::failure::Failure;
 use vnode::replica::{Fetched, fetched, listed};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_config::N_MAX;
 use vnode_replica::Digests;
 use vnode_ring::{PartitionId, Role, View};
@@ -42,6 +43,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 /// The maximum interval between checks of whether a GC pass is due. Each check rereads the
 /// services' grace periods.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// How many consecutive passes over a service may fail before the worker counts as failing.
+const FAILED_PASSES_MAX: usize = 2;
 /// Maximum tombstones that are checked in one request.
 const PER_REQUEST: usize = 512;
 /// The maximum number of tombstones that are removed after each checkpoint (the marker by which
@@ -51,16 +54,20 @@ const PER_CHECKPOINT: usize = 16 * 1024;
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node
 /// runs.
 pub async fn reap(runtime: Arc<Runtime>) {
-    // When the last GC pass over each service ended, by service index.
-    let mut passed: BTreeMap<u16, Instant> = BTreeMap::new();
-    loop {
+    // By service index: when the last pass ended, and the errors of consecutive failed passes.
+    let mut passed: BTreeMap<u16, (Instant, Vec<Stop>)> = BTreeMap::new();
+    worker::run((), async move || {
         let most = runtime.limits.tombstone_grace;
-        tokio::time::sleep(pause(most).min(CHECK_EVERY)).await;
+
         runtime.clock.verified().await;
         for service in runtime.causal_services() {
             let own = service.settings().limits.tombstone_grace_ms;
             let grace = own.map_or(most, |ms| most.min(Duration::from_millis(ms)));
-            let last = passed.entry(service.index).or_insert_with(Instant::now);
+            let first = (Instant::now(), Vec::new());
+            let (last, failures) = passed.entry(service.index).or_insert(first);
+            if let Some(failure) = failures.get(FAILED_PASSES_MAX) {
+                worker::note(failure.clone());
+            }
             if last.elapsed() < pause(grace) {
                 continue;
             }
@@ -72,10 +79,19 @@ pub async fn reap(runtime: Arc<Runtime>) {
                 before_ms: runtime.clock.now_ms().saturating_sub(grace_ms),
                 agreed: Vec::new(),
             };
-            pass.run().await;
+            failures.truncate(FAILED_PASSES_MAX);
+            match pass.run().await {
+                Ok(()) => failures.clear(),
+                Err(error) => {
+                    tracing::debug!(service = service.name(), %error, "tombstone GC is incomplete");
+                    failures.push(Stop::in_view(&runtime.view(), error));
+                }
+            }
             *last = Instant::now();
         }
-    }
+        Ok(Next::After(pause(most).min(CHECK_EVERY)))
+    })
+    .await;
 }
 
 /// Returns the pause between two tombstone GC scans of a service, given the tombstone grace period.
@@ -95,16 +111,13 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    async fn run(mut self) {
+    /// Skips the ranges that fail, and returns the first error.
+    async fn run(mut self) -> Result<(), Failure> {
+        let mut outcome = Ok(());
         for range in self.runtime.ring_size().partitions() {
-            if let Err(error) = self.collect(range).await {
-                let service = self.service.name();
-                tracing::debug!(service, %range, %error, "tombstone GC skipped a range");
-            }
+            outcome = outcome.and(self.collect(range).await);
         }
-        if let Err(error) = self.remove().await {
-            tracing::debug!(%error, "tombstone removal failed; retrying in the next pass");
-        }
+        outcome.and(self.remove().await)
     }
 
     /// Collects the removable tombstones of one range, if this node is responsible for it.

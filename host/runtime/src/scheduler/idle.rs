@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::Vnode;
+use vnode_cluster::worker::{self, Next};
 
 use crate::Runtime;
 use crate::blocking::run_blocking;
@@ -11,12 +12,17 @@ use crate::blocking::run_blocking;
 /// Stops each guest instance that has been idle for `timeout`. Checks run once per `timeout`, so
 /// this can take up to twice as long. A `timeout` of 0 disables the checks.
 pub async fn stop_idle(runtime: Arc<Runtime>, timeout: Duration) {
-    while !timeout.is_zero() {
-        tokio::time::sleep(timeout).await;
+    if timeout.is_zero() {
+        return;
+    }
+    tokio::time::sleep(timeout).await;
+    worker::run((), async move || {
         let runtime = Arc::clone(&runtime);
         // Stopping calls the guest's lifecycle hook, if it has one, so this may block.
         drop(run_blocking(move || sweep(&runtime)).await);
-    }
+        Ok(Next::After(timeout))
+    })
+    .await;
 }
 
 fn sweep(runtime: &Runtime) {

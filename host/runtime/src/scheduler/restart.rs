@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::Vnode;
+use vnode_cluster::worker::{self, Next};
 
 use crate::Runtime;
 use crate::blocking::run_blocking;
@@ -17,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// Periodically restarts the guests that failed to start, for as long as the node runs.
 pub async fn restart_failed(runtime: Arc<Runtime>) {
-    loop {
+    worker::run((), async move || {
         for cell in failed_cells(&runtime) {
             let shared = Arc::clone(&runtime);
             let started =
@@ -27,8 +28,9 @@ pub async fn restart_failed(runtime: Arc<Runtime>) {
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        tokio::time::sleep(PAUSE).await;
-    }
+        Ok(Next::After(PAUSE))
+    })
+    .await;
 }
 
 /// Returns the cell numbers of the vnodes that this node owns and whose guest is down. Excludes

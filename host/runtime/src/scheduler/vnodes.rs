@@ -38,6 +38,7 @@ pub async fn with_vnode<T>(
         }
         if let Some(done) = runtime.scheduler.cells().with(number, &mut act) {
             runtime.scheduler.wake(number);
+            vnode_cluster::worker::progress();
             return Ok(done);
         }
         tokio::time::sleep(BACK_POLL).await;

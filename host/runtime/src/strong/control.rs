@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 use vnode::service::Service;
 use vnode::strong::Event;
 use vnode::strong::coordination::{Identity, PATIENCE};
+use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapEvent, PartitionId, View};
 use vnode_store::{Commit, Verdict};
@@ -38,11 +40,17 @@ const RESIGN_POLL: Duration = Duration::from_millis(5);
 
 /// Ticks the strong vnodes and commits their proposals, for as long as the node runs.
 pub async fn run(runtime: Arc<Runtime>) {
-    let proposed = tokio::sync::Notify::new();
+    let (ticked, ticks) = watch::channel(());
+    let ticker = Ticker {
+        runtime: Arc::clone(&runtime),
+        ticked,
+        disk: DiskWatch::default(),
+        next: None,
+    };
     tokio::join!(
-        tick(&runtime, &proposed),
-        propose(&runtime, &proposed),
-        fullness::watch(&runtime)
+        worker::run(runtime.router.views(), ticker),
+        propose(Arc::clone(&runtime), ticks),
+        fullness::watch(Arc::clone(&runtime))
     );
 }
 
@@ -70,12 +78,20 @@ pub fn set_damaged(runtime: &Runtime, is_damaged: bool) {
     }
 }
 
-async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
-    let (mut views, mut disk) = (runtime.router.views(), DiskWatch::default());
-    let mut next: Option<Instant> = None;
-    loop {
-        proposed.notify_one();
-        let view = Arc::clone(&views.borrow_and_update());
+/// Ticks the strong vnodes while any of them has work in progress.
+struct Ticker {
+    runtime: Arc<Runtime>,
+    /// Wakes the worker that commits proposals.
+    ticked: watch::Sender<()>,
+    disk: DiskWatch,
+    next: Option<Instant>,
+}
+
+impl Worker for Ticker {
+    async fn round(&mut self) -> Round {
+        let (runtime, disk, next) = (&*self.runtime, &mut self.disk, &mut self.next);
+        self.ticked.send_replace(());
+        let view = runtime.view();
         if next.take_if(|next| *next <= Instant::now()).is_some() {
             tick_vnodes(runtime);
             disk.check(runtime);
@@ -91,12 +107,11 @@ async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
         {
             next.get_or_insert_with(|| Instant::now() + TICK);
         }
-        tokio::select! {
-            biased;
-            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
-            () = runtime.strong.wake.notified() => {}
-            changed = views.changed() => if changed.is_err() { return },
-        }
+        Ok(next.map_or(Next::OnChange, |at| Next::Within(at - Instant::now())))
+    }
+
+    async fn woken(&mut self) {
+        self.runtime.strong.wake.notified().await;
     }
 }
 
@@ -234,21 +249,21 @@ impl DiskWatch {
     }
 }
 
-async fn propose(runtime: &Runtime, proposed: &tokio::sync::Notify) {
-    loop {
-        proposed.notified().await;
-        while let Some(done) = propose_next(runtime).await {
-            if let Err(why) = done {
-                tracing::debug!(why, "cannot reconfigure strong ranges; retrying");
-                sleep(TICK).await;
-            }
+async fn propose(runtime: Arc<Runtime>, ticks: watch::Receiver<()>) {
+    worker::run(ticks, async move || match propose_next(&runtime).await {
+        None => Ok(Next::OnChange),
+        Some(Ok(())) => Ok(Next::Again),
+        Some(Err(stop)) => {
+            worker::note(stop);
+            Ok(Next::After(TICK))
         }
-    }
+    })
+    .await;
 }
 
 /// Records the node's startup in the cluster map, or commits the reconfigurations that the vnodes
 /// have proposed. Returns `None` if there is nothing to do.
-async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
+async fn propose_next(runtime: &Runtime) -> Option<Result<(), Stop>> {
     let view = runtime.view();
     let me = member_number(&view).filter(|_| !view.map().groups().is_empty())?;
     let is_registered = runtime.strong.identity(&view).is_some();
@@ -261,7 +276,9 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     // its previous cluster.
     let is_current = || runtime.cluster.me().cluster() == Some(view.map().cluster());
     if !is_current() || runtime.replica_state.is_quarantined() {
-        return Some(Err("this node is still joining or is quarantined".into()));
+        return Some(Err(Stop::Held(
+            "this node is joining or quarantined".into(),
+        )));
     }
     let proposals = if is_registered {
         proposals(runtime)
@@ -275,7 +292,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
         .await
     {
         Ok(epoch) => epoch,
-        Err(error) => return Some(Err(error.to_string())),
+        Err(error) => return Some(Err(Stop::in_view(&runtime.view(), error))),
     };
     let mut views = runtime.router.views();
     let seen = timeout(
@@ -296,9 +313,11 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     }
     // Return an error if the proposal changed nothing, so that it is not repeated in a tight loop.
     let has_changed = !is_registered || epoch > view.map().epoch();
-    Some(has_changed.then_some(()).ok_or_else(|| {
-        "the proposals to reconfigure strong ranges did not change the cluster map".into()
-    }))
+    Some(
+        has_changed
+            .then_some(())
+            .ok_or_else(|| Stop::Held("the proposals did not change the cluster map".into())),
+    )
 }
 
 fn proposals(runtime: &Runtime) -> Vec<Proposal> {

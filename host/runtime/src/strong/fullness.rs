@@ -6,9 +6,10 @@
 //! copy, that node becomes the primary instead, so that it can refuse new data before its own store
 //! fails the write.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::View;
 use vnode_ring::strong::MemberId;
 
@@ -21,16 +22,19 @@ const ENOUGH: usize = 2;
 
 /// Keeps the list of members with a full store up to date, for as long as the node runs. Strong
 /// services use the list to choose primaries.
-pub(super) async fn watch(runtime: &Runtime) {
-    let mut views = runtime.router.views();
-    let has_groups = |view: &std::sync::Arc<View>| !view.map().groups().is_empty();
-    while views.wait_for(has_groups).await.is_ok() {
-        let full = full_members(runtime, &runtime.view());
-        if full != runtime.strong.state.lock().full {
-            super::control::update(runtime, |state| state.full = full);
+pub(super) async fn watch(runtime: Arc<Runtime>) {
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
+        if view.map().groups().is_empty() {
+            return Ok(Next::OnChange);
         }
-        sleep(CHECK_EVERY).await;
-    }
+        let full = full_members(&runtime, &view);
+        if full != runtime.strong.state.lock().full {
+            super::control::update(&runtime, |state| state.full = full);
+        }
+        Ok(Next::After(CHECK_EVERY))
+    })
+    .await;
 }
 
 fn full_members(runtime: &Runtime, view: &View) -> Vec<MemberId> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::{MemberStatus, NodeName, View};
 use vnode_runtime::clock::{Clock, ClockReport};
 use vnode_runtime::peer::rpc::extension::Extension;
@@ -125,10 +126,10 @@ fn distance(ms: i64) -> String {
 /// Compares the members' clocks whenever this node has not verified its time or is ignoring its
 /// system clock. Runs until the node stops.
 pub(crate) async fn keep_time(health: Arc<HealthReport>) {
-    let (clock, mut views) = (&health.runtime.clock, health.runtime.router.views());
-    let (mut cluster, mut was_ignored) = (views.borrow().map().cluster(), false);
-    loop {
-        let current = views.borrow_and_update().map().cluster();
+    let (mut cluster, mut was_ignored) = (health.runtime.view().map().cluster(), false);
+    worker::run(health.runtime.router.views(), async move || {
+        let clock = &health.runtime.clock;
+        let current = health.runtime.view().map().cluster();
         if std::mem::replace(&mut cluster, current) != current {
             clock.distrust();
         }
@@ -144,24 +145,23 @@ pub(crate) async fn keep_time(health: Arc<HealthReport>) {
             (true, None) => tracing::info!("this node is using its system clock again"),
             _ => {}
         }
-        tokio::select! {
-            biased;
-            Ok(()) = views.changed() => {}
-            () = sleep(CHECK_EVERY) => {}
-        }
-    }
+        Ok(Next::Within(CHECK_EVERY))
+    })
+    .await;
 }
 
 /// Compares the clocks periodically and detects machine suspends. Not used in the simulator.
 pub(crate) async fn compare(health: Arc<HealthReport>) {
     let since_boot = || Duration::try_from(clock_gettime(SINCE_BOOT)).unwrap_or_default();
-    loop {
-        let (awake, booted) = (Instant::now(), since_boot());
-        check(&health).await;
-        sleep(COMPARE_EVERY).await;
+    let (mut awake, mut booted) = (Instant::now(), since_boot());
+    worker::run((), async move || {
         let slept = (since_boot().saturating_sub(booted)).saturating_sub(awake.elapsed());
         health.runtime.clock.note_sleep(slept);
-    }
+        (awake, booted) = (Instant::now(), since_boot());
+        check(&health).await;
+        Ok(Next::After(COMPARE_EVERY))
+    })
+    .await;
 }
 
 /// Reads the members' clocks once and adjusts this node's time.

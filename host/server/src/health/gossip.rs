@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
+use tokio::time::Instant;
+use vnode_cluster::worker::{self, Next};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::health::PeerReport;
 use vnode_runtime::peer::rpc::{self, Rpc};
@@ -15,22 +16,13 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Gossips this node's problems to the other members until the node stops.
 pub async fn tell(health: Arc<HealthReport>) {
-    let mut ticks = tokio::time::interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut replicas = health.runtime.replica_state.changes();
     let mut had_problems = false;
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            // Gossip immediately when this node's replicas have been refilled, so that other nodes
-            // stop showing the problem as soon as it is resolved.
-            _ = replicas.changed(), if had_problems => {}
-        }
-        let view = health.runtime.view();
+    worker::run(health.runtime.replica_state.changes(), async move || {
+        let (view, begun) = (health.runtime.view(), Instant::now());
         let problems = health.local_problems(&view).into_iter();
         let problems: Vec<_> = problems.map(|one| (one.text, one.hint)).collect();
         if !std::mem::replace(&mut had_problems, !problems.is_empty()) && problems.is_empty() {
-            continue;
+            return Ok(Next::After(EVERY));
         }
         let request = Rpc::Hear(PeerReport {
             node: view.me().clone(),
@@ -42,5 +34,13 @@ pub async fn tell(health: Arc<HealthReport>) {
         // Failures are ignored: the report is sent again in a second.
         let sends = others.map(|node| rpc::query::<()>(&health.runtime, node, &request));
         join_all(sends.collect()).await;
-    }
+        // Gossip at once when this node's replicas have been refilled, so that other nodes stop
+        // showing the problem as soon as it is resolved.
+        let pause = EVERY.saturating_sub(begun.elapsed());
+        Ok(match had_problems {
+            true => Next::Within(pause),
+            false => Next::After(pause),
+        })
+    })
+    .await;
 }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use vnode_cluster::Vnodes;
 use vnode_cluster::join::{Decision, Discovery, JoinError, Target};
 use vnode_cluster::tls::Tls;
+use vnode_cluster::worker::{self, Next};
 use vnode_config::{Config, Origin};
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
@@ -193,16 +194,17 @@ pub(super) async fn complete(node: &Arc<Shared>) {
 
 /// Looks for unreachable members at other addresses, for as long as the node runs.
 pub(super) async fn find_moved_members(node: Arc<Shared>) {
-    let (cluster, seeds) = (&node.cluster, Seeds::new(&node.config, node.addresses));
+    let seeds = Seeds::new(&node.config, node.addresses);
     let mut pause = ROUND_PAUSE;
-    loop {
-        pause = match cluster.begin_search() {
+    worker::run((), async move || {
+        pause = match node.cluster.begin_search() {
             Some(prober) => {
-                cluster.end_search(&seeds.survey(&prober).await);
+                node.cluster.end_search(&seeds.survey(&prober).await);
                 (pause * 2).min(SEARCH_PAUSE_MAX)
             }
             None => ROUND_PAUSE,
         };
-        sleep(pause).await;
-    }
+        Ok(Next::After(pause))
+    })
+    .await;
 }

@@ -1,4 +1,4 @@
-//! The background loops of a node. Each runs under the supervisor, which restarts it on a panic.
+//! Starts the background tasks of a node. Each runs one or more [workers](vnode_cluster::worker).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,11 +92,9 @@ pub(super) fn start_monitoring(node: &Arc<Shared>) {
     log.configure(config.slowlog_threshold, config.slowlog_entries_max);
     supervisor.spawn("slow log", node.runtime(), slow_log::explain);
     supervisor.spawn("peer clocks", node.health(), clocks::compare);
-    supervisor.spawn(
-        "ring changes",
-        &node.coordinator,
-        observe::count_ring_changes,
-    );
+    supervisor.spawn("ring changes", &node.coordinator, |node| {
+        observe::count_ring_changes(Arc::clone(&node.runtime), Arc::clone(&node.observer))
+    });
     supervisor.spawn(
         "stranded workflows",
         node.runtime(),

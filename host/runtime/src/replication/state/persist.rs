@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_cluster::worker::{self, Next, Stop};
+
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
@@ -12,17 +14,12 @@ pub const SAVE_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Writes the node's record of complete replicas to disk after each change. Runs until the node
 /// stops.
 pub async fn keep_saved(runtime: Arc<Runtime>) {
-    let mut changes = runtime.replica_state.changes();
-    loop {
-        changes.mark_unchanged();
-        if let Err(error) = save(&runtime).await {
-            tracing::warn!(error, "cannot record which replicas are complete; retrying");
-            while save(&runtime).await.is_err() {
-                tokio::time::sleep(SAVE_RETRY_AFTER).await;
-            }
-        }
-        drop(changes.changed().await);
-    }
+    let changes = runtime.replica_state.changes();
+    worker::run_with_retry(changes, SAVE_RETRY_AFTER, async move || {
+        save(&runtime).await.map_err(Stop::Failed)?;
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// Saves this node's replica state, and waits until it is on disk.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::timeout;
 use vnode_cluster::ProposeError;
+use vnode_cluster::worker::{self, Next};
 use vnode_handoff::unserved::objection;
 use vnode_ring::{Change, ClusterMap, MemberStatus, NodeName};
 
@@ -32,11 +32,10 @@ fn is_staged(map: &ClusterMap, node: &NodeName) -> bool {
 /// Tries to commit this node's join until it has been committed or withdrawn. Sets `held_back` if
 /// the plan would not move all rows, in which case an operator must intervene.
 pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
-    let mut views = node.runtime().router.views();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(node.runtime().router.views(), async move || {
+        let view = node.runtime().view();
         if !is_staged(view.map(), &node.name) {
-            return;
+            return Ok(Next::Done);
         }
         // Wait until this node knows which members are up, because only live members are asked
         // whether the plan is safe.
@@ -57,6 +56,6 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
                 tracing::warn!(%error, "this node's join is not committed yet; retrying");
             }
         }
-        drop(timeout(RETRY_AFTER, views.changed()).await);
-    }
+        Ok(Next::Within(RETRY_AFTER))
+    }).await;
 }
