@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vnode::Vnode;
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next};
@@ -24,8 +23,8 @@ use vnode_replica::{AliasState, ReplicaId};
 use vnode_ring::PartitionId;
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::anti_entropy::Pair;
-use vnode_runtime::replication::replicas::{self, To};
-use vnode_runtime::replication::throttle::Turns;
+use vnode_runtime::replication::replicas::To;
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
@@ -228,8 +227,7 @@ async fn catch_up(
             first: To::Here(backing),
             other: To::Here(alias.partition),
         };
-        let mut push = pair.push().await?;
-        while push.next().await?.is_some() {}
+        pair.push_all().await?;
         make_durable(runtime, service, alias.partition).await?;
     }
     Ok(())
@@ -279,10 +277,8 @@ async fn copy(
     if !may_have_rows(runtime, service, source) {
         return Ok(false);
     }
-    let (size, mut cursor, mut turns) = (runtime.ring_size(), Vec::new(), Turns::default());
-    loop {
-        let begun = Instant::now();
-        let (page, next) = replicas::local_rows(runtime, service, source, &cursor).await?;
+    let (size, mut pages) = (runtime.ring_size(), RowPages::new(runtime, service, source));
+    while let Some(page) = pages.next_paced().await? {
         for (range, rows) in group_by_range(size, Changes::new(&page)) {
             for target in targets.iter().filter(|target| target.range == range) {
                 let to = To::Here(target.partition);
@@ -291,11 +287,6 @@ async fn copy(
                     .await?;
             }
         }
-        if next.is_empty() {
-            break;
-        }
-        cursor = next;
-        turns.after(begun.elapsed()).await;
     }
     for target in targets {
         make_durable(runtime, service, target.partition).await?;

@@ -200,8 +200,7 @@ async fn gather(
             first,
             other: target,
         };
-        let mut push = pair.push().await?;
-        while push.next().await?.is_some() {}
+        pair.push_all().await?;
     }
     let confirmed = replicas::confirm(runtime, service, range, target, CommandArgs::default());
     confirmed.await.map(drop)

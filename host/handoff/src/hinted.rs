@@ -27,6 +27,7 @@ use vnode_cluster::worker::{self, Next};
 use vnode_ring::{NodeName, ObjectRef, Role};
 use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::cell::VnodeCell;
 use vnode_store::{Batch, Changes};
@@ -109,11 +110,9 @@ async fn hand_back_one(
         None => Phase::Copying,
     });
     let may_go_back = hints::may_go_back(&handoff.runtime);
-    let mut cursor = Vec::new();
+    let mut pages = RowPages::new(&handoff.runtime, &hint.service, hint.partition);
     let mut count = 0;
-    loop {
-        let (rows, next) =
-            replicas::local_rows(&handoff.runtime, &hint.service, hint.partition, &cursor).await?;
+    while let Some(rows) = pages.next().await? {
         if !rows.is_empty() {
             let cell = handoff.runtime.scheduler.cells().lock(hint.seat);
             let kept = cell.is_some_and(|cell| VnodeCell::kept_until(&cell).is_some());
@@ -125,10 +124,6 @@ async fn hand_back_one(
             }
             sending.moved(Amount { objects, bytes }, None).await?;
         }
-        if next.is_empty() {
-            break;
-        }
-        cursor = next;
     }
     if may_go_back {
         if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(hint.seat) {

@@ -25,6 +25,7 @@ use vnode_ring::{NodeName, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::throttle::Turns;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
@@ -248,13 +249,18 @@ impl HandoffManager {
     ) -> Result<(), Stop> {
         let partition = which.partition;
         let cursor = || self.transfers().cursor(which, service.index);
+        let mut pages = RowPages::new(&self.runtime, service, partition);
         let (mut ahead, mut turns) = (None, Turns::default());
-        while let Some(position) = cursor() {
+        while let position @ Some(_) = cursor() {
             let begun = Instant::now();
-            let (rows, after) = match ahead.take().filter(|(from, _)| *from == position) {
-                Some((_, page)) => page,
-                None => replicas::local_rows(&self.runtime, service, partition, &position).await?,
+            let rows = match ahead.take().filter(|(from, _)| *from == position) {
+                Some((_, rows)) => rows,
+                None => {
+                    pages.cursor = position;
+                    pages.next().await?.unwrap_or_default()
+                }
             };
+            let after = pages.cursor.clone();
             let send = async {
                 if rows.is_empty() {
                     return Ok::<_, Failure>(0);
@@ -264,20 +270,12 @@ impl HandoffManager {
                 Ok(sent)
             };
             // Read the next page while the receiver merges the current page.
-            let read = async {
-                if after.is_empty() {
-                    return Ok(None);
-                }
-                let page = replicas::local_rows(&self.runtime, service, partition, &after).await?;
-                Ok::<_, Failure>(Some((after.clone(), page)))
-            };
-            let (sent, read) = tokio::join!(send, read);
+            let (sent, read) = tokio::join!(send, pages.next());
             let amount = Amount {
                 objects: sent?,
                 bytes: rows.len() as u64,
             };
-            ahead = read?;
-            let after = (!after.is_empty()).then_some(after);
+            ahead = read?.map(|rows| (after.clone(), rows));
             let took = begun.elapsed();
             sending.moved(amount, Some((service.index, after))).await?;
             turns.after(took).await;
@@ -360,11 +358,8 @@ impl HandoffManager {
     ) -> Result<(), Failure> {
         // Push the ranges concurrently, because sequential round trips would keep the partition
         // frozen for too long.
-        let pushes = self.pairs(service, partition, next).map(|pair| async move {
-            let mut push = pair.push().await?;
-            while push.next().await?.is_some() {}
-            Ok::<(), Failure>(())
-        });
+        let pairs = self.pairs(service, partition, next);
+        let pushes = pairs.map(|pair| async move { pair.push_all().await });
         for pushed in join_all(pushes.collect()).await {
             pushed?;
         }

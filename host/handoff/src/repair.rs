@@ -173,14 +173,15 @@ pub(crate) async fn pull(
             first: To::Vnode(&source.node, source.partition, source.role),
             other: To::Here(which.partition),
         };
-        let mut push = pair.push().await?;
-        while let Some(amount) = push.next().await? {
+        let sent = |amount: Amount| async move {
             handoff.runtime.repairs.exchanged(amount.objects);
             handoff
                 .transfers()
                 .moved(which, amount, None, handoff.runtime.clock.steady_ms());
             while !handoff.await_throttle().await? {}
-        }
+            Ok::<(), Stop>(())
+        };
+        pair.push_with(sent).await?;
     }
     for service in handoff.runtime.causal_services() {
         make_durable(&handoff.runtime, service, which.partition).await?;

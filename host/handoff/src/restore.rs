@@ -11,13 +11,14 @@ use vnode::service::Service;
 use vnode_ring::{ObjectRef, PartitionId};
 use vnode_runtime::peer::rpc::messages::Verify;
 use vnode_runtime::peer::rpc::{self, Rpc};
-use vnode_runtime::replication::replicas;
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Batch, Change, Changes, RowKey};
 
 use crate::HandoffManager;
 use crate::rows::{discard, group_by_range, make_durable};
+use crate::sending::Stop;
 use crate::survey::survey;
 
 /// Removes the outdated rows, including hints, of a store that was restored from an older copy.
@@ -62,7 +63,8 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
             )?;
         }
         for partition in size.partitions() {
-            dropped += purge.partition(partition).await?;
+            let purged = purge.partition(partition).await;
+            dropped += purged.map_err(|stop| stop.to_string())?;
         }
     }
     tracing::info!(
@@ -83,30 +85,20 @@ struct Purge<'a> {
 
 impl Purge<'_> {
     /// Removes the outdated rows of one partition. Returns the number of rows removed.
-    async fn partition(&self, partition: PartitionId) -> Result<usize, String> {
-        let Purge {
-            handoff, service, ..
-        } = *self;
-        let (mut cursor, mut dropped) = (Vec::new(), 0);
-        loop {
-            let page = replicas::local_rows(&handoff.runtime, service, partition, &cursor).await;
-            let (rows, next) = page.map_err(|failure| failure.to_string())?;
+    async fn partition(&self, partition: PartitionId) -> Result<usize, Stop> {
+        let (runtime, service) = (&*self.handoff.runtime, self.service);
+        let (mut pages, mut dropped) = (RowPages::new(runtime, service, partition), 0);
+        while let Some(rows) = pages.next().await? {
             let is_old = |object: ObjectRef<'_>| object.hlc().millis() < self.before_ms;
             let old = Changes::new(&rows).filter(|change| parse(change).is_some_and(is_old));
             for (range, rows) in group_by_range(self.survey.view.ring().size(), old) {
-                let outdated = self.outdated(range, &rows).await?;
-                let done = discard(&handoff.runtime, service, partition, &outdated).await;
-                done.map_err(|failure| failure.to_string())?;
+                let outdated = self.outdated(range, &rows).await.map_err(Stop::Held)?;
+                discard(runtime, service, partition, &outdated).await?;
                 dropped += outdated.len();
             }
-            if next.is_empty() {
-                let durable = make_durable(&handoff.runtime, service, partition).await;
-                return durable
-                    .map(|()| dropped)
-                    .map_err(|failure| failure.to_string());
-            }
-            cursor = next;
         }
+        make_durable(runtime, service, partition).await?;
+        Ok(dropped)
     }
 
     /// Returns the `rows` that are missing or different on a complete replica of the range. Returns

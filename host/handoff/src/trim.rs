@@ -15,6 +15,7 @@ use vnode_replica::{AliasState, position};
 use vnode_ring::{PartitionId, Role, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
@@ -143,11 +144,12 @@ async fn trim(
         .runtime
         .scheduler
         .cell(service.index.into(), partition);
-    let mut cursor = Vec::new();
+    let mut pages = RowPages::new(&handoff.runtime, service, partition);
     while view.owns(partition) {
         while !handoff.await_throttle().await? {}
-        let (page, next) =
-            replicas::local_rows(&handoff.runtime, service, partition, &cursor).await?;
+        let Some(page) = pages.next().await? else {
+            return Ok(vnodes::with_vnode(&handoff.runtime, cell, Vnode::check_surplus).await?);
+        };
         // Returns the replicas that must have a range's rows before they are removed here. The list
         // is empty if the rows are not surplus.
         let holders_of = |range| match service.gaps.alias(partition, range) {
@@ -186,10 +188,6 @@ async fn trim(
                 handoff.runtime.clock.steady_ms(),
             );
         }
-        if next.is_empty() {
-            return Ok(vnodes::with_vnode(&handoff.runtime, cell, Vnode::check_surplus).await?);
-        }
-        cursor = next;
     }
     Ok(())
 }

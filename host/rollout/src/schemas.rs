@@ -11,7 +11,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::guard::Assignment;
 use vnode::guest_version::GuestVersion;
@@ -24,6 +23,7 @@ use vnode_ring::{PartitionId, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::replication::replicas::{self, To, page_words};
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_wasm::Values;
 
 use crate::versions::Obstacle;
@@ -176,12 +176,9 @@ async fn migrate(
         Arc::clone(&guest_version.guest),
         Arc::clone(&service.schemas),
     );
-    let (mut cursor, mut pages) = (Vec::new(), 0);
-    loop {
-        let begun = Instant::now();
-        let page = replicas::local_rows(runtime, service, partition, &cursor).await;
-        let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
-        let (rows, next) = page.map_err(transient)?;
+    let (mut pages, mut count) = (RowPages::new(runtime, service, partition), 0);
+    let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
+    while let Some(rows) = pages.next().await.map_err(transient)? {
         // Migrate on a blocking thread, because guest code must not block a control thread.
         let migrated = run_blocking(move || {
             let migrated = values.bring_up(&rows);
@@ -192,7 +189,7 @@ async fn migrate(
         values = after;
         let migrated = migrated.map_err(|refusal| unfit(&refusal))?;
         if !migrated.is_empty() {
-            pages += 1;
+            count += 1;
             match mode {
                 MigrationMode::DryRun => failpoint("migration-tried"),
                 MigrationMode::Merge => {
@@ -200,13 +197,10 @@ async fn migrate(
                     merged.await.map_err(Obstacle::Transient)?;
                 }
             }
-            tokio::time::sleep(begun.elapsed() * THROTTLE_FACTOR).await;
+            tokio::time::sleep(pages.page_time() * THROTTLE_FACTOR).await;
         }
-        if next.is_empty() {
-            return Ok(pages);
-        }
-        cursor = next;
     }
+    Ok(count)
 }
 
 async fn merge_here(

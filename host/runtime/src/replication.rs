@@ -10,6 +10,8 @@ pub mod lineage;
 pub(crate) mod quorum;
 pub mod repair_metrics;
 pub mod replicas;
+#[doc(hidden)]
+pub mod row_pages;
 pub mod state;
 pub mod throttle;
 pub mod tombstone_gc;

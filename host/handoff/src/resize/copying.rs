@@ -1,13 +1,11 @@
 //! Copies a vnode's rows to its resize targets on the same node, and removes the originals.
 
-use tokio::time::Instant;
 use vnode::Vnode;
 use vnode::failure::Failure;
 use vnode_cluster::{failpoint, fails};
 use vnode_ring::strong::Page;
 use vnode_ring::{PartitionId, Split};
-use vnode_runtime::replication::throttle::Turns;
-use vnode_runtime::replication::transfer::Amount;
+use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Batch, Changes, Commit, Verdict};
 
@@ -48,32 +46,19 @@ impl Resizer {
         if self.is_strong(number) {
             return self.copy_range(number, source, split).await.map(|()| None);
         }
-        let (mut cursor, mut last) = (Vec::new(), None);
-        let mut turns = Turns::default();
-        loop {
-            let begun = Instant::now();
-            let page = vnodes::with_vnode(&self.runtime, number, |vnode| vnode.rows_from(&cursor));
-            let (rows, next) = page.await??;
+        let (mut pages, mut last) = (RowPages::of_cell(&self.runtime, number), None);
+        while let Some(rows) = pages.next_paced().await? {
             last = self
                 .merge_into_targets(number, source, split, &rows)
                 .await?
                 .max(last);
             failpoint("resize-page");
-            let amount = Amount {
-                objects: Changes::new(rows.as_bytes()).count() as u64,
-                bytes: rows.as_bytes().len() as u64,
-            };
-            {
-                let moved = &mut self.resizing().moved;
-                moved.objects += amount.objects;
-                moved.bytes += amount.bytes;
-            }
-            if next.is_empty() {
-                return Ok(last);
-            }
-            cursor = next;
-            turns.after(begun.elapsed()).await;
+            let objects = Changes::new(&rows).count() as u64;
+            let moved = &mut self.resizing().moved;
+            moved.objects += objects;
+            moved.bytes += rows.len() as u64;
         }
+        Ok(last)
     }
 
     /// Copies the rows that have changed since the vnode was fully copied. Copies only a limited
@@ -98,7 +83,7 @@ impl Resizer {
                 });
             }
             if !rows.is_empty() {
-                self.merge_into_targets(number, source, split, &rows)
+                self.merge_into_targets(number, source, split, rows.as_bytes())
                     .await?;
             }
             vnodes::with_vnode(&self.runtime, number, Vnode::confirm_changed).await?;
@@ -120,12 +105,12 @@ impl Resizer {
         number: usize,
         source: PartitionId,
         split: &Split,
-        rows: &Batch,
+        rows: &[u8],
     ) -> Result<Option<Commit>, Failure> {
         if self.is_strong(number) {
             let page = Page {
                 spans: Vec::new(),
-                rows: rows.as_bytes().to_vec(),
+                rows: rows.to_vec(),
             };
             return self
                 .pass_page(number, source, split, &page)
@@ -133,7 +118,7 @@ impl Resizer {
                 .map(|()| None);
         }
         let mut shares: Vec<(PartitionId, Batch)> = Vec::new();
-        for change in Changes::new(rows.as_bytes()) {
+        for change in Changes::new(rows) {
             let Some(object) = change.object else {
                 continue;
             };

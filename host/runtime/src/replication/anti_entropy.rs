@@ -190,6 +190,25 @@ impl Pair<'_> {
         })
     }
 
+    /// Runs a [push](Self::push) to its end.
+    #[doc(hidden)]
+    pub async fn push_all(&self) -> Result<(), Failure> {
+        self.push_with(|_| async { Ok(()) }).await
+    }
+
+    /// Like [`Self::push_all`], but awaits `sent` after each page.
+    #[doc(hidden)]
+    pub async fn push_with<E: From<Failure>, F: Future<Output = Result<(), E>>>(
+        &self,
+        sent: impl Fn(Amount) -> F,
+    ) -> Result<(), E> {
+        let mut push = self.push().await?;
+        while let Some(amount) = push.next().await? {
+            sent(amount).await?;
+        }
+        Ok(())
+    }
+
     /// Repairs the hash tree leaves that differ between the two replicas and still differ after the
     /// delay `settle`. Returns how many rows the first replica received.
     pub(crate) async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
