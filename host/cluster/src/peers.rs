@@ -16,7 +16,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use vnode_ring::NodeName;
 
 use super::hello::{self, Me};
@@ -29,9 +29,6 @@ use crate::task::essential;
 
 /// Maximum concurrent accepted connections, including handshakes. Further connections are closed.
 pub const ACCEPTED_MAX: usize = 1024;
-
-/// The delay after a failed `accept`, which usually means a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Maximum queued reports of peers that closed their link. Further reports are dropped.
 const GONE_MAX: usize = 256;
@@ -275,14 +272,7 @@ impl Peers {
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            let accepted = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a peer connection; retrying");
-                    sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+            let accepted = crate::net::next_connection("peer", || listener.accept()).await;
             match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
                     connections.spawn(handle_connection(

@@ -22,8 +22,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
+use vnode_cluster::net::next_connection;
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::scheduler::load::first_with_time;
 
@@ -31,8 +32,6 @@ use crate::handler::{self, Sequel};
 use crate::watch::Client;
 use crate::{Web, clients, events, socket};
 
-/// The delay after `accept` fails, usually because file descriptors have run out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// The limit on a request's target and headers.
 const HEAD_BYTES_MAX: u32 = 32 << 10;
 /// The concurrent requests of an HTTP/2 connection, and the body bytes that it may send ahead.
@@ -62,16 +61,12 @@ pub(crate) fn time_to_read(bytes: usize) -> Duration {
 pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Output = ()>) {
     let (open, mut stop) = (watch::Sender::new(false), pin!(stop));
     loop {
-        let accepted = tokio::select! {
+        let (socket, peer) = tokio::select! {
             () = &mut stop => break,
-            accepted = listener.accept() => accepted,
+            accepted = next_connection("web", || listener.accept()) => accepted,
         };
-        let handed = accepted.and_then(|(socket, peer)| {
-            hand_over(&web, socket, peer.ip().to_canonical(), open.subscribe())
-        });
-        if let Err(error) = handed {
-            tracing::warn!(%error, "cannot accept a web connection");
-            sleep(ACCEPT_RETRY).await;
+        if let Err(error) = hand_over(&web, socket, peer.ip().to_canonical(), open.subscribe()) {
+            tracing::warn!(%error, "cannot pass a web connection to an executor");
         }
     }
     drop(listener);

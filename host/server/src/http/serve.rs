@@ -8,14 +8,12 @@ use hyper_util::server::graceful::GracefulShutdown;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
+use vnode_cluster::net::next_connection;
 use vnode_config::Limits;
 
 use super::placement::Placement;
 use super::transport::{Connection, Handler, Transport};
 use crate::open_files::http_connections_max;
-
-/// Delay before retrying after `accept` fails, usually because file descriptors ran out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// Maximum number of open connections beyond the connection limit.
 const OVERFLOW_MAX: usize = 32;
@@ -55,14 +53,7 @@ async fn accept(
     let permits = Arc::new(Semaphore::new(http_connections_max(limits)));
     let mut overflow = Overflow::default();
     loop {
-        let (stream, client) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+        let (stream, client) = next_connection("HTTP", || listener.accept()).await;
         let permit = Arc::clone(&permits).try_acquire_owned().ok();
         let within_limit = permit.is_some();
         let placement = Arc::new(Placement::default());

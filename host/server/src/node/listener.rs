@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use vnode_cluster::net::next_connection;
 use vnode_cluster::stream::PeerStream;
 use vnode_cluster::tls::HANDSHAKE_BYTE;
 use vnode_runtime::peer::net::{self, TcpStream};
@@ -30,16 +30,7 @@ pub(super) async fn accept(
 ) {
     let handshakes = Arc::new(Semaphore::new(about.clients_max));
     loop {
-        let socket = match listener.accept().await {
-            Ok((socket, _)) => socket,
-            Err(error) => {
-                // The process has most likely run out of file descriptors. Retry, because
-                // descriptors are freed when clients disconnect.
-                tracing::warn!(%error, "cannot accept a client connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
+        let (socket, _) = next_connection("RESP", || listener.accept()).await;
         drop(socket.set_nodelay(true));
         let Some(tls) = tls.clone() else {
             admit(PeerStream::plain(socket), &about);

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use vnode_cluster::net::next_connection;
 use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::codec::{self, Args, Limits, Progress};
 use vnode_protocol::resp::write;
@@ -23,7 +24,6 @@ const CONNECTIONS_MAX: usize = 128;
 const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// How long a client may take to complete a request and read the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// Accepts clients until the future is dropped. Accepted connections stay open after that.
 pub(super) async fn accept(
@@ -34,10 +34,7 @@ pub(super) async fn accept(
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
-            sleep(ACCEPT_RETRY).await;
-            continue;
-        };
+        let (stream, _) = next_connection("RESP", || listener.accept()).await;
         let client = serve(stream, tls.clone(), stage.clone(), reason.clone());
         tokio::spawn(async move {
             if let Err(error) = client.await {
