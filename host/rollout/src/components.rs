@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::MutexGuard;
+use parking_lot::Mutex;
+use tokio::sync::{MutexGuard, Semaphore};
 use tokio::time::Instant;
+use vnode_access::lanes::Lanes;
 use vnode_cluster::failpoint;
 use vnode_ring::{ClusterMap, NodeName, Release, View};
+use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::peer::rpc::messages::ComponentRpc;
 use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
 use vnode_store::Engine;
-use vnode_wasm::component_store::ComponentStoreError;
+use vnode_wasm::component_store::{ComponentStore, ComponentStoreError};
 use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
 
-use crate::RolloutManager;
-use crate::versions::Obstacle;
+use crate::obstacle::Obstacle;
 
 /// Number of component bytes sent in one RPC. Larger parts would delay liveness messages on the
 /// same link.
@@ -27,24 +29,44 @@ const PART_WITHIN: Duration = Duration::from_secs(10);
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
 /// How many uploads are compiled at once. A compile uses every core and much memory.
-pub(crate) const COMPILES_MAX: usize = 2;
+const COMPILES_MAX: usize = 2;
 /// How many uploads of one uploader may wait for their compile or be in it.
 const UPLOADS_MAX: usize = 16;
 
 /// The components that are protected from cleanup because a deploy is in progress, by digest. Each
 /// entry has the time at which it was added, and the compiled guest if there is one yet.
-pub(crate) type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
+type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
 
-impl RolloutManager {
-    /// Checks and compiles a component without storing it.
-    ///
-    /// # Errors
-    /// If the component is not a valid guest.
-    pub async fn load(
+/// The components on this node, and the deploys that keep them from being removed.
+pub(crate) struct Components {
+    runtime: Arc<Runtime>,
+    pub(crate) files: Arc<ComponentStore>,
+    /// The digests of the components that the last cleanup kept because they were in use.
+    kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
+    pinned: Mutex<Pinned>,
+    /// Limits how many uploaded components are compiled at once.
+    compile_slots: Arc<Semaphore>,
+    /// Makes the uploaders take turns at `compile_slots`.
+    uploaders: Lanes,
+}
+
+impl Components {
+    pub(crate) fn new(runtime: Arc<Runtime>, files: Arc<ComponentStore>) -> Components {
+        Components {
+            runtime,
+            files,
+            kept_versions: tokio::sync::Mutex::default(),
+            pinned: Mutex::default(),
+            compile_slots: Arc::new(Semaphore::new(COMPILES_MAX)),
+            uploaders: Lanes::default(),
+        }
+    }
+
+    pub(crate) async fn load(
         &self,
         bytes: impl AsRef<[u8]> + Send + 'static,
     ) -> Result<Arc<Guest>, String> {
-        let components = Arc::clone(&self.components);
+        let components = Arc::clone(&self.files);
         let slot = Arc::clone(&self.compile_slots).acquire_owned().await;
         let loaded = run_blocking(move || {
             // Hold the slot until the compile ends, even if the client has left.
@@ -56,10 +78,7 @@ impl RolloutManager {
             .map_err(|error| error.to_string())
     }
 
-    /// Like [`Self::load`], but uploaders take turns. Returns `None` if `uploader` already has too
-    /// many uploads waiting.
-    #[doc(hidden)]
-    pub async fn load_in_turn(
+    pub(crate) async fn load_in_turn(
         &self,
         uploader: &str,
         bytes: impl AsRef<[u8]> + Send + 'static,
@@ -76,20 +95,16 @@ impl RolloutManager {
         bytes: impl AsRef<[u8]> + Send + 'static,
     ) -> Result<(), String> {
         self.pin(guest.digest(), Some(guest)).await;
-        let (components, guest) = (Arc::clone(&self.components), Arc::clone(guest));
+        let (components, guest) = (Arc::clone(&self.files), Arc::clone(guest));
         let written = run_blocking(move || components.keep(&guest, bytes.as_ref())).await;
         written
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())
     }
 
-    /// Fetches and compiles the component of a deploy before it is proposed.
-    ///
-    /// # Errors
-    /// When this node cannot fetch, store or run it.
-    pub async fn prepare(&self, release: &Release) -> Result<(), String> {
+    pub(crate) async fn prepare(&self, release: &Release) -> Result<(), String> {
         self.pin(&release.digest, None).await;
-        let guest = self.component(&self.runtime.view(), release).await;
+        let guest = self.guest(&self.runtime.view(), release).await;
         let guest = guest.map_err(|why| why.to_string())?;
         self.pin(&release.digest, Some(&guest)).await;
         Ok(())
@@ -102,12 +117,12 @@ impl RolloutManager {
     }
 
     /// Loads a compiled component from the data directory, or fetches it from another node.
-    pub(crate) async fn component(
+    pub(crate) async fn guest(
         &self,
         view: &View,
         release: &Release,
     ) -> Result<Arc<Guest>, Obstacle> {
-        let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
+        let (components, digest) = (Arc::clone(&self.files), release.digest.clone());
         match run_blocking(move || components.open(&digest)).await {
             Ok(Ok(guest)) => return Ok(guest),
             Ok(Err(ComponentStoreError::Load(error))) => {
@@ -120,7 +135,7 @@ impl RolloutManager {
             .await
             .map_err(Obstacle::Transient)?;
         failpoint("version-fetched");
-        let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
+        let (components, digest) = (Arc::clone(&self.files), release.digest.clone());
         match run_blocking(move || components.take_in(&digest, &bytes)).await {
             Ok(Ok(guest)) => Ok(guest),
             Ok(Err(ComponentStoreError::Load(error))) => Err(Obstacle::Unfit(error.to_string())),
@@ -180,7 +195,7 @@ impl RolloutManager {
             let part: Result<(u64, Vec<u8>), String> =
                 from_bytes(&answer).map_err(|error| error.to_string())?;
             let (size, part) = part?;
-            if size > self.components.bytes_max() as u64 {
+            if size > self.files.bytes_max() as u64 {
                 return Err(format!(
                     "the component has {size} bytes, which exceeds component_bytes_max"
                 ));
@@ -195,9 +210,11 @@ impl RolloutManager {
         }
     }
 
-    /// Handles another node's RPC for one part of a component.
-    pub async fn component_part(&self, request: ComponentRpc) -> Result<(u64, Vec<u8>), String> {
-        let components = Arc::clone(&self.components);
+    pub(crate) async fn component_part(
+        &self,
+        request: ComponentRpc,
+    ) -> Result<(u64, Vec<u8>), String> {
+        let components = Arc::clone(&self.files);
         let read = run_blocking(move || components.read(&request.digest, request.from, PART_BYTES));
         let read = read.await.map_err(|error| error.to_string())?;
         read.map_err(|error| error.to_string())
@@ -220,10 +237,7 @@ impl RolloutManager {
         needed
     }
 
-    /// Prevents the deletion of unused components while the returned guard is held. The guard
-    /// contains the digests of the components that the last cleanup kept. Clearing that set forces
-    /// the next cleanup to run.
-    pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(crate) async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
     }
 
@@ -251,7 +265,7 @@ impl RolloutManager {
             // Keep all components while the store has rows of an unknown service. One of the
             // components may be the only guest that can read those rows.
             if !self.stores_unknown_service() {
-                self.components.retain(&needed);
+                self.files.retain(&needed);
             }
             *kept = needed;
         }

@@ -13,9 +13,9 @@ use vnode_config::VALUE_COPIES;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
 use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, RolloutOptions, View};
-use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::strong::health::{self, RangeCounts};
+use vnode_runtime::{join_all, registry};
 use vnode_wasm::Guest;
 
 use crate::RolloutManager;
@@ -105,7 +105,8 @@ impl RolloutManager {
         self.try_event(&MapEvent::Service(Box::new(event.clone())))
             .await?;
         self.check_settings(&guest, name, &settings, change).await?;
-        self.store(&guest, bytes)
+        self.components
+            .store(&guest, bytes)
             .await
             .map_err(DeployError::Store)?;
         self.prepare_others(&release).await?;
@@ -157,6 +158,41 @@ impl RolloutManager {
         self.await_applied(name, epoch).await
     }
 
+    /// Checks that a guest is a valid version of the service, and that the guest starts with an
+    /// empty store.
+    ///
+    /// # Errors
+    /// The reason why the guest is unsuitable.
+    pub async fn check_version(
+        &self,
+        service: &Arc<Service>,
+        guest: &Arc<Guest>,
+    ) -> Result<(), String> {
+        let (name, running) = (guest.declared_name(), service.base_version());
+        if name != service.name() && name != running.guest.declared_name() {
+            return Err(format!(
+                "the component declares the service name {name}, but the service is named {}",
+                service.name()
+            ));
+        }
+        if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
+            return Err(format!(
+                "the guest declares strong consistency, but {0} is causal; convert the service \
+                 first with `host service set {0} --consistency strong`",
+                service.name()
+            ));
+        }
+        let configured = guest.configured(service.name(), &service.settings());
+        self.components.try_start(configured, service.n()).await
+    }
+
+    /// Registers a checked guest as a version of a service.
+    pub fn add_version(&self, service: &Service, guest: Arc<Guest>) {
+        service.add(guest);
+        let _topology = self.runtime.scheduler.topology();
+        registry::refresh_commands(&self.runtime, self.runtime.view().map());
+    }
+
     /// Returns the reason why a rollout between these versions cannot be guarded, or `None` if it
     /// can.
     pub fn cannot_guard(&self, from: &Release, to: &Release) -> Option<&'static str> {
@@ -205,7 +241,8 @@ impl RolloutManager {
             },
         };
         self.try_event(&event).await?;
-        self.store(&guest, bytes)
+        self.components
+            .store(&guest, bytes)
             .await
             .map_err(DeployError::Store)?;
         self.add_version(service, guest);
@@ -306,7 +343,9 @@ impl RolloutManager {
                 .into());
             }
         }
-        let started = self.try_start(guest.configured(name, settings), settings.replicas());
+        let started = self
+            .components
+            .try_start(guest.configured(name, settings), settings.replicas());
         started.await.map_err(|why| {
             DeployError::Unfit(format!(
                 "a test start of {name} with these settings failed: {why}"

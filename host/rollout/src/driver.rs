@@ -4,49 +4,26 @@
 //! A rollout's stage is in the cluster map, but its observation time and samples are only in
 //! memory. A new claimant therefore continues at the same stage and restarts the observation.
 
+mod guard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use vnode::guest_version::GuestVersion;
-use vnode::service::Service;
 use vnode_cluster::failpoint;
-use vnode_cluster::worker::{self, Next, Stop};
+use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::rollout::gate::{Baseline, Sample, Verdict, judge};
 use vnode_ring::rollout::shadow::{Tally, breach, slower};
 use vnode_ring::service::Guarding;
 use vnode_ring::{MapEvent, MemberStatus, NodeName, Rollout, RolloutEvent, Stage, Versions, View};
-use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::Runtime;
 
 use crate::RolloutManager;
+pub use crate::gate::Gate;
 
 /// How often rollouts are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The claimant's assessment of the current stage of a rollout.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Gate {
-    /// The id of the rollout that was assessed. A newer rollout may have begun since.
-    pub rollout: u64,
-    /// The state of the checks that the rollout must pass to advance: `waiting`, `watching`,
-    /// `too little traffic`, `guarding`, `good` or `breach`.
-    pub state: String,
-    /// A human-readable explanation of `state`.
-    pub text: String,
-    /// How long the stage has been observed, in milliseconds.
-    pub watched_ms: u64,
-    /// The new version's counters during the observation.
-    pub new: Sample,
-    /// The old version's counters during the observation period.
-    pub old: Sample,
-    /// The counts from comparing the two guest versions since the rollout began. In a guarded
-    /// rollout, they come from the guarded vnodes. Otherwise they come from the canary vnodes,
-    /// which also run the old version and discard its output.
-    pub compared: Tally,
-}
 
 /// The monitoring state of one rollout stage.
 struct StageWatch {
@@ -59,27 +36,42 @@ struct StageWatch {
 
 /// Drives all rollouts whenever this node is the claimant. Runs until the node stops.
 pub async fn drive(rollouts: Arc<RolloutManager>) {
-    let mut watched: BTreeMap<String, StageWatch> = BTreeMap::new();
-    worker::run(rollouts.runtime.router.views(), async move || {
-        let view = rollouts.runtime.view();
+    let driver = Driver {
+        runtime: Arc::clone(&rollouts.runtime),
+        rollouts,
+        watched: BTreeMap::new(),
+    };
+    worker::run(driver.runtime.router.views(), driver).await;
+}
+
+struct Driver {
+    runtime: Arc<Runtime>,
+    rollouts: Arc<RolloutManager>,
+    /// The stage that is being monitored, by service name.
+    watched: BTreeMap<String, StageWatch>,
+}
+
+impl Worker for Driver {
+    async fn round(&mut self) -> Round {
+        let view = self.runtime.view();
         let leads = view.claimant() == Some(view.me());
         if !leads {
-            watched.clear();
-            rollouts.gates().clear();
+            self.watched.clear();
+            self.gates().clear();
         }
         for (service, versions) in view.map().versions() {
             if let Some(rollout) = versions.under_way().filter(|_| leads) {
-                let watch = watched.remove(service);
-                let watch = rollouts.drive_one(&view, service, rollout, watch).await;
-                watched.extend(watch.map(|watch| (service.clone(), watch)));
+                let watch = self.watched.remove(service);
+                let watch = self.drive_one(&view, service, rollout, watch).await;
+                self.watched
+                    .extend(watch.map(|watch| (service.clone(), watch)));
             }
         }
         Ok(Next::Within(POLL_INTERVAL))
-    })
-    .await;
+    }
 }
 
-impl RolloutManager {
+impl Driver {
     /// Evaluates one rollout. Returns the observation of its current stage, which the caller passes
     /// back in the next call.
     async fn drive_one(
@@ -141,7 +133,7 @@ impl RolloutManager {
         (waits_for, advance): (String, RolloutEvent),
     ) -> Option<StageWatch> {
         let of = (rollout.id, rollout.stage, waits_for.is_empty());
-        let counted = self.samples(view, service, rollout).await;
+        let counted = self.rollouts.samples(view, service, rollout).await;
         let watch = watch.filter(|watch| watch.of == of);
         let mut watch = watch.unwrap_or_else(|| StageWatch {
             of,
@@ -156,7 +148,7 @@ impl RolloutManager {
         }
         // Carry over the old version's peak memory from earlier stages, because no vnode runs the
         // old version in the last stage.
-        let before = self.gate_here(service);
+        let before = self.rollouts.gate_here(service);
         let before = before.filter(|gate| gate.rollout == rollout.id);
         let needed = before.map(|gate| gate.old.memory_percent);
         old.memory_percent = old.memory_percent.max(needed.unwrap_or(0));
@@ -241,7 +233,7 @@ impl RolloutManager {
         [new, old]: [&Sample; 2],
     ) -> (Tally, Verdict) {
         let (compared, limits) = (
-            self.compared(view, service, rollout).await,
+            self.rollouts.compared(view, service, rollout).await,
             &self.runtime.limits,
         );
         let all = compared
@@ -260,7 +252,7 @@ impl RolloutManager {
     }
 
     /// Records the failed health check `gate`, and proposes a rollback of the rollout.
-    pub(crate) async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
+    async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
         let (id, why) = (rollout.id, format!("{}: {}", rollout.stage, gate.text));
         self.gates().insert(service.to_owned(), gate);
         failpoint("rollout-breached");
@@ -279,8 +271,8 @@ impl RolloutManager {
         }
     }
 
-    pub(crate) fn gates(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Gate>> {
-        self.gates.lock()
+    fn gates(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Gate>> {
+        self.rollouts.gates.lock()
     }
 
     fn set_gate(&self, (service, rollout): (&str, u64), state: &str, text: String) {
@@ -291,92 +283,6 @@ impl RolloutManager {
             ..Gate::default()
         };
         self.gates().insert(service.to_owned(), gate);
-    }
-
-    /// The status of the checks that a service's rollout must pass to advance. Available only on
-    /// the node that drives the rollout.
-    pub fn gate_here(&self, service: &str) -> Option<Gate> {
-        self.gates().get(service).cloned()
-    }
-
-    /// Fetches the health assessment of a service's rollout from the Raft leader, if the leader is
-    /// reachable.
-    pub async fn gate(&self, service: &str) -> Option<Gate> {
-        let view = self.runtime.view();
-        let claimant = view.claimant()?;
-        if claimant == view.me() {
-            return self.gate_here(service);
-        }
-        let request = Rpc::Gate(service.to_owned());
-        rpc::query(&self.runtime, claimant, &request).await?
-    }
-
-    /// The counters of a rollout's new and old version, from each live node that answers.
-    async fn samples(
-        &self,
-        view: &View,
-        service: &str,
-        rollout: &Rollout,
-    ) -> BTreeMap<NodeName, [Sample; 2]> {
-        let digests = &[rollout.to.digest.clone(), rollout.from.digest.clone()];
-        let members = view.map().members().keys();
-        let up = members.filter(|node| view.is_up(node));
-        let calls = up.map(|node| async move {
-            let response = self.samples_of(view, node, service, digests).await;
-            response.map(|samples| (node.clone(), samples))
-        });
-        let responses = join_all(calls.collect()).await;
-        responses.into_iter().flatten().collect()
-    }
-
-    async fn samples_of(
-        &self,
-        view: &View,
-        node: &NodeName,
-        service: &str,
-        digests: &[String; 2],
-    ) -> Option<[Sample; 2]> {
-        if node == view.me() {
-            return Some(self.samples_here(service, digests));
-        }
-        let request = Rpc::Samples(service.to_owned(), digests.clone());
-        rpc::query(&self.runtime, node, &request).await
-    }
-
-    /// The counters of two versions of a service on this node.
-    pub fn samples_here(&self, service: &str, digests: &[String; 2]) -> [Sample; 2] {
-        let mut samples = [Sample::default(); 2];
-        let Some(service) = self.runtime.registry.service(service) else {
-            return samples;
-        };
-        for (sample, digest) in samples.iter_mut().zip(digests) {
-            if let Some(guest_version) = service.guest_version(digest) {
-                *sample = guest_version.counters().sample();
-                sample.memory_percent = self.memory_percent(service, &guest_version);
-            }
-        }
-        samples
-    }
-}
-
-impl RolloutManager {
-    /// Linear memory of a version's largest instance on this node, as a percentage of the limit,
-    /// rounded up.
-    fn memory_percent(&self, service: &Service, guest_version: &GuestVersion) -> u64 {
-        let partitions = self.runtime.ring_size().partitions();
-        let cells = partitions.map(|partition| {
-            self.runtime
-                .scheduler
-                .cell(usize::from(service.index), partition)
-        });
-        let bytes = cells.filter_map(|number| {
-            let cell = self.runtime.scheduler.cells().lock(number)?;
-            let figures = cell.figures();
-            (figures.digest == *guest_version.digest()).then_some(figures.memory_bytes)
-        });
-        let most = guest_version.guest.limits().memory_bytes_max.max(1) as u64;
-        let largest = bytes.fold(guest_version.take_shared_memory_bytes(), usize::max);
-        (largest as u64 * 100).div_ceil(most)
     }
 }
 

@@ -14,11 +14,13 @@ pub mod adopt;
 mod components;
 mod controls;
 pub mod deploy;
-mod differences;
 pub mod driver;
-mod guard;
+mod gate;
 #[doc(hidden)]
 pub mod leases;
+mod obstacle;
+mod progress;
+mod reports;
 mod restore;
 pub mod schemas;
 pub mod services;
@@ -29,34 +31,32 @@ pub mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::MutexGuard;
 use tokio::time::Instant;
-use vnode_access::lanes::Lanes;
-use vnode_runtime::Runtime;
+use vnode::guest_version::GuestVersion;
+use vnode::service::Service;
+use vnode_ring::{ClusterMap, PartitionId, Release};
+use vnode_runtime::peer::rpc::messages::ComponentRpc;
+use vnode_runtime::{Runtime, registry};
+use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
 
-use self::components::Pinned;
-use self::driver::Gate;
-use self::services::AllProgress;
-use self::shadows::Shadows;
+use self::components::Components;
+use self::gate::Gate;
+use self::progress::Progress;
+use self::shadows::{ShadowRun, Shadows};
 use self::swap::Pauses;
 
-/// Owns the components on this node and the state of its deploys and rollouts.
+/// The entry point for deploys and rollouts on this node. Each of its parts owns its own state.
 pub struct RolloutManager {
     runtime: Arc<Runtime>,
-    components: Arc<ComponentStore>,
+    components: Components,
     /// The latest health assessment of each rollout that this node drives, by service name.
     gates: Mutex<BTreeMap<String, Gate>>,
-    /// The digests of the components that the last cleanup kept because they were in use.
-    kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
-    pinned: Mutex<Pinned>,
-    /// Limits how many uploaded components are compiled at once.
-    compile_slots: Arc<Semaphore>,
-    /// Makes the uploaders take turns at `compile_slots`.
-    uploaders: Lanes,
-    progress: Mutex<AllProgress>,
+    progress: Mutex<Progress>,
     /// When this node last renewed each lease.
     renewed: Mutex<BTreeMap<u64, Instant>>,
     /// The epoch at which this node started.
@@ -70,27 +70,122 @@ impl RolloutManager {
     pub fn new(runtime: Arc<Runtime>, components: Arc<ComponentStore>) -> RolloutManager {
         RolloutManager {
             first_epoch: runtime.view().map().epoch(),
+            components: Components::new(Arc::clone(&runtime), components),
+            shadows: Shadows::new(Arc::clone(&runtime)),
             runtime,
-            components,
-            compile_slots: Arc::new(Semaphore::new(components::COMPILES_MAX)),
-            uploaders: Lanes::default(),
-            pinned: Mutex::default(),
             progress: Mutex::default(),
             renewed: Mutex::default(),
             gates: Mutex::default(),
-            kept_versions: tokio::sync::Mutex::default(),
-            shadows: Shadows::default(),
             pauses: Pauses::default(),
         }
     }
 
     /// The components on this node.
     pub fn components(&self) -> &Arc<ComponentStore> {
-        &self.components
+        &self.components.files
     }
 
     /// The histogram of how long commands waited during guest version swaps.
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
+    }
+
+    /// Checks and compiles a component without storing it.
+    ///
+    /// # Errors
+    /// If the component is not a valid guest.
+    pub async fn load(
+        &self,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Result<Arc<Guest>, String> {
+        self.components.load(bytes).await
+    }
+
+    /// Like [`Self::load`], but uploaders take turns. Returns `None` if `uploader` already has too
+    /// many uploads waiting.
+    #[doc(hidden)]
+    pub async fn load_in_turn(
+        &self,
+        uploader: &str,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Option<Result<Arc<Guest>, String>> {
+        self.components.load_in_turn(uploader, bytes).await
+    }
+
+    /// Fetches and compiles the component of a deploy before it is proposed.
+    ///
+    /// # Errors
+    /// When this node cannot fetch, store or run it.
+    pub async fn prepare(&self, release: &Release) -> Result<(), String> {
+        self.components.prepare(release).await
+    }
+
+    /// Handles another node's RPC for one part of a component.
+    pub async fn component_part(&self, request: ComponentRpc) -> Result<(u64, Vec<u8>), String> {
+        self.components.component_part(request).await
+    }
+
+    /// Prevents the deletion of unused components while the returned guard is held. The guard
+    /// contains the digests of the components that the last cleanup kept. Clearing that set forces
+    /// the next cleanup to run.
+    pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.components.keep_versions().await
+    }
+
+    /// Starts a shadow run on the given partitions of this node, for the duration `within`. `tried`
+    /// is the shadow version, and `running` is the serving version that it is compared with.
+    ///
+    /// # Errors
+    /// If the service already has a shadow run, returns the shadow version of that run.
+    pub fn begin_shadow(
+        &self,
+        service: &Service,
+        running: Arc<GuestVersion>,
+        tried: Arc<GuestVersion>,
+        partitions: BTreeSet<PartitionId>,
+        within: Duration,
+    ) -> Result<(), Arc<GuestVersion>> {
+        self.shadows
+            .begin_shadow(service, running, tried, partitions, within)
+    }
+
+    /// Stops the shadow run that an operator started for a service.
+    pub fn end_shadow(&self, service: &Service) {
+        self.shadows.end_shadow(service)
+    }
+
+    /// Returns the current or most recent shadow run that an operator requested for a service.
+    pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
+        self.shadows.shadow(service)
+    }
+
+    /// Loads the versions that the map needs from the local component store. Call it before the
+    /// vnodes start.
+    pub fn open_versions(&self, map: &ClusterMap) {
+        for service in self.runtime.services() {
+            let versions = map.versions().get(service.name());
+            if let Some(versions) = versions {
+                service.schemas.set_ceiling(versions.ceiling());
+            }
+            for release in versions.iter().flat_map(|versions| versions.at_hand()) {
+                if service.guest_version(&release.digest).is_some() {
+                    continue;
+                }
+                match self.components().open(&release.digest) {
+                    Ok(guest) => drop(service.add(guest)),
+                    Err(error) => {
+                        tracing::warn!(%error, service = service.name(), version = release.version, "cannot open the guest version; fetching it from other nodes");
+                    }
+                }
+            }
+            // Open pages of the previous version may still load its static files.
+            if !service.first().guest.manifest().files.is_empty()
+                && let Some(previous) = versions.and_then(|versions| versions.past().first())
+                && let Ok(guest) = self.components().open(&previous.digest)
+            {
+                service.add(guest);
+            }
+        }
+        registry::refresh_commands(&self.runtime, map);
     }
 }

@@ -29,9 +29,9 @@ impl RolloutManager {
     /// # Errors
     /// If the component cannot be fetched, compiled or read.
     pub async fn component_bytes(&self, release: &Release) -> Result<Vec<u8>, String> {
-        let guest = self.component(&self.runtime.view(), release).await;
+        let guest = self.components.guest(&self.runtime.view(), release).await;
         guest.map_err(|why| why.to_string())?;
-        let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
+        let (components, digest) = (Arc::clone(self.components()), release.digest.clone());
         let read = run_blocking(move || components.read(&digest, 0, components.bytes_max())).await;
         let read = read.map_err(|error| error.to_string())?;
         Ok(read.map_err(|error| error.to_string())?.1)
@@ -47,7 +47,10 @@ impl RolloutManager {
         bytes: impl AsRef<[u8]> + Send + 'static,
     ) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
-        self.store(guest, bytes).await.map_err(DeployError::Store)?;
+        self.components
+            .store(guest, bytes)
+            .await
+            .map_err(DeployError::Store)?;
         self.prepare_others(&guest.release()).await
     }
 
@@ -197,7 +200,8 @@ impl RolloutManager {
             .changed(&unchanged)
             .map_err(ServiceError::Setting)?;
         let guest = self
-            .component(&self.runtime.view(), &deployment.release)
+            .components
+            .guest(&self.runtime.view(), &deployment.release)
             .await;
         let guest = guest.map_err(|why| DeployError::Unfit(format!("{name}: {why}")))?;
         if guest.release() != deployment.release || settings.mode == Mode::Converting {

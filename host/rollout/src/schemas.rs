@@ -26,7 +26,7 @@ use vnode_runtime::replication::replicas::{self, To, page_words};
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_wasm::Values;
 
-use crate::versions::Obstacle;
+use crate::obstacle::Obstacle;
 
 /// How often to check for values to migrate. The check also runs whenever the cluster map changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -28,15 +28,6 @@ const PURGE_ROWS: usize = 1024;
 /// How long a purge pauses while the store has a backlog of writes.
 const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// This node's progress in applying the cluster map to one service.
-#[derive(Default)]
-pub(crate) struct Progress {
-    /// The newest epoch that is fully applied.
-    epoch: u64,
-    /// Why a newer epoch is not applied yet.
-    obstacle: Option<String>,
-}
-
 /// Installs services and keeps their guest versions in sync with the cluster map, until the node
 /// stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
@@ -65,6 +56,52 @@ impl Installer {
             self.followed += 1;
         }
     }
+
+    /// Fetches the guest of a service, opens its stores and starts to serve it.
+    async fn install(&self, view: &View, name: &str) -> Result<(), String> {
+        let map = view.map();
+        let Some((entry, versions)) = map.services().get(name).zip(map.versions().get(name)) else {
+            return Ok(());
+        };
+        let service = self.load_service(view, name, entry, versions).await?;
+        let (runtime, size) = (Arc::clone(&self.rollouts.runtime), view.ring().size());
+        let opened = run_blocking(move || open(&runtime, &service, size)).await;
+        opened.map_err(|error| error.to_string())?
+    }
+
+    async fn load_service(
+        &self,
+        view: &View,
+        name: &str,
+        entry: &Entry,
+        versions: &Versions,
+    ) -> Result<Arc<Service>, String> {
+        let index = self.rollouts.runtime.registry.next_index();
+        let index =
+            index.ok_or("too many services were deployed since startup; restart the node")?;
+        let guest = self
+            .rollouts
+            .components
+            .guest(view, versions.current())
+            .await;
+        let spec = ServiceSpec {
+            name: name.to_owned(),
+            generation: entry.generation,
+            hash: view.ring().hash(),
+            settings: entry.settings.clone(),
+            flags: None,
+            request_timeout: self.rollouts.runtime.limits.request_timeout,
+            executors: self.rollouts.runtime.scheduler.inboxes().len(),
+        };
+        let service = Service::from_spec(index, &guest.map_err(|why| why.to_string())?, spec);
+        service.schemas.set_ceiling(versions.ceiling());
+        if let Some(rollout) = versions.under_way()
+            && let Ok(next) = self.rollouts.components.guest(view, &rollout.to).await
+        {
+            service.add(next);
+        }
+        Ok(Arc::new(service))
+    }
 }
 
 impl Worker for Installer {
@@ -72,12 +109,12 @@ impl Worker for Installer {
         let (rollouts, view) = (Arc::clone(&self.rollouts), self.rollouts.runtime.view());
         self.follow_new();
         for name in rollouts.runtime.registry.pending(view.map()) {
-            if let Err(why) = rollouts.install(&view, name).await {
-                rollouts.note_progress(name, 0, Err(why));
+            if let Err(why) = self.install(&view, name).await {
+                rollouts.progress.lock().note(name, 0, Err(why));
             }
             self.follow_new();
         }
-        rollouts.forget_versions();
+        rollouts.components.forget_versions();
         Ok(Next::Within(RETRY_AFTER))
     }
 
@@ -113,110 +150,6 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
         Ok(Next::OnChange)
     })
     .await;
-}
-
-/// This node's progress in applying the cluster map to all services.
-#[derive(Default)]
-pub(crate) struct AllProgress {
-    services: BTreeMap<String, Progress>,
-    /// The newest cluster map epoch for which this node has deleted the rows of all purged
-    /// services.
-    purged_at: u64,
-}
-
-impl RolloutManager {
-    /// Checks that this node has applied the cluster map of `epoch` to a service. Depending on the
-    /// map, the node must be running the service or have deleted its rows.
-    ///
-    /// # Errors
-    /// Returns a description of what the node is still waiting for.
-    pub fn has_applied(&self, service: &str, epoch: u64) -> Result<(), String> {
-        let view = self.runtime.view();
-        if view.map().epoch() < epoch {
-            return Err("the node has not yet received the updated cluster map".into());
-        }
-        let all = self.progress.lock();
-        if !view
-            .map()
-            .services()
-            .get(service)
-            .is_some_and(Entry::is_hosted)
-        {
-            let deleting = || "the node is still deleting the purged service's rows".into();
-            return (all.purged_at >= epoch).then_some(()).ok_or_else(deleting);
-        }
-        match all.services.get(service) {
-            Some(progress) if progress.epoch >= epoch => Ok(()),
-            Some(Progress {
-                obstacle: Some(why),
-                ..
-            }) => Err(why.clone()),
-            _ => Err("the node is starting the service".into()),
-        }
-    }
-
-    /// The cluster's services that this node has failed to install, each with the reason.
-    pub fn missing_services(&self) -> Vec<(String, String)> {
-        let (view, all) = (self.runtime.view(), self.progress.lock());
-        let pending = self.runtime.registry.pending(view.map()).into_iter();
-        let why = |name: &str| all.services.get(name)?.obstacle.clone();
-        pending
-            .filter_map(|name| Some((name.to_owned(), why(name)?)))
-            .collect()
-    }
-
-    /// Records whether the cluster map of `epoch` was applied to a service, and the reason if it
-    /// was not.
-    pub(crate) fn note_progress(&self, service: &str, epoch: u64, outcome: Result<(), String>) {
-        let mut all = self.progress.lock();
-        let progress = all.services.entry(service.to_owned()).or_default();
-        if outcome.is_ok() {
-            progress.epoch = epoch;
-        }
-        progress.obstacle = outcome.err();
-    }
-
-    /// Fetches the guest of a service, opens its stores and starts to serve it.
-    async fn install(&self, view: &View, name: &str) -> Result<(), String> {
-        let map = view.map();
-        let Some((entry, versions)) = map.services().get(name).zip(map.versions().get(name)) else {
-            return Ok(());
-        };
-        let service = self.load_service(view, name, entry, versions).await?;
-        let (runtime, size) = (Arc::clone(&self.runtime), view.ring().size());
-        let opened = run_blocking(move || open(&runtime, &service, size)).await;
-        opened.map_err(|error| error.to_string())?
-    }
-
-    async fn load_service(
-        &self,
-        view: &View,
-        name: &str,
-        entry: &Entry,
-        versions: &Versions,
-    ) -> Result<Arc<Service>, String> {
-        let index = self.runtime.registry.next_index();
-        let index =
-            index.ok_or("too many services were deployed since startup; restart the node")?;
-        let guest = self.component(view, versions.current()).await;
-        let spec = ServiceSpec {
-            name: name.to_owned(),
-            generation: entry.generation,
-            hash: view.ring().hash(),
-            settings: entry.settings.clone(),
-            flags: None,
-            request_timeout: self.runtime.limits.request_timeout,
-            executors: self.runtime.scheduler.inboxes().len(),
-        };
-        let service = Service::from_spec(index, &guest.map_err(|why| why.to_string())?, spec);
-        service.schemas.set_ceiling(versions.ceiling());
-        if let Some(rollout) = versions.under_way()
-            && let Ok(next) = self.component(view, &rollout.to).await
-        {
-            service.add(next);
-        }
-        Ok(Arc::new(service))
-    }
 }
 
 /// Creates the vnodes of a service and installs the service. This function blocks.

@@ -18,12 +18,10 @@ use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_ring::rollout::shadow::{Compared, Tally};
 use vnode_ring::service::Guarding;
-use vnode_ring::{NodeName, PartitionId, Rollout, Stage, Versions, View};
-use vnode_runtime::blocking::run_blocking;
-use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_ring::{PartitionId, Stage, Versions, View};
+use vnode_runtime::Runtime;
 
-use crate::RolloutManager;
+use crate::obstacle::Obstacle;
 use crate::swap::CommandHold;
 
 /// Maximum number of commands per second that a canary repeats on the old version for comparison.
@@ -31,8 +29,8 @@ use crate::swap::CommandHold;
 const CANARY_PER_SECOND: u32 = 250;
 
 /// Tracks the shadow runs on this node and their results.
-#[derive(Default)]
 pub(crate) struct Shadows {
+    runtime: Arc<Runtime>,
     table: Mutex<ShadowTable>,
     /// Signalled when an operator starts or stops a shadow.
     changed: watch::Sender<()>,
@@ -90,6 +88,14 @@ impl ShadowTable {
 }
 
 impl Shadows {
+    pub(crate) fn new(runtime: Arc<Runtime>) -> Shadows {
+        Shadows {
+            runtime,
+            table: Mutex::default(),
+            changed: watch::Sender::default(),
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, ShadowTable> {
         self.table.lock()
     }
@@ -98,15 +104,8 @@ impl Shadows {
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
-}
 
-impl RolloutManager {
-    /// Starts a shadow run on the given partitions of this node, for the duration `within`. `tried`
-    /// is the shadow version, and `running` is the serving version that it is compared with.
-    ///
-    /// # Errors
-    /// If the service already has a shadow run, returns the shadow version of that run.
-    pub fn begin_shadow(
+    pub(crate) fn begin_shadow(
         &self,
         service: &Service,
         running: Arc<GuestVersion>,
@@ -122,7 +121,7 @@ impl RolloutManager {
             within,
             ended: None,
         };
-        let mut table = self.shadows.lock();
+        let mut table = self.lock();
         if let Some(other) = table
             .requested
             .get(service.name())
@@ -134,21 +133,19 @@ impl RolloutManager {
             table.archive_counts(service.name(), &old.comparison);
         }
         drop(table);
-        self.shadows.changed.send_replace(());
+        self.changed.send_replace(());
         Ok(())
     }
 
-    /// Stops the shadow run that an operator started for a service.
-    pub fn end_shadow(&self, service: &Service) {
-        let mut table = self.shadows.lock();
+    pub(crate) fn end_shadow(&self, service: &Service) {
+        let mut table = self.lock();
         table.end(service.name(), "an operator stopped the shadow run");
         drop(table);
-        self.shadows.changed.send_replace(());
+        self.changed.send_replace(());
     }
 
-    /// Returns the current or most recent shadow run that an operator requested for a service.
-    pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
-        let mut table = self.shadows.lock();
+    pub(crate) fn shadow(&self, service: &Service) -> Option<ShadowRun> {
+        let mut table = self.lock();
         // End an expired shadow run now, so that callers do not have to wait for the background
         // loop to end it.
         let over = table.requested.get(service.name());
@@ -158,10 +155,9 @@ impl RolloutManager {
         table.requested.get(service.name()).cloned()
     }
 
-    /// The comparison counts by service and command. They include all shadow runs since this node
-    /// started, and the guarded rollouts that it currently tracks.
-    pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
-        let mut table = self.shadows.lock();
+    /// The counts of all shadow runs since this node started, by service and command.
+    pub(crate) fn totals(&self) -> BTreeMap<(String, String), Tally> {
+        let mut table = self.lock();
         let past = table.past.clone();
         let requested = table.requested.iter();
         let requested = requested
@@ -172,31 +168,19 @@ impl RolloutManager {
         for (service, comparison) in live {
             table.archive_counts(&service, &comparison);
         }
-        let mut all = std::mem::replace(&mut table.past, past);
-        drop(table);
-        for (service, versions) in self.runtime.view().map().versions() {
-            let findings = versions
-                .rollout()
-                .map(|one| self.findings_here(service, one.id));
-            for (command, seen) in findings.unwrap_or_default().commands {
-                let sum = all.entry((service.clone(), command)).or_default();
-                *sum = sum.and(&seen.tally);
-            }
-        }
-        all
+        std::mem::replace(&mut table.past, past)
     }
 
     /// Starts and stops shadows on a service's vnodes to match the desired state. Returns whether
     /// the caller must keep polling the shadows.
-    pub(crate) async fn follow_shadows(&self, view: &View, service: &Service) -> bool {
+    pub(crate) async fn follow(&self, view: &View, service: &Service) -> bool {
         let desired: BTreeMap<_, _> = self.desired_shadows(view, service).into_iter().collect();
         let is_requested = self
-            .shadows
             .lock()
             .requested
             .get(service.name())
             .is_some_and(|one| one.ended.is_none());
-        let mut placed = self.shadows.lock().placed.clone();
+        let mut placed = self.lock().placed.clone();
         placed.retain(|number, _| {
             self.runtime.scheduler.cells().service_of(*number) == usize::from(service.index)
         });
@@ -208,7 +192,7 @@ impl RolloutManager {
                 // Also forget the shadow if its vnode has been removed, because removing a vnode
                 // ends its shadow.
                 if ended.is_ok() || self.runtime.scheduler.cells().is_vacant(number) {
-                    self.shadows.lock().placed.remove(&number);
+                    self.lock().placed.remove(&number);
                 }
             }
         }
@@ -222,13 +206,10 @@ impl RolloutManager {
             ) {
                 continue;
             }
-            self.shadows
-                .lock()
-                .placed
-                .insert(number, Arc::clone(&comparison));
+            self.lock().placed.insert(number, Arc::clone(&comparison));
             let started = move |vnode: &mut Vnode| vnode.start_shadow(&comparison);
             if let Err(why) = self.with_held_vnode(number, started).await {
-                tracing::debug!(%partition, why, "cannot start the vnode's shadow guest instance; retrying");
+                tracing::debug!(%partition, %why, "cannot start the vnode's shadow guest instance; retrying");
             }
         }
         any
@@ -241,7 +222,7 @@ impl RolloutManager {
         let rollout = versions.and_then(Versions::under_way);
         let samples = view.map().guarding(service.name()) == Guarding::Off;
         let canaries = rollout.filter(|rollout| samples && !rollout.shadowed().is_empty());
-        let mut table = self.shadows.lock();
+        let mut table = self.lock();
         let watched = table.canaries.get(service.name()).map(|(id, _)| *id);
         if watched != canaries.map(|rollout| rollout.id)
             && let Some((_, old)) = table.canaries.remove(service.name())
@@ -322,26 +303,13 @@ impl RolloutManager {
         &self,
         number: usize,
         act: impl FnOnce(&mut Vnode) + Send + 'static,
-    ) -> Result<(), String> {
-        let runtime = Arc::clone(&self.runtime);
-        let held = CommandHold::new(self, number);
-        self.await_vnode(number)
-            .await
-            .map_err(|why| why.to_string())?;
-        // Run on a blocking thread, because guest code must not block a control thread.
-        let acted = run_blocking(move || runtime.scheduler.cells().with(number, act));
-        let acted = acted.await;
-        drop(held);
-        match acted {
-            Ok(Some(())) => Ok(()),
-            Ok(None) => Err("the vnode was removed".into()),
-            Err(error) => Err(error.to_string()),
-        }
+    ) -> Result<(), Obstacle> {
+        let hold = CommandHold::acquire(&self.runtime, number).await?;
+        hold.run(move |vnode, _| act(vnode)).await
     }
 
-    /// The comparison results of a rollout's canaries on this node, by command.
-    pub fn compared_here(&self, service: &str, rollout: u64) -> BTreeMap<String, Compared> {
-        let table = self.shadows.lock();
+    pub(crate) fn compared_here(&self, service: &str, rollout: u64) -> BTreeMap<String, Compared> {
+        let table = self.lock();
         let canaries = table.canaries.get(service);
         let Some((_, comparison)) = canaries.filter(|(id, _)| *id == rollout) else {
             return BTreeMap::new();
@@ -349,42 +317,6 @@ impl RolloutManager {
         let seen = comparison.seen().commands.into_iter();
         seen.map(|(name, command)| (name, command.compared))
             .collect()
-    }
-
-    /// The comparison results of a rollout's canaries on all live nodes, by command.
-    pub(crate) async fn compared(
-        &self,
-        view: &View,
-        service: &str,
-        rollout: &Rollout,
-    ) -> BTreeMap<String, Compared> {
-        let owners = rollout.shadowed().iter();
-        let owners = owners.map(|partition| view.ring().owner(*partition));
-        let owners: BTreeSet<&NodeName> = owners.filter(|node| view.is_up(node)).collect();
-        let owners = owners.into_iter();
-        let calls = owners.map(|node| self.compared_of(view, node, service, rollout.id));
-        let mut all = BTreeMap::<String, Compared>::new();
-        for (command, seen) in join_all(calls.collect()).await.into_iter().flatten() {
-            let sum = all.entry(command).or_default();
-            *sum = std::mem::take(sum).and(seen);
-        }
-        all
-    }
-
-    async fn compared_of(
-        &self,
-        view: &View,
-        node: &NodeName,
-        service: &str,
-        rollout: u64,
-    ) -> BTreeMap<String, Compared> {
-        if node == view.me() {
-            return self.compared_here(service, rollout);
-        }
-        let request = Rpc::Compared(service.to_owned(), rollout);
-        rpc::query(&self.runtime, node, &request)
-            .await
-            .unwrap_or_default()
     }
 }
 

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+use vnode::Vnode;
 use vnode::guard::Assignment;
 use vnode_cluster::failpoint;
+use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
 
-use crate::RolloutManager;
-use crate::versions::Obstacle;
+use crate::obstacle::Obstacle;
 
 /// How long a version swap waits for a busy vnode to become idle before giving up.
 const VNODE_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,89 +52,87 @@ impl Pauses {
 
 /// A guard that pauses a vnode's commands. They stay queued until the guard is dropped.
 pub(crate) struct CommandHold<'a> {
-    rollouts: &'a RolloutManager,
+    runtime: &'a Arc<Runtime>,
     number: usize,
 }
 
 impl<'a> CommandHold<'a> {
-    pub(crate) fn new(rollouts: &'a RolloutManager, number: usize) -> CommandHold<'a> {
-        if let Some(mut cell) = rollouts.runtime.scheduler.cells().lock(number) {
+    /// Pauses the commands of a cell, and waits until no thread is running its vnode.
+    ///
+    /// # Errors
+    /// If the cell has no vnode, or if the vnode does not become idle in time.
+    pub(crate) async fn acquire(
+        runtime: &'a Arc<Runtime>,
+        number: usize,
+    ) -> Result<Self, Obstacle> {
+        if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
             cell.set_held(true);
         }
-        CommandHold { rollouts, number }
+        let hold = CommandHold { runtime, number };
+        let returned = runtime.scheduler.vnode_returned(number);
+        if timeout(VNODE_RETURN_TIMEOUT, returned).await.is_err() {
+            let why = format!("the vnode was still busy after {VNODE_RETURN_TIMEOUT:?}");
+            return Err(Obstacle::Unfit(why));
+        }
+        match runtime.scheduler.cells().is_vacant(number) {
+            true => Err(vnode_removed()),
+            false => Ok(hold),
+        }
+    }
+
+    /// Runs `act` on a blocking thread, because guest code must not block a control thread. Its
+    /// second argument says whether this node owns the vnode's partition.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut Vnode, bool) -> T + Send + 'static,
+    ) -> Result<T, Obstacle> {
+        let (runtime, number) = (Arc::clone(self.runtime), self.number);
+        let acted = run_blocking(move || {
+            let cells = runtime.scheduler.cells();
+            let is_owned = cells.lock(number).is_some_and(|cell| cell.is_owned());
+            cells.with(number, |vnode| act(vnode, is_owned))
+        });
+        let acted = acted.await.map_err(|why| Obstacle::Unfit(why.to_string()));
+        acted?.ok_or_else(vnode_removed)
     }
 }
 
 impl Drop for CommandHold<'_> {
     fn drop(&mut self) {
-        if let Some(mut cell) = self.rollouts.runtime.scheduler.cells().lock(self.number) {
+        if let Some(mut cell) = self.runtime.scheduler.cells().lock(self.number) {
             cell.set_held(false);
         }
-        self.rollouts.runtime.scheduler.wake(self.number);
+        self.runtime.scheduler.wake(self.number);
     }
 }
 
-impl RolloutManager {
-    /// Swaps the guest version of the vnode in a cell.
-    ///
-    /// # Errors
-    /// If the cell has no vnode, or if the new version does not start. In the second case the vnode
-    /// keeps its old version.
-    pub(crate) async fn swap(&self, number: usize, assignment: Assignment) -> Result<(), Obstacle> {
-        let runtime = Arc::clone(&self.runtime);
-        let since = Instant::now();
-        let held = CommandHold::new(self, number);
-        self.await_vnode(number).await?;
-        failpoint("swap-held");
-        // Switch the guest version on a blocking thread, because the switch runs guest code, which
-        // must not block a control thread.
-        let swapped = run_blocking(move || {
-            let cells = &runtime.scheduler.cells();
-            let starts = cells.lock(number).is_some_and(|cell| cell.is_owned());
-            cells.with(number, |vnode| vnode.assign(assignment, starts))
-        });
-        let swapped = swapped.await;
-        failpoint("swapped");
-        drop(held);
-        self.pauses.add(since.elapsed());
-        match swapped {
-            Ok(Some(outcome)) => outcome.map_err(Obstacle::Unfit),
-            Ok(None) => Err(vnode_removed()),
-            Err(error) => Err(Obstacle::Unfit(error.to_string())),
-        }
-    }
+/// Swaps the guest version of the vnode in a cell.
+///
+/// # Errors
+/// If the cell has no vnode, or if the new version does not start. In the second case the vnode
+/// keeps its old version.
+pub(crate) async fn swap(
+    runtime: &Arc<Runtime>,
+    pauses: &Pauses,
+    number: usize,
+    assignment: Assignment,
+) -> Result<(), Obstacle> {
+    let since = Instant::now();
+    let hold = CommandHold::acquire(runtime, number).await?;
+    failpoint("swap-held");
+    let swapped = hold.run(move |vnode, is_owned| vnode.assign(assignment, is_owned));
+    let swapped = swapped.await;
+    failpoint("swapped");
+    drop(hold);
+    pauses.add(since.elapsed());
+    swapped?.map_err(Obstacle::Unfit)
+}
 
-    /// Suspends the vnode in cell `number`. It serves no commands until it is assigned another
-    /// version.
-    pub(crate) async fn withhold(&self, number: usize, why: &str) {
-        let _held = CommandHold::new(self, number);
-        if self.await_vnode(number).await.is_ok() {
-            self.runtime
-                .scheduler
-                .cells()
-                .with(number, |vnode| vnode.withhold(why));
-        }
-    }
-
-    /// Waits until no thread is running the vnode of a cell. The caller must have paused the cell's
-    /// commands with a `CommandHold`.
-    ///
-    /// # Errors
-    /// If the cell has no vnode, or if the vnode does not become idle in time.
-    pub(crate) async fn await_vnode(&self, number: usize) -> Result<(), Obstacle> {
-        let returned = self.runtime.scheduler.vnode_returned(number);
-        if tokio::time::timeout(VNODE_RETURN_TIMEOUT, returned)
-            .await
-            .is_err()
-        {
-            return Err(Obstacle::Unfit(format!(
-                "the vnode was still busy after {VNODE_RETURN_TIMEOUT:?}"
-            )));
-        }
-        match self.runtime.scheduler.cells().is_vacant(number) {
-            true => Err(vnode_removed()),
-            false => Ok(()),
-        }
+/// Suspends the vnode in a cell. It serves no commands until it is assigned another version.
+pub(crate) async fn withhold(runtime: &Arc<Runtime>, number: usize, why: &str) {
+    if let Ok(_hold) = CommandHold::acquire(runtime, number).await {
+        let cells = runtime.scheduler.cells();
+        cells.with(number, |vnode| vnode.withhold(why));
     }
 }
 

@@ -10,15 +10,16 @@ use std::time::Duration;
 use vnode::Figures;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
-use vnode_cluster::worker::{self, Next, Stop};
+use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::{
-    ClusterMap, FIRST_SCHEMA, MapEvent, PartitionId, Release, Rollout, RolloutEvent, Stage,
-    Versions, View,
+    FIRST_SCHEMA, MapEvent, PartitionId, Release, Rollout, RolloutEvent, Stage, Versions, View,
 };
-use vnode_runtime::registry;
+use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::vnodes::{self, not_here};
 use vnode_wasm::Guest;
 
+use crate::obstacle::Obstacle;
+use crate::swap::{swap, withhold};
 use crate::{RolloutManager, schemas};
 
 /// The delay before retrying a failed switch of guest versions, and between checks while a rollout
@@ -26,24 +27,30 @@ use crate::{RolloutManager, schemas};
 /// ends the delay early.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a vnode does not run its assigned version.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Obstacle {
-    /// A transient failure; retrying may succeed.
-    #[error("{0}")]
-    Transient(String),
-    /// The version is available but cannot serve the vnode.
-    #[error("{0}")]
-    Unfit(String),
-}
-
 /// Keeps a service's vnodes on their assigned versions until it is purged or the node stops. Each
 /// service has its own task, so that a long migration dry run cannot delay another service's
 /// rollback.
 pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
-    let inputs = (rollouts.runtime.router.views(), rollouts.shadows.changes());
-    worker::run(inputs, async move || {
-        let view = rollouts.runtime.view();
+    let runtime = Arc::clone(&rollouts.runtime);
+    let inputs = (runtime.router.views(), rollouts.shadows.changes());
+    let follower = Follower {
+        runtime,
+        rollouts,
+        service,
+    };
+    worker::run(inputs, follower).await;
+}
+
+/// Follows the guest versions of one service.
+struct Follower {
+    runtime: Arc<Runtime>,
+    rollouts: Arc<RolloutManager>,
+    service: Arc<Service>,
+}
+
+impl Worker for Follower {
+    async fn round(&mut self) -> Round {
+        let (view, service) = (self.runtime.view(), &self.service);
         if service.is_retired() {
             return Ok(Next::Done);
         }
@@ -51,58 +58,26 @@ pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
         let versions = view.map().versions().get(name);
         let mut busy = versions.and_then(Versions::under_way).is_some();
         if let Some(versions) = versions {
-            let outcome = rollouts.follow_one(&view, &service, versions).await;
+            let outcome = self.follow_one(&view, versions).await;
             if let Err(why) = &outcome {
                 worker::note(Stop::in_view(&view, format!("{name}: {why}")));
                 busy = true;
             }
-            rollouts.note_progress(name, view.map().epoch(), outcome);
+            self.rollouts
+                .progress
+                .lock()
+                .note(name, view.map().epoch(), outcome);
         }
-        busy |= rollouts.follow_shadows(&view, &service).await;
+        busy |= self.rollouts.shadows.follow(&view, service).await;
         Ok(Next::poll_if(busy, RETRY_AFTER))
-    })
-    .await;
+    }
 }
 
-impl RolloutManager {
-    /// Loads the versions that the map needs from the local component store. Call it before the
-    /// vnodes start.
-    pub fn open_versions(&self, map: &ClusterMap) {
-        for service in self.runtime.services() {
-            let versions = map.versions().get(service.name());
-            if let Some(versions) = versions {
-                service.schemas.set_ceiling(versions.ceiling());
-            }
-            for release in versions.iter().flat_map(|versions| versions.at_hand()) {
-                if service.guest_version(&release.digest).is_some() {
-                    continue;
-                }
-                match self.components.open(&release.digest) {
-                    Ok(guest) => drop(service.add(guest)),
-                    Err(error) => {
-                        tracing::warn!(%error, service = service.name(), version = release.version, "cannot open the guest version; fetching it from other nodes");
-                    }
-                }
-            }
-            // Open pages of the previous version may still load its static files.
-            if !service.first().guest.manifest().files.is_empty()
-                && let Some(previous) = versions.and_then(|versions| versions.past().first())
-                && let Ok(guest) = self.components.open(&previous.digest)
-            {
-                service.add(guest);
-            }
-        }
-        registry::refresh_commands(&self.runtime, map);
-    }
-
+impl Follower {
     /// Switches the vnodes of a service to the versions that `view` assigns. An error describes the
     /// work that remains.
-    async fn follow_one(
-        &self,
-        view: &View,
-        service: &Arc<Service>,
-        versions: &Versions,
-    ) -> Result<(), String> {
+    async fn follow_one(&self, view: &View, versions: &Versions) -> Result<(), String> {
+        let service = &self.service;
         // Set the highest schema that writes may use before starting any version that could write a
         // newer schema.
         service.schemas.set_ceiling(versions.ceiling());
@@ -111,10 +86,10 @@ impl RolloutManager {
             view.map().members().contains_key(view.me()) && !rollout.has_reported(view.me())
         };
         let report = rollout.filter(reports);
-        self.withhold_unknown_versions(service, versions).await;
+        self.withhold_unknown_versions(versions).await;
         let mut transient = None;
         for release in versions.at_hand() {
-            let Err(obstacle) = self.obtain(view, service, release).await else {
+            let Err(obstacle) = self.obtain(view, release).await else {
                 continue;
             };
             let version = &release.version;
@@ -127,7 +102,7 @@ impl RolloutManager {
             match (obstacle, report) {
                 (Obstacle::Unfit(why), Some(rollout)) if rollout.to == *release => {
                     let why = format!("version {version} is not served: {why}");
-                    return self.report(service, rollout, Err(why)).await;
+                    return self.report(rollout, Err(why)).await;
                 }
                 (why, _) => transient = Some(why.to_string()),
             }
@@ -145,7 +120,7 @@ impl RolloutManager {
                     "the cluster map changed while vnodes were switching guest versions".into(),
                 );
             }
-            match self.follow_vnode(view, service, versions, partition).await {
+            match self.follow_vnode(view, versions, partition).await {
                 Ok(()) => {}
                 Err(Obstacle::Transient(why)) => {
                     transient = Some(format!("partition {partition}: {why}"));
@@ -162,10 +137,10 @@ impl RolloutManager {
             }
         }
         match (report, unfit, transient) {
-            (Some(rollout), Some(why), _) => self.report(service, rollout, Err(why)).await,
+            (Some(rollout), Some(why), _) => self.report(rollout, Err(why)).await,
             (Some(rollout), None, None) => {
                 failpoint("swap-done");
-                self.report(service, rollout, Ok(())).await
+                self.report(rollout, Ok(())).await
             }
             // Do not report this failure to the Raft leader yet, because the caller retries.
             (_, None, Some(why)) | (None, Some(why), _) => {
@@ -182,7 +157,8 @@ impl RolloutManager {
 
     /// Suspends each vnode that runs a version unknown to the cluster, until the vnode's assigned
     /// version has been fetched. Such vnodes exist after a standalone node joins a cluster.
-    async fn withhold_unknown_versions(&self, service: &Arc<Service>, versions: &Versions) {
+    async fn withhold_unknown_versions(&self, versions: &Versions) {
+        let service = &self.service;
         let is_missing = |release: &Release| service.guest_version(&release.digest).is_none();
         if !versions.at_hand().into_iter().any(is_missing) {
             return;
@@ -203,7 +179,7 @@ impl RolloutManager {
                         !figures.withheld && !is_active_version(versions, figures)
                     });
             if runs_unknown_version && is_missing(release) {
-                self.withhold(number, &not_here(release)).await;
+                withhold(&self.runtime, number, &not_here(release)).await;
             }
         }
     }
@@ -231,10 +207,11 @@ impl RolloutManager {
     async fn follow_vnode(
         &self,
         view: &View,
-        service: &Arc<Service>,
+
         versions: &Versions,
         partition: PartitionId,
     ) -> Result<(), Obstacle> {
+        let service = &self.service;
         let scheduler = &self.runtime.scheduler;
         let number = scheduler.cell(usize::from(service.index), partition);
         let assignment = vnodes::assignment(view.map(), service, partition);
@@ -252,7 +229,7 @@ impl RolloutManager {
         let assignment = match assignment {
             Ok(assignment) => assignment,
             Err(why) => {
-                self.withhold(number, &why).await;
+                withhold(&self.runtime, number, &why).await;
                 return Err(Obstacle::Transient(why));
             }
         };
@@ -273,72 +250,32 @@ impl RolloutManager {
                 }
             }
         }
-        self.swap(number, assignment).await
+        swap(&self.runtime, &self.rollouts.pauses, number, assignment).await
     }
 
     /// Ensures that a version is fetched, checked and compiled on this node.
-    async fn obtain(
-        &self,
-        view: &View,
-        service: &Arc<Service>,
-        release: &Release,
-    ) -> Result<(), Obstacle> {
+    async fn obtain(&self, view: &View, release: &Release) -> Result<(), Obstacle> {
+        let service = &self.service;
         if service.guest_version(&release.digest).is_some() {
             return Ok(());
         }
-        let guest = self.component(view, release).await?;
+        let guest = self.rollouts.components.guest(view, release).await?;
         let configured = guest.configured(service.name(), &service.settings());
-        let started = self.try_start(configured, service.n()).await;
+        let started = self
+            .rollouts
+            .components
+            .try_start(configured, service.n())
+            .await;
         started.map_err(Obstacle::Unfit)?;
         failpoint("version-here");
-        self.add_version(service, guest);
+        self.rollouts.add_version(service, guest);
         // Force the next cleanup of unused guest components to run. The cluster may have abandoned
         // this version while it was being fetched.
-        self.keep_versions().await.clear();
+        self.rollouts.keep_versions().await.clear();
         Ok(())
     }
 
-    /// Checks that a guest is a valid version of the service, and that the guest starts with an
-    /// empty store.
-    ///
-    /// # Errors
-    /// The reason why the guest is unsuitable.
-    pub async fn check_version(
-        &self,
-        service: &Arc<Service>,
-        guest: &Arc<Guest>,
-    ) -> Result<(), String> {
-        let (name, running) = (guest.declared_name(), service.base_version());
-        if name != service.name() && name != running.guest.declared_name() {
-            return Err(format!(
-                "the component declares the service name {name}, but the service is named {}",
-                service.name()
-            ));
-        }
-        if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
-            return Err(format!(
-                "the guest declares strong consistency, but {0} is causal; convert the service \
-                 first with `host service set {0} --consistency strong`",
-                service.name()
-            ));
-        }
-        let configured = guest.configured(service.name(), &service.settings());
-        self.try_start(configured, service.n()).await
-    }
-
-    /// Registers a checked guest as a version of a service.
-    pub fn add_version(&self, service: &Service, guest: Arc<Guest>) {
-        service.add(guest);
-        let _topology = self.runtime.scheduler.topology();
-        registry::refresh_commands(&self.runtime, self.runtime.view().map());
-    }
-
-    async fn report(
-        &self,
-        service: &Service,
-        rollout: &Rollout,
-        outcome: Result<(), String>,
-    ) -> Result<(), String> {
+    async fn report(&self, rollout: &Rollout, outcome: Result<(), String>) -> Result<(), String> {
         let reported = outcome.clone();
         // Name the stage, so that the status announces a rollback after the rollout was done.
         let outcome = outcome.map_err(|why| match rollout.stage {
@@ -352,7 +289,7 @@ impl RolloutManager {
             outcome,
         };
         let event = MapEvent::Rollout {
-            service: service.name().to_owned(),
+            service: self.service.name().to_owned(),
             event,
         };
         if let Err(error) = self.runtime.cluster.propose(event).await {

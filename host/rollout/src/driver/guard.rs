@@ -8,56 +8,11 @@ use vnode_ring::rollout::gate::{Sample, Verdict, judge};
 use vnode_ring::rollout::guard::{Findings, Tolerance};
 use vnode_ring::rollout::shadow::{Tally, slower};
 use vnode_ring::service::ServiceEvent;
-use vnode_ring::{MapEvent, NodeName, Rollout, View};
-use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_ring::{MapEvent, Rollout, View};
 
-use crate::RolloutManager;
-use crate::driver::Gate;
+use super::{Driver, Gate};
 
-impl RolloutManager {
-    /// The results of comparing the two versions of a guarded rollout on this node.
-    pub fn findings_here(&self, service: &str, rollout: u64) -> Findings {
-        let service = self.runtime.registry.service(service);
-        let guard = service.and_then(|service| service.guard(rollout));
-        guard.map(|guard| guard.findings()).unwrap_or_default()
-    }
-
-    /// Collects the comparison results of a guarded rollout from all nodes that are up. Also
-    /// returns whether all of those nodes responded.
-    pub(crate) async fn findings(
-        &self,
-        view: &View,
-        service: &str,
-        rollout: u64,
-    ) -> (Findings, bool) {
-        let up = view.nodes().iter().filter(|node| view.is_up(node));
-        let calls = up.map(|node| self.findings_of(view, node, service, rollout));
-        let answers = join_all(calls.collect()).await;
-        let complete = answers.iter().all(Option::is_some);
-        let all = answers
-            .into_iter()
-            .flatten()
-            .fold(Findings::default(), Findings::and);
-        (all, complete)
-    }
-
-    async fn findings_of(
-        &self,
-        view: &View,
-        node: &NodeName,
-        service: &str,
-        rollout: u64,
-    ) -> Option<Findings> {
-        if node == view.me() {
-            return Some(self.findings_here(service, rollout));
-        }
-        let request = Rpc::Findings(service.to_owned(), rollout);
-        rpc::call_optional(&self.runtime, node, &request)
-            .await
-            .ok()?
-    }
-
+impl Driver {
     fn breach(&self, findings: &Findings) -> Option<String> {
         let limits = &self.runtime.limits;
         let tolerance = Tolerance {
@@ -71,14 +26,14 @@ impl RolloutManager {
     /// Evaluates a stage of a guarded rollout, in which each switched vnode runs both guest
     /// versions. Only the command counts and memory use in `samples` are considered, because such a
     /// vnode's errors and latencies cannot be attributed to the new version.
-    pub(crate) async fn judge_guarded(
+    pub(super) async fn judge_guarded(
         &self,
         view: &View,
         service: &str,
         rollout: &Rollout,
         samples: [&Sample; 2],
     ) -> (Tally, Verdict) {
-        let (findings, _) = self.findings(view, service, rollout.id).await;
+        let (findings, _) = self.rollouts.findings(view, service, rollout.id).await;
         let [new, old] = samples.map(|sample| Sample {
             commands: sample.commands,
             memory_percent: sample.memory_percent,
@@ -93,8 +48,8 @@ impl RolloutManager {
 
     /// Monitors a rollout that has switched every partition to the new version, but still runs both
     /// versions to compare them.
-    pub(crate) async fn watch_guard(&self, view: &View, service: &str, rollout: &Rollout) {
-        let (findings, complete) = self.findings(view, service, rollout.id).await;
+    pub(super) async fn watch_guard(&self, view: &View, service: &str, rollout: &Rollout) {
+        let (findings, complete) = self.rollouts.findings(view, service, rollout.id).await;
         let gate = |state: &str, text: String| Gate {
             rollout: rollout.id,
             state: state.into(),
