@@ -35,7 +35,8 @@ pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Du
         if let Some(event) = next_event(&map, &seen, after)
             && let Err(error) = cluster.propose(event.into()).await
         {
-            worker::note(Stop::Failed(error.to_string()));
+            // The cause is the loss of the majority or of leadership, which is reported already.
+            worker::note(Stop::Held(error.to_string()));
         }
         Ok(Next::After(CHECK_EVERY))
     })

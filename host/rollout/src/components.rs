@@ -9,6 +9,7 @@ use tokio::sync::{MutexGuard, Semaphore};
 use tokio::time::Instant;
 use vnode_access::lanes::Lanes;
 use vnode_cluster::failpoint;
+use vnode_cluster::worker::{progress, unmonitored};
 use vnode_ring::{ClusterMap, NodeName, Release, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
@@ -123,7 +124,7 @@ impl Components {
         release: &Release,
     ) -> Result<Arc<Guest>, Obstacle> {
         let (components, digest) = (Arc::clone(&self.files), release.digest.clone());
-        match run_blocking(move || components.open(&digest)).await {
+        match unmonitored(run_blocking(move || components.open(&digest))).await {
             Ok(Ok(guest)) => return Ok(guest),
             Ok(Err(ComponentStoreError::Load(error))) => {
                 return Err(Obstacle::Unfit(error.to_string()));
@@ -136,7 +137,7 @@ impl Components {
             .map_err(Obstacle::Transient)?;
         failpoint("version-fetched");
         let (components, digest) = (Arc::clone(&self.files), release.digest.clone());
-        match run_blocking(move || components.take_in(&digest, &bytes)).await {
+        match unmonitored(run_blocking(move || components.take_in(&digest, &bytes))).await {
             Ok(Ok(guest)) => Ok(guest),
             Ok(Err(ComponentStoreError::Load(error))) => Err(Obstacle::Unfit(error.to_string())),
             Ok(Err(error)) => Err(Obstacle::Transient(error.to_string())),
@@ -204,6 +205,7 @@ impl Components {
                 return Err("the component is truncated".into());
             }
             bytes.extend_from_slice(&part);
+            progress();
             if bytes.len() as u64 >= size {
                 return Ok(bytes);
             }

@@ -72,6 +72,8 @@ pub(super) struct Monitor {
     reporter: Reporter,
     failures: u32,
     first_failure: Option<Instant>,
+    /// How long the previous round took.
+    last_round: Duration,
 }
 
 impl Monitor {
@@ -80,6 +82,7 @@ impl Monitor {
             reporter: Reporter::new(),
             failures: 0,
             first_failure: None,
+            last_round: Duration::ZERO,
         }
     }
 
@@ -102,14 +105,17 @@ impl Monitor {
     }
 
     async fn detect_stall(&mut self, mut round: impl Future<Output = Round> + Unpin) -> Round {
-        let mut idle_checks = 0;
+        let (begun, mut idle_checks) = (Instant::now(), 0);
         loop {
             if let Ok(outcome) = timeout(CHECK_EVERY, &mut round).await {
+                self.last_round = begun.elapsed();
                 return outcome;
             }
+            // A round that works for much longer than the last has got past that one's failure.
+            let is_further = begun.elapsed() > 2 * self.last_round;
             if !NOTES.with(|notes| notes.has_progressed.take()) {
                 idle_checks += 1;
-            } else if std::mem::take(&mut idle_checks) >= STALLED_CHECKS {
+            } else if std::mem::take(&mut idle_checks) >= STALLED_CHECKS || is_further {
                 self.reporter.set(None);
             }
             if idle_checks >= STALLED_CHECKS {

@@ -82,6 +82,24 @@ async fn a_worker_is_reported_only_while_it_keeps_failing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_healthy_round_ends_the_report_of_earlier_failures() {
+    let supervisor = supervise(|| {
+        let start = Instant::now();
+        run((), async move || {
+            while start.elapsed() > MINUTE {
+                progress();
+                sleep(RETRY_WITHIN).await;
+            }
+            Err(failed())
+        })
+    });
+    sleep(MINUTE).await;
+    assert_eq!(supervisor.troubles().len(), 1);
+    sleep(MINUTE).await;
+    assert_eq!(supervisor.troubles(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_round_is_reported_only_while_it_makes_no_progress() {
     let supervisor = supervise(|| {
         monitored(async {

@@ -58,7 +58,6 @@ pub async fn reap(runtime: Arc<Runtime>) {
     let mut passed: BTreeMap<u16, (Instant, Vec<Stop>)> = BTreeMap::new();
     worker::run((), async move || {
         let most = runtime.limits.tombstone_grace;
-
         runtime.clock.verified().await;
         for service in runtime.causal_services() {
             let own = service.settings().limits.tombstone_grace_ms;
