@@ -91,7 +91,11 @@ pub struct Route {
 
 /// The HTTP methods that routes use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "HTTP defines them")]
+#[allow(
+    missing_docs,
+    clippy::upper_case_acronyms,
+    reason = "HTTP defines them"
+)]
 pub enum Method {
     GET,
     POST,

@@ -11,7 +11,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use reports::Folder;
 use serde_json::Value;
-use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::cluster::{Member, MemberStatus};
+use vnode_api::routes;
 use vnode_api::text::count;
 use vnode_bench::figures::{grouped, latency, rate};
 use vnode_bench::report::{ClusterView, Report};
@@ -155,25 +156,19 @@ fn targets(
 }
 
 fn fetch_cluster(client: &Client) -> Result<(ClusterView, Vec<Member>), ClientError> {
-    let body = client.get("/v1/cluster")?;
-    let Cluster {
-        epoch,
-        ring_size,
-        members,
-        ..
-    } = client.view(&body)?;
-    let services = client.get("/v1/services")?;
-    let status = client.get("/v1/status")?;
+    let (cluster, body) = client.call(routes::cluster())?;
+    let services = client.send(routes::list_services())?;
+    let status = client.send(routes::status())?;
     let part = |value: &Value, name: &str| value.get(name).cloned().unwrap_or_default();
     let view = ClusterView {
         endpoint: client.endpoint().to_owned(),
-        epoch,
-        ring_size: ring_size.into(),
+        epoch: cluster.epoch,
+        ring_size: cluster.ring_size.into(),
         members: client.view(&part(&body, "members"))?,
         services: client.view(&part(&services, "services"))?,
         storage: part(&status, "storage"),
     };
-    Ok((view, members))
+    Ok((view, cluster.members))
 }
 
 fn address(text: &str) -> anyhow::Result<SocketAddr> {

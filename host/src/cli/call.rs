@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 
 use vnode_api::command::{Arguments, CommandReply, CommandRequest, TraceStep};
-use vnode_api::service::{Service, Services};
+use vnode_api::routes;
+use vnode_api::service::Service;
 
 use super::args::Call;
 use super::output::Session;
@@ -20,16 +21,15 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
         .map(|word| word.to_string_lossy().into_owned())
         .unwrap_or_default();
     let client = session.client()?;
-    let body: Services = client.fetch("/v1/services")?;
+    let body = client.fetch(routes::list_services())?;
     let (service, command) = find(&body.services, &name)?;
-    let path = format!("/v1/services/{service}/commands/{command}");
     let request = CommandRequest {
         args: Arguments(words.map(|word| reply::encode(&bytes(word))).collect()),
         trace: args.trace,
         ..CommandRequest::default()
     };
-    let body = client.post(&path, &request)?;
-    let CommandReply { value, replicas } = client.view(&body)?;
+    let (CommandReply { value, replicas }, body) =
+        client.call(routes::run_command(service, command, &request))?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else if std::io::stdout().is_terminal() {
@@ -119,6 +119,7 @@ fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), F
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use vnode_api::service::Services;
 
     use super::*;
 

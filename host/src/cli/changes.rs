@@ -1,6 +1,7 @@
 //! Stages, clears and describes cluster changes.
 
-use vnode_api::changes::{Change, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
+use vnode_api::changes::{Change, ChangeAction, ChangeOutcome, ChangeRequest};
+use vnode_api::routes;
 
 use super::args;
 use super::output::Session;
@@ -78,16 +79,15 @@ pub(super) fn request(command: &args::Cluster) -> Option<ChangeRequest> {
 
 /// Stages one change and prints the outcome.
 pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = client.post("/v1/changes", request)?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let outcome: ChangeOutcome = client.view(&body)?;
+    session.show(routes::stage_change(request), |_, outcome| {
+        outcome_text(&outcome)
+    })
+}
+
+fn outcome_text(outcome: &ChangeOutcome) -> String {
     let change = &outcome.change;
     let withdrawn = outcome.withdrawn == Some(true);
-    let text = match change.action {
+    match change.action {
         ChangeAction::Down => format!(
             "{} is down{}: it keeps its partitions, and only transfers to or from it are delayed\n",
             change.node,
@@ -125,25 +125,15 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             "staged: {}\nReview it with:  host cluster plan\n",
             describe(change)
         ),
-    };
-    session.print(&text)?;
-    Ok(Exit::Ok)
+    }
 }
 
 /// Discards the staged changes.
 pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = client.delete("/v1/changes")?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let cleared: Cleared = client.view(&body)?;
-    for node in cleared.withdrawn {
-        session.print(&format!("{node} is no longer joining and will shut down\n"))?;
-    }
-    session.print("discarded all staged changes\n")?;
-    Ok(Exit::Ok)
+    session.show(routes::clear_changes(), |_, cleared| {
+        let line = |node| format!("{node} is no longer joining and will shut down\n");
+        String::from_iter(cleared.withdrawn.iter().map(line)) + "discarded all staged changes\n"
+    })
 }
 
 #[cfg(test)]

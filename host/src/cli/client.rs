@@ -3,18 +3,22 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vnode_access::Credentials;
+use vnode_api::node::ReadinessQuery;
 use vnode_api::problem::Problem;
-use vnode_api::users::Session;
+use vnode_api::routes::{self, Method, Payload, Request, media};
 
 use super::trust;
 
 /// Maximum size of a response body. The largest possible coverage reply fits within it when encoded
 /// as JSON.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
+
+/// The head of a response, or why there is none.
+type Sent = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
 /// An HTTP client for one node.
 pub(super) struct Client {
@@ -187,7 +191,7 @@ impl Client {
     /// The `AUTH` command for RESP connections, if the cluster has users.
     pub(super) fn resp_login(&self) -> Option<redis::Cmd> {
         let credentials = Credentials::from_environment()?;
-        let session: Session = self.fetch("/v1/session").ok()?;
+        let session = self.fetch(routes::show_session()).ok()?;
         let mut auth = redis::cmd("AUTH");
         auth.arg(credentials.user()).arg(credentials.secret());
         session.access_control.then_some(auth)
@@ -198,114 +202,77 @@ impl Client {
         &self.endpoint
     }
 
-    /// Sends a GET and deserializes the response into one of the API's types.
-    pub(super) fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        self.view(&self.get(path)?)
-    }
-
-    /// Sends a GET. The response stays untyped JSON, so that `--format json` can print all of it.
-    pub(super) fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.get_with(path, &())
-    }
-
-    /// Sends a GET with query parameters and returns the JSON response.
-    pub(super) fn get_with(
+    /// Sends a request, and returns its reply.
+    pub(super) fn fetch<R: DeserializeOwned>(
         &self,
-        path: &str,
-        query: &impl Serialize,
-    ) -> Result<Value, ClientError> {
-        let url = format!("{}{path}", self.endpoint);
-        let request = self.agent.get(&url).query_pairs(query_pairs(query));
-        self.answer(&url, request.call())
+        request: Request<'_, R>,
+    ) -> Result<R, ClientError> {
+        self.view(&self.send(request)?)
     }
 
-    /// Sends a POST with a JSON body and returns the JSON response.
-    pub(super) fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
-        let url = format!("{}{path}", self.endpoint);
-        self.answer(&url, self.agent.post(&url).send_json(body))
-    }
-
-    /// Sends a POST with a binary body and returns the JSON response.
-    pub(super) fn post_bytes(
+    /// Like `fetch`, but also returns the reply as it was sent. `--format json` prints that,
+    /// because a node of a later release may send more fields.
+    pub(super) fn call<R: DeserializeOwned>(
         &self,
-        path: &str,
-        query: &impl Serialize,
-        bytes: &[u8],
-    ) -> Result<Value, ClientError> {
-        self.upload(ureq::Agent::post, path, query, bytes)
+        request: Request<'_, R>,
+    ) -> Result<(R, Value), ClientError> {
+        let body = self.send(request)?;
+        Ok((self.view(&body)?, body))
     }
 
-    /// Sends a POST with `body`, or a GET if `body` is `None`, and returns the response body as
-    /// bytes.
+    /// Sends a request, and returns its reply as untyped JSON.
+    pub(super) fn send<R>(&self, request: Request<'_, R>) -> Result<Value, ClientError> {
+        let (url, sent) = self.transmit(&request);
+        match (sent, request.body) {
+            // A node that rejects a body as too large stops reading it. The resulting connection
+            // reset can discard the node's error response.
+            (Err(ureq::Error::Io(source)), Payload::Bytes(body)) if is_cut_off(&source) => {
+                let bytes = body.len();
+                Err(ClientError::CutOff { url, bytes, source })
+            }
+            (sent, _) => self.answer(&url, sent),
+        }
+    }
+
+    /// Sends a request whose reply is binary.
     pub(super) fn download(
         &self,
-        path: &str,
-        query: &impl Serialize,
-        body: Option<&[u8]>,
+        request: Request<'_, media::Bytes>,
     ) -> Result<Vec<u8>, ClientError> {
-        let (url, query) = (format!("{}{path}", self.endpoint), query_pairs(query));
-        let sent = match body {
-            Some(body) => self.agent.post(&url).query_pairs(query).send(body),
-            None => self.agent.get(&url).query_pairs(query).call(),
-        };
-        match sent {
-            Ok(mut response) if response.status().is_success() => {
+        match self.transmit(&request) {
+            (url, Ok(mut response)) if response.status().is_success() => {
                 let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
                 body.read_to_vec()
                     .map_err(|error| self.explain(&url, error))
             }
-            failed => self.answer(&url, failed).map(|_| Vec::new()),
+            (url, failed) => self.answer(&url, failed).map(|_| Vec::new()),
         }
-    }
-
-    /// Sends a PUT with a binary body and returns the JSON response.
-    pub(super) fn put_bytes(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-        bytes: &[u8],
-    ) -> Result<Value, ClientError> {
-        self.upload(ureq::Agent::put, path, query, bytes)
-    }
-
-    /// Sends a PATCH with a JSON body and returns the JSON response.
-    pub(super) fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
-        let url = format!("{}{path}", self.endpoint);
-        self.answer(&url, self.agent.patch(&url).send_json(body))
-    }
-
-    fn upload(
-        &self,
-        method: fn(&ureq::Agent, String) -> ureq::RequestBuilder<ureq::typestate::WithBody>,
-        path: &str,
-        query: &impl Serialize,
-        bytes: &[u8],
-    ) -> Result<Value, ClientError> {
-        let url = format!("{}{path}", self.endpoint);
-        let request = method(&self.agent, url.clone()).query_pairs(query_pairs(query));
-        match request.send(bytes) {
-            // A node that rejects a body as too large stops reading it. The resulting connection
-            // reset can discard the node's error response.
-            Err(ureq::Error::Io(source)) if is_cut_off(&source) => Err(ClientError::CutOff {
-                url,
-                bytes: bytes.len(),
-                source,
-            }),
-            sent => self.answer(&url, sent),
-        }
-    }
-
-    /// Sends a DELETE and returns the JSON response.
-    pub(super) fn delete(&self, path: &str) -> Result<Value, ClientError> {
-        let url = format!("{}{path}", self.endpoint);
-        self.answer(&url, self.agent.delete(&url).call())
     }
 
     /// Returns whether the node is ready for commands, and the body of its `/readyz` response.
     pub(super) fn readiness(&self) -> Result<(bool, String), ClientError> {
-        let url = format!("{}/readyz", self.endpoint);
-        let (status, text) = self.text(&url, self.agent.get(&url).call())?;
+        let (url, sent) = self.transmit(&routes::readiness(&ReadinessQuery::default()));
+        let (status, text) = self.text(&url, sent)?;
         Ok((status.is_success(), text))
+    }
+
+    /// Sends a request. Also returns its URL for error messages, without the query.
+    fn transmit<R>(&self, request: &Request<'_, R>) -> (String, Sent) {
+        let url = format!("{}{}", self.endpoint, request.path);
+        let query = || request.query.iter().cloned();
+        let with_body = |head: ureq::RequestBuilder<ureq::typestate::WithBody>| match &request.body
+        {
+            Payload::Json(body) => head.query_pairs(query()).send_json(body),
+            Payload::Bytes(body) => head.query_pairs(query()).send(*body),
+        };
+        let sent = match request.method {
+            Method::GET => self.agent.get(&url).query_pairs(query()).call(),
+            Method::DELETE => self.agent.delete(&url).query_pairs(query()).call(),
+            Method::POST => with_body(self.agent.post(&url)),
+            Method::PUT => with_body(self.agent.put(&url)),
+            Method::PATCH => with_body(self.agent.patch(&url)),
+        };
+        (url, sent)
     }
 
     /// Deserializes a response into one of the API's types.
@@ -316,11 +283,7 @@ impl Client {
         })
     }
 
-    fn answer(
-        &self,
-        url: &str,
-        sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-    ) -> Result<Value, ClientError> {
+    fn answer(&self, url: &str, sent: Sent) -> Result<Value, ClientError> {
         let (status, body) = self.text(url, sent)?;
         if !status.is_success() {
             let body: Value = serde_json::from_str(&body).unwrap_or_default();
@@ -350,11 +313,7 @@ impl Client {
         })
     }
 
-    fn text(
-        &self,
-        url: &str,
-        sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-    ) -> Result<(ureq::http::StatusCode, String), ClientError> {
+    fn text(&self, url: &str, sent: Sent) -> Result<(ureq::http::StatusCode, String), ClientError> {
         let mut response = sent.map_err(|error| self.explain(url, error))?;
         let body = response
             .body_mut()
@@ -413,7 +372,7 @@ impl ureq::middleware::Middleware for Authorize {
         &self,
         mut request: ureq::http::Request<ureq::SendBody<'_>>,
         next: ureq::middleware::MiddlewareNext<'_>,
-    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
+    ) -> Sent {
         let header = self.0.as_ref().map(Credentials::to_header);
         if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok())
         {
@@ -424,26 +383,6 @@ impl ureq::middleware::Middleware for Authorize {
         }
         next.handle(request)
     }
-}
-
-/// Converts a struct to URL query parameters. A list field gives one parameter per item, all with
-/// the field's name.
-fn query_pairs(query: &impl Serialize) -> Vec<(String, String)> {
-    let Ok(Value::Object(fields)) = serde_json::to_value(query) else {
-        return Vec::new();
-    };
-    let mut pairs = Vec::new();
-    for (name, value) in fields {
-        let values = match value {
-            Value::Array(values) => values,
-            one => vec![one],
-        };
-        pairs.extend(values.into_iter().map(|value| match value {
-            Value::String(text) => (name.clone(), text),
-            other => (name.clone(), other.to_string()),
-        }));
-    }
-    pairs
 }
 
 /// Whether the peer closed an established connection.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::routes;
 use vnode_api::text::count;
 
 use super::output::Session;
@@ -32,15 +33,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow:
 
 /// Prints the members with their share of the ring.
 fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = client.get("/v1/cluster")?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let view: Cluster = client.view(&body)?;
-    session.print(&text(&view))?;
-    Ok(Exit::Ok)
+    session.show(routes::cluster(), |_, view| text(&view))
 }
 
 fn text(view: &Cluster) -> String {

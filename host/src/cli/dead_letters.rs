@@ -3,7 +3,8 @@
 
 use anyhow::Context;
 use serde_json::json;
-use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery};
+use vnode_api::routes;
+use vnode_api::tasks::{DeadLetter, DeadLettersQuery};
 
 use super::args::DeadLetterArgs;
 use super::client::Client;
@@ -16,12 +17,12 @@ const ACTION_CHARS_MAX: usize = 120;
 
 pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let path = format!("/v1/services/{}/dead-letters", args.service);
+    let service = &args.service;
     if args.retry.is_empty() && args.delete.is_empty() {
-        return show(session, list(&client, &path)?);
+        return show(session, list(&client, service)?);
     }
     // Validate every id before changing anything.
-    let known: Vec<String> = list(&client, &path)?
+    let known: Vec<String> = list(&client, service)?
         .into_iter()
         .map(|one| one.id)
         .collect();
@@ -32,8 +33,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     let (total, mut done) = (retry.len() + delete.len(), 0);
     for id in retry.iter().chain(&delete) {
         let settled = match done < retry.len() {
-            true => client.post(&format!("{path}/{id}/retry"), &json!({})),
-            false => client.delete(&format!("{path}/{id}")),
+            true => client.send(routes::retry_dead_letter(service, id)),
+            false => client.send(routes::delete_dead_letter(service, id)),
         };
         settled.with_context(|| format!("stopped after {done} of {total} dead letters"))?;
         done += 1;
@@ -55,10 +56,10 @@ fn select<'a>(named: &[String], known: &'a [String]) -> anyhow::Result<Vec<&'a S
     Ok(known.iter().filter(is_named).collect())
 }
 
-fn list(client: &Client, path: &str) -> anyhow::Result<Vec<DeadLetter>> {
+fn list(client: &Client, service: &str) -> anyhow::Result<Vec<DeadLetter>> {
     let (mut all, mut query) = (Vec::new(), DeadLettersQuery::default());
     loop {
-        let page: DeadLetters = client.view(&client.get_with(path, &query)?)?;
+        let page = client.fetch(routes::list_dead_letters(service, &query))?;
         all.extend(page.dead_letters);
         query.after = page.next;
         if query.after.is_none() {

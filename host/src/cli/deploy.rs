@@ -1,9 +1,10 @@
 //! `host service`: deploys, lists, changes and removes the services of a cluster.
 
 use serde_json::{Value, json};
-use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
+use vnode_api::routes;
+use vnode_api::service::{Consistency, DeployQuery, RemoveQuery, Removed, Service, ServiceChange};
 use vnode_api::text::count;
-use vnode_api::workflows::Workflows;
+use vnode_api::workflows::WorkflowsQuery;
 
 use super::args::{Deploy, RemoveService, SetService};
 use super::client::Client;
@@ -19,16 +20,15 @@ use crate::text::warn;
 pub(super) fn deploy(session: &mut Session<'_>, args: &Deploy) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let bytes = web::with_files(component(&args.file)?, &args.files)?;
-    let mut query = serde_json::to_value(args.settings.change())?;
-    if let (Value::Object(query), Some(mount)) = (&mut query, &args.settings.mount) {
-        query.insert("mount".into(), mount.as_str().into());
-    }
-    let body = spin_while(session, UPLOADING, || match &args.name {
-        Some(name) => client.put_bytes(&format!("/v1/services/{name}"), &query, &bytes),
-        None => client.post_bytes("/v1/services", &query, &bytes),
+    let query = DeployQuery {
+        mount: args.settings.mount.clone(),
+        ..args.settings.change().into()
+    };
+    let (service, body) = spin_while(session, UPLOADING, || match &args.name {
+        Some(name) => client.call(routes::deploy_service_as(name, &query, &bytes)),
+        None => client.call(routes::deploy_service(&query, &bytes)),
     })?;
     effects::check(&client);
-    let service: Service = client.view(&body)?;
     let Service { name, version, .. } = &service;
     let text = format!(
         "{name} {version} is serving\n{}{}",
@@ -41,8 +41,7 @@ pub(super) fn deploy(session: &mut Session<'_>, args: &Deploy) -> anyhow::Result
 
 pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/services")?;
-    let all: Services = client.view(&body)?;
+    let (all, body) = client.call(routes::list_services())?;
     let mut table = Table::new(&[
         "SERVICE",
         "STATE",
@@ -77,8 +76,8 @@ pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
 
 pub(super) fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get(&format!("/v1/services/{name}"))?;
-    let text = services::full_text(session, &client, &client.view(&body)?)?;
+    let (service, body) = client.call(routes::show_service(name))?;
+    let text = services::full_text(session, &client, &service)?;
     let text = text + &history::text_of(&client, name) + &web::text_of(&client, name);
     session.print_either(&body, &text)?;
     Ok(Exit::Ok)
@@ -97,19 +96,19 @@ pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Resul
     let client = session.long_timeout_client()?;
     let (mut body, mut text) = (Value::Null, String::new());
     if let Some(change) = web {
-        body = client.patch(&format!("/v1/services/{name}/web"), &change)?;
-        text = web::settings_text(&client.view(&body)?);
+        let (site, json) = client.call(routes::change_web(name, &change))?;
+        (body, text) = (json, web::settings_text(&site));
     }
     if has_settings {
-        body = client.patch(&format!("/v1/services/{name}"), change)?;
-        text = services::settings_text(&client.view(&body)?) + &text;
+        let (service, json) = client.call(routes::change_service(name, change))?;
+        (body, text) = (json, services::settings_text(&service) + &text);
     }
     // Last, because the settings may just have made the service strong.
     if let Some(change) = history {
-        let status = client.patch(&history::path(name), &change)?;
-        text += &history::status_text(&client.view(&status)?);
+        let (status, json) = client.call(routes::change_history(name, &change))?;
+        text += &history::status_text(&status);
         if body.is_null() {
-            body = status;
+            body = json;
         }
     }
     session.print_either(&body, &text)?;
@@ -118,8 +117,12 @@ pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Resul
 
 /// Counts the unfinished workflows of a service for a warning, if it has any.
 fn unfinished_workflows(client: &Client, name: &str) -> Option<String> {
-    let path = format!("/v1/services/{name}/workflows?limit=1&within_ms=10000");
-    let all: Workflows = client.fetch(&path).ok()?;
+    let query = WorkflowsQuery {
+        limit: Some(1),
+        within_ms: Some(10_000),
+        ..WorkflowsQuery::default()
+    };
+    let all = client.fetch(routes::list_workflows(name, &query)).ok()?;
     let found: u64 = ["running", "stuck"]
         .iter()
         .filter_map(|state| all.counts.get(*state))
@@ -131,7 +134,7 @@ fn unfinished_workflows(client: &Client, name: &str) -> Option<String> {
 /// Shows what removing a service would do.
 fn preview_removal(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let all: Services = client.fetch("/v1/services")?;
+    let all = client.fetch(routes::list_services())?;
     let mut known = all.services.iter().chain(&all.removed);
     let Some(Service { name, .. }) = known.find(|one| one.name.eq_ignore_ascii_case(name)) else {
         let failure = Failure::new(format!("there is no service {name}"));
@@ -170,7 +173,7 @@ pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow:
     let client = session.long_timeout_client()?;
     let pending = effects::pending(&client, name);
     let workflows = unfinished_workflows(&client, name);
-    let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
+    let (removed, body) = client.call(routes::remove_service(name, &RemoveQuery { purge }))?;
     match (workflows, purge) {
         (Some(some), true) => warn(&format!("deleted {some}, without compensation")),
         (Some(some), false) => warn(&format!(
@@ -188,7 +191,7 @@ pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow:
         (None, _) => {}
     }
     effects::check(&client);
-    let text = match client.view(&body)? {
+    let text = match removed {
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
             "{name} is removed; its rows are kept, and are served again if it is \

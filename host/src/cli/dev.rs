@@ -18,7 +18,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
-use vnode_api::service::Services;
+use vnode_api::routes;
 use vnode_wasm::digest_of;
 
 use self::fleet::{Fleet, Started};
@@ -280,7 +280,7 @@ impl Swapper {
         };
         let bytes = rollout::component(file)?;
         let digest = digest_of(&bytes);
-        let served: Services = self.client.fetch("/v1/services")?;
+        let served = self.client.fetch(routes::list_services())?;
         if served.services.iter().any(|one| one.digest == digest) {
             return Ok(None);
         }

@@ -1,6 +1,7 @@
 //! Passes each command to the module that runs it. An older form shares the arm of its successor.
 
 use vnode_api::rollout::RolloutAction;
+use vnode_api::routes;
 
 use super::args::{
     Command, Effects, Entity, Guest, History, Node, Ring, Service, Settings, Tls, Upgrade, Vnode,
@@ -58,8 +59,12 @@ pub(super) fn run(
         Command::Logs(args) => observe::logs(session, args),
         Command::Workflow(command) => workflow::run(session, command),
         Command::Effects(Effects::Status) => effects::status(session),
-        Command::Effects(Effects::Pause { service }) => effects::act(session, service, "pause"),
-        Command::Effects(Effects::Resume { service }) => effects::act(session, service, "resume"),
+        Command::Effects(Effects::Pause { service }) => {
+            effects::act(session, routes::pause_effects(service))
+        }
+        Command::Effects(Effects::Resume { service }) => {
+            effects::act(session, routes::resume_effects(service))
+        }
         Command::Effects(Effects::DeadLetters(args))
         | Command::Service(Service::DeadLetters(args)) => dead_letters::run(session, args),
         Command::Quota(command) => quota::run(session, command),

@@ -1,8 +1,8 @@
 //! `host effects`: counts, pauses and resumes pending timers, messages and HTTP requests. Other
 //! commands also use this module to print those counts.
 
-use serde_json::json;
-use vnode_api::effects::{AllEffects, Effects};
+use vnode_api::effects::Effects;
+use vnode_api::routes::{self, Request};
 use vnode_api::text::count;
 
 use super::client::Client;
@@ -11,14 +11,13 @@ use super::report::Exit;
 use super::table::Table;
 use crate::text::warn;
 
-pub(super) const PATH: &str = "/v1/effects";
-
 /// Runs `host effects pause` or `resume`.
-pub(super) fn act(session: &mut Session<'_>, service: &str, action: &str) -> anyhow::Result<Exit> {
+pub(super) fn act(
+    session: &mut Session<'_>,
+    request: Request<'_, Effects>,
+) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let path = format!("/v1/services/{service}/effects/{action}");
-    let body = client.post(&path, &json!({}))?;
-    let effects: Effects = client.view(&body)?;
+    let (effects, body) = client.call(request)?;
     warn_of_stranded(&effects);
     session.print_either(&body, &format!("{}\n", summary(&effects)))?;
     Ok(Exit::Ok)
@@ -26,8 +25,7 @@ pub(super) fn act(session: &mut Session<'_>, service: &str, action: &str) -> any
 
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let body = client.get(PATH)?;
-    let all: AllEffects = client.view(&body)?;
+    let (all, body) = client.call(routes::list_effects())?;
     let mut table = Table::new(&[
         "SERVICE",
         "STATE",
@@ -84,7 +82,7 @@ fn counts(effects: &Effects) -> String {
 /// Fetches the counts of pending timers, messages and requests of all services. Returns an empty
 /// list on an error, because the counts are only informational.
 fn all(client: &Client) -> Vec<Effects> {
-    let all = client.fetch::<AllEffects>(PATH);
+    let all = client.fetch(routes::list_effects());
     all.unwrap_or_default().services
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::{Value, json};
+use vnode_api::routes;
 use vnode_web::{Mount, openapi};
 
 use self::api::Api;
@@ -55,9 +56,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Client) -> anyhow::
 
 fn document(session: &mut Session<'_>, source: &str) -> anyhow::Result<Value> {
     if let (Ok(service), false) = (service_name(source), Path::new(source).is_file()) {
-        return Ok(session
-            .client()?
-            .get(&format!("/v1/services/{service}/openapi.json"))?);
+        return Ok(session.client()?.send(routes::describe_service(&service))?);
     }
     let guest = spin_while(session, COMPILING, || guest::load(Path::new(source)))?;
     Ok(openapi::describe(

@@ -15,17 +15,14 @@ mod text;
 use std::time::Duration;
 
 use vnode_api::history::HistoryStatus;
+use vnode_api::routes;
 
 use super::client::Client;
 use super::table::size;
 
-pub(super) fn path(service: &str) -> String {
-    format!("/v1/services/{service}/history")
-}
-
 /// Describes a service's history; empty if it has none, or the node cannot say.
 pub(super) fn text_of(client: &Client, service: &str) -> String {
-    let status = client.fetch::<HistoryStatus>(&path(service)).ok();
+    let status = client.fetch(routes::show_history(service)).ok();
     let status = status.filter(|status| status.retention_ms.is_some());
     status.as_ref().map(status_text).unwrap_or_default()
 }

@@ -22,6 +22,7 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
+use vnode_api::routes;
 use vnode_api::service::{Consistency, Services};
 
 use self::copy::Copier;
@@ -96,7 +97,7 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
 }
 
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
-    let Services { services, .. } = client.fetch("/v1/services")?;
+    let Services { services, .. } = client.fetch(routes::list_services())?;
     let deploy = "deploy a Redis service with `host service deploy redis`, or select an \
          existing service with `host import SERVICE URL`";
     let Some(service) = services.iter().find(|service| service.name == name) else {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use vnode_api::observe::{
-    ExplainedCommand, ExplainedLog, HotKeys, LimitQuery, LogEntry, LogLevel, Logs, LogsQuery,
-    SetLogLevel, StageTimes,
+    ExplainedCommand, LimitQuery, LogEntry, LogLevel, LogsQuery, SetLogLevel, StageTimes,
 };
+use vnode_api::routes;
 
 use super::args::{LOG_PAGE_MAX, Limit, LogsArgs};
 use super::output::Session;
@@ -34,14 +34,13 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
             .into());
     }
     let client = session.client()?;
-    let path = format!("/v1/services/{}/logs", args.service);
     let mut query = LogsQuery {
         limit: Some(args.limit),
         after: None,
     };
     let (mut silent, mut is_cut_off) = (Vec::new(), false);
     loop {
-        let body = match client.get_with(&path, &query) {
+        let (page, body) = match client.call(routes::read_logs(&args.service, &query)) {
             Err(error) if query.after.is_some() && error.is_transient() => {
                 if !std::mem::replace(&mut is_cut_off, true) {
                     warn(&format!("{} does not answer; retrying", client.endpoint()));
@@ -52,7 +51,6 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
             answer => answer?,
         };
         is_cut_off = false;
-        let page: Logs = client.view(&body)?;
         warn_of_unresponsive(page.silent.iter().filter(|node| !silent.contains(*node)));
         if page.missed > 0 {
             let missed = page.missed;
@@ -107,8 +105,7 @@ fn warn_of_unresponsive<'a>(nodes: impl IntoIterator<Item = &'a String>) {
 
 pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get_with("/v1/hot-keys", &limit.query())?;
-    let hot: HotKeys = client.view(&body)?;
+    let (hot, body) = client.call(routes::hot_keys(&limit.query()))?;
     warn_of_unresponsive(&hot.silent);
     if session.wants_json() {
         session.print_json(&body)?;
@@ -127,8 +124,7 @@ pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
 
 pub(super) fn slow_log(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get_with("/v1/slowlog", &limit.query())?;
-    let log: ExplainedLog = client.view(&body)?;
+    let (log, body) = client.call(routes::slow_log(&limit.query()))?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else if log.entries.is_empty() {
@@ -178,21 +174,18 @@ fn stages_text(times: StageTimes) -> String {
 }
 
 pub(super) fn log_level(session: &mut Session<'_>, wanted: Option<&str>) -> anyhow::Result<Exit> {
-    const PATH: &str = "/v1/log-level";
-    let client = session.client()?;
-    let body = match wanted.map(str::to_owned) {
-        None => client.get(PATH)?,
-        Some(level) => client.put_bytes(PATH, &(), &serde_json::to_vec(&SetLogLevel { level })?)?,
-    };
-    let LogLevel { level, configured } = client.view(&body)?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else if level == configured {
-        session.print(&format!("{level}\n"))?;
-    } else {
-        session.print(&format!("{level} ({configured} after a restart)\n"))?;
-    }
-    Ok(Exit::Ok)
+    let wanted = wanted.map(|level| SetLogLevel {
+        level: level.into(),
+    });
+    let request = wanted
+        .as_ref()
+        .map_or_else(routes::log_level, routes::set_log_level);
+    session.show(request, |_, LogLevel { level, configured }| {
+        match level == configured {
+            true => format!("{level}\n"),
+            false => format!("{level} ({configured} after a restart)\n"),
+        }
+    })
 }
 
 #[cfg(test)]

@@ -6,9 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use vnode_api::routes::Request;
 
 use super::args::{Color, Format, Global};
 use super::client::{Client, ClientError};
+use super::report::Exit;
 use crate::text;
 
 /// The default timeout for a node's response.
@@ -121,6 +124,20 @@ impl<'a> Session<'a> {
             true => self.print_json(value),
             false => self.print(text),
         }
+    }
+
+    /// Sends a request, and prints its reply: as JSON, or as the result of `text`.
+    pub(super) fn show<R: DeserializeOwned>(
+        &mut self,
+        request: Request<'_, R>,
+        text: impl FnOnce(&Self, R) -> String,
+    ) -> anyhow::Result<Exit> {
+        let client = self.client()?;
+        match self.wants_json() {
+            true => self.print_json(&client.send(request)?)?,
+            false => self.print(&text(self, client.fetch(request)?))?,
+        }
+        Ok(Exit::Ok)
     }
 
     /// Styles text as a success (green).

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-use vnode_api::plan::{Committed, Plan, PlanTotal, PlannedMember, PlannedResize, PlannedTransfer};
+use vnode_api::plan::{Plan, PlanTotal, PlannedMember, PlannedResize, PlannedTransfer};
+use vnode_api::routes;
 
 use super::args::{Commit, Goal};
 use super::output::Session;
@@ -19,35 +19,19 @@ const PAIRS_PER_LINE: usize = 6;
 /// Prints the plan: each node's share of the ring before and after, the transfers, and whether
 /// replicas stay on distinct nodes.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = client.get("/v1/plan")?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let plan: Plan = client.view(&body)?;
-    let text = text(session, &plan);
-    session.print(&text)?;
-    Ok(Exit::Ok)
+    session.show(routes::plan(), |session, plan| text(session, &plan))
 }
 
 /// Commits a plan. With `--wait`, also waits until no transfer is running, no member is leaving and
 /// the set of Raft voters is complete.
 pub(super) fn commit(session: &mut Session<'_>, args: &Commit) -> anyhow::Result<Exit> {
-    let client = session.client()?;
     let plan = args.plan.as_deref().unwrap_or(LAST_SHOWN_PLAN);
-    let body = client.post(&format!("/v1/plan/{plan}/commit"), &json!({}))?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        let done: Committed = client.view(&body)?;
-        session.print(&format!(
-            "committed plan {} at ring v{}\n",
-            done.id, done.epoch
-        ))?;
-    }
+    session.show(routes::commit_plan(plan), |_, done| {
+        format!("committed plan {} at ring v{}\n", done.id, done.epoch)
+    })?;
     session.out.flush()?;
     if let Some(limit) = args.wait {
+        let client = session.client()?;
         wait::until(session, client, Goal::Settled, limit)?;
         if !session.wants_json() {
             session.print("settled\n")?;
@@ -179,7 +163,7 @@ fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::super::testing::FakeNode;
     use super::super::{exit_of, render};

@@ -1,6 +1,7 @@
 //! `host quota`: lists and changes what each service may use of each node.
 
 use vnode_api::quotas::{QuotaChange, Quotas, ServiceQuota};
+use vnode_api::routes;
 
 use super::args;
 use super::output::Session;
@@ -11,8 +12,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
     let client = session.long_timeout_client()?;
     let (body, services) = match command {
         args::Quota::List => {
-            let body = client.get("/v1/quotas")?;
-            let Quotas { services } = client.view(&body)?;
+            let (Quotas { services }, body) = client.call(routes::list_quotas())?;
             (body, services)
         }
         args::Quota::Set {
@@ -26,8 +26,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
                 storage_bytes: storage.map(|size| size.as_u64()),
                 commands_per_second: *rate,
             };
-            let body = client.patch(&format!("/v1/services/{service}/quota"), &change)?;
-            let quota = client.view(&body)?;
+            let (quota, body) = client.call(routes::change_quota(service, &change))?;
             (body, vec![quota])
         }
     };

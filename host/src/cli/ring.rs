@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Ring};
+use vnode_api::routes;
 
 use super::output::Session;
 use super::report::{Exit, Failure};
@@ -19,15 +20,7 @@ const LINE: usize = 64;
 
 /// Prints the owner of each partition.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = client.get("/v1/ring")?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else {
-        let ring: Ring = client.view(&body)?;
-        session.print(&text(&ring))?;
-    }
-    Ok(Exit::Ok)
+    session.show(routes::ring(), |_, ring| text(&ring))
 }
 
 /// Formats the ring: a legend with one letter per node, each partition's owner as a letter, and the
@@ -123,16 +116,9 @@ pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyh
         service: args.service.name().map(str::to_owned),
         n: args.n.map(|n| u16::try_from(n).unwrap_or(u16::MAX)),
     };
-    let client = session.client()?;
-    let body = client.get_with("/v1/ring/preflist", &query)?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let found: Preflist = client.view(&body)?;
-    let text = preflist_text(session, key, &found);
-    session.print(&text)?;
-    Ok(Exit::Ok)
+    session.show(routes::preflist(&query), |session, found| {
+        preflist_text(session, key, &found)
+    })
 }
 
 fn preflist_text(session: &Session<'_>, key: &str, found: &Preflist) -> String {
@@ -172,7 +158,7 @@ fn preflist_text(session: &Session<'_>, key: &str, found: &Preflist) -> String {
 /// Prints a partition's owner, its hash range, and its vnodes on the queried node.
 pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let ring: Ring = client.fetch("/v1/ring")?;
+    let ring = client.fetch(routes::ring())?;
     let at = id as usize;
     let Some(owner) = ring.owners.get(at) else {
         let last = ring.owners.len().saturating_sub(1);
@@ -181,7 +167,7 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
         ))
         .into());
     };
-    let vnodes: vnode::Body = client.fetch("/v1/vnodes")?;
+    let vnodes: vnode::Body = client.view(&vnode::fetch(&client)?)?;
     let own: Vec<Value> = vnodes
         .vnodes
         .into_iter()

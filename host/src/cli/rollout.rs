@@ -4,11 +4,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use vnode_api::rollout::{
-    GateState, GuardState, Release, Rollout, RolloutAction, RolloutPlan, RolloutQuery, RolloutState,
+    ControlQuery, GateState, GuardState, Release, Rollout, RolloutAction, RolloutPlan,
+    RolloutQuery, RolloutState,
 };
-use vnode_api::service::{Service, Services};
+use vnode_api::routes;
+use vnode_api::service::Service;
 use vnode_api::text::count;
 use vnode_config::GuestSource;
 use vnode_server::node::{self, GuestError};
@@ -66,8 +68,7 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
 pub(super) fn resume(session: &mut Session<'_>, of: &OfService) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let service = rollout_service(&client, of.service.name(), false)?;
-    let path = format!("/v1/services/{service}/rollouts/current");
-    let (body, rollout) = fetch_rollout(&client, &path)?;
+    let (rollout, body) = client.call(routes::current_rollout(&service))?;
     let options = RollbackOptions::default();
     match rollout.state {
         RolloutState::Running => print(session, &rollout, &body),
@@ -101,15 +102,9 @@ pub(super) fn act(
         false => session.client()?,
     };
     let service = rollout_service(&client, service, restore)?;
-    let query = match (restore, force) {
-        (false, false) => "",
-        (true, false) => "?restore=true",
-        (false, true) => "?force=true",
-        (true, true) => "?restore=true&force=true",
-    };
-    let path = format!("/v1/services/{service}/rollouts/current/{action}{query}");
-    let body = client.post(&path, &json!({}))?;
-    let rollout: Rollout = client.view(&body)?;
+    let query = ControlQuery { restore, force };
+    let (rollout, body) =
+        client.call(routes::control_rollout(&service, action.as_str(), &query))?;
     print(session, &rollout, &body)?;
     if action == RolloutAction::Rollback {
         effects::check(&client);
@@ -127,7 +122,7 @@ fn rollout_service(client: &Client, named: Option<&str>, restore: bool) -> anyho
     if let Some(service) = named {
         return Ok(service.to_owned());
     }
-    let body: Services = client.fetch("/v1/services")?;
+    let body = client.fetch(routes::list_services())?;
     let open = body
         .services
         .iter()
@@ -195,14 +190,13 @@ pub(super) fn send(
         plan,
         unguarded: terms.unguarded,
     };
-    let path = format!("/v1/services/{service}/rollouts");
-    client.post_bytes(&path, &query, bytes)
+    client.send(routes::start_rollout(service, &query, bytes))
 }
 
 /// Chooses the service for a component. If the node has exactly one service, returns its name.
 /// Otherwise returns the name that the component declares.
 pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String> {
-    let body: Services = client.fetch("/v1/services")?;
+    let body = client.fetch(routes::list_services())?;
     match body.services.as_slice() {
         [only] => Ok(only.name.clone()),
         _ => Ok(Inspection::of(file)?.name),
@@ -226,9 +220,8 @@ pub(super) fn follow(
     let bar = Bar::new(session, "starting the rollout");
     let mut shown = String::new();
     let mut unverified: Vec<String> = Vec::new();
-    let path = format!("/v1/services/{}/rollouts/current", begun.service);
     loop {
-        let (body, rollout) = match fetch_rollout(client, &path) {
+        let (rollout, body) = match client.call(routes::current_rollout(&begun.service)) {
             Ok(found) => found,
             Err(error) if error.is_transient() => {
                 if begin.elapsed() >= limit {
@@ -276,7 +269,7 @@ pub(super) fn follow(
                 finish(session, &rollout, &body)?;
                 if rollout.guard != GuardState::Off
                     && !session.wants_json()
-                    && let Ok(written) = client.fetch(&format!("{path}/writes"))
+                    && let Ok(written) = client.fetch(routes::list_writes(&begun.service))
                 {
                     session.print(&writes::text(&written, false))?;
                 }
@@ -301,12 +294,6 @@ fn ran_out(limit: Duration, last: &str) -> anyhow::Error {
     Failure::ran_out(format!("the rollout did not finish within {limit}: {last}"))
         .next("the rollout continues; `host guest show` shows its progress")
         .into()
-}
-
-fn fetch_rollout(client: &Client, path: &str) -> Result<(Value, Rollout), ClientError> {
-    let body = client.get(path)?;
-    let rollout = client.view(&body)?;
-    Ok((body, rollout))
 }
 
 fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::Result<Exit> {
@@ -470,6 +457,8 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::super::testing::FakeNode;
     use super::*;
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use vnode_api::routes;
 use vnode_api::scrub::{NodeScrub, ScrubState, Scrubs};
 use vnode_store::data_dir::DataDir;
 
@@ -14,7 +15,6 @@ use super::report::{Exit, Failure};
 use super::table::{Table, size};
 use crate::text::entry;
 
-const ROUTE: &str = "/v1/scrub";
 const POLL: Duration = Duration::from_millis(200);
 /// How long `--wait` waits for a node that has stopped answering, as it does during a repair.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
@@ -24,7 +24,7 @@ pub(super) fn run(session: &mut Session<'_>, options: &Scrub) -> anyhow::Result<
         return accept_loss(session, path);
     }
     let client = session.client()?;
-    let mut scrubs: Scrubs = client.view(&client.post(ROUTE, &json!({}))?)?;
+    let mut scrubs = client.fetch(routes::start_scrub())?;
     if options.wait {
         await_results(&client, &mut scrubs, session.timeout())?;
     }
@@ -58,7 +58,7 @@ fn await_results(
             return Err(failure.next("`host status` shows what it finds").into());
         }
         std::thread::sleep(POLL);
-        let latest: Scrubs = match client.fetch(ROUTE) {
+        let latest = match client.fetch(routes::show_scrub()) {
             Err(error) if error.is_transient() => continue,
             latest => latest?,
         };

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Read};
 
 use anyhow::Context;
+use vnode_api::routes;
 use vnode_api::web::Secrets;
 use vnode_ring::map::web::SECRET_BYTES_MAX;
 
@@ -12,19 +13,17 @@ use super::report::{Exit, Failure};
 
 pub(super) fn run(session: &mut Session<'_>, command: &args::Secret) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let path = |service, name| format!("/v1/services/{service}/secrets/{name}");
     let (body, text) = match command {
         args::Secret::Set { service, name } => {
-            let body = client.put_bytes(&path(service, name), &(), &read_value()?)?;
+            let body = client.send(routes::set_secret(service, name, &read_value()?))?;
             (body, format!("the secret {name} of {service} is set\n"))
         }
         args::Secret::Remove { service, name } => {
-            let body = client.delete(&path(service, name))?;
+            let body = client.send(routes::remove_secret(service, name))?;
             (body, format!("the secret {name} of {service} is removed\n"))
         }
         args::Secret::List { service } => {
-            let body = client.get(&format!("/v1/services/{service}/secrets"))?;
-            let Secrets { names } = client.view(&body)?;
+            let (Secrets { names }, body) = client.call(routes::list_secrets(service))?;
             (body, names.into_iter().map(|name| name + "\n").collect())
         }
     };

@@ -1,6 +1,6 @@
 //! `host guest show`: prints the services of a node.
 
-use vnode_api::rollout::Rollout;
+use vnode_api::routes;
 use vnode_api::service::{Consistency, Service, Services, Versions};
 use vnode_api::text::count;
 
@@ -14,7 +14,7 @@ use super::table::size;
 /// Prints all services of the node.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/services")?;
+    let body = client.send(routes::list_services())?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -72,8 +72,7 @@ fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow:
         text.push_str(&format!("before     {}\n", past.join(", ")));
     }
     if versions.rollout.is_some() {
-        let path = format!("/v1/services/{service}/rollouts/current");
-        let rollout: Rollout = client.fetch(&path)?;
+        let rollout = client.fetch(routes::current_rollout(service))?;
         text.push_str(&rollout_text(&rollout));
     }
     Ok(text)

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use vnode_api::service::Services;
+use vnode_api::routes;
 use vnode_api::shadow::{
     ComparedCommand, Difference, PeakMemory, ShadowQuery, ShadowReport, ShadowState, Tally, Timings,
 };
@@ -32,13 +32,11 @@ pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyho
         (None, Some(file)) => service_of(&client, file)?,
         (None, None) => shadowed_service(&client)?,
     };
-    let path = path_of(&service);
-    let body = match file {
-        Some(file) => run_shadow(session, &client, &path, file, options)?,
-        None if options.stop => client.delete(&path)?,
-        None => client.get(&path)?,
+    let (report, body) = match file {
+        Some(file) => run_shadow(session, &client, &service, file, options)?,
+        None if options.stop => client.call(routes::stop_shadow(&service))?,
+        None => client.call(routes::shadow_report(&service))?,
     };
-    let report: ShadowReport = client.view(&body)?;
     session.print_either(&body, &text(session, &report))?;
     verdict(&report, file.is_some())
 }
@@ -47,10 +45,10 @@ pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyho
 fn run_shadow(
     session: &mut Session<'_>,
     client: &Client,
-    path: &str,
+    service: &str,
     file: &Path,
     options: &args::Shadow,
-) -> anyhow::Result<Value> {
+) -> anyhow::Result<(ShadowReport, Value)> {
     let partitions = options.partitions.as_ref().map(|partitions| {
         let words: Vec<String> = partitions.iter().map(u16::to_string).collect();
         words.join(",")
@@ -61,27 +59,25 @@ fn run_shadow(
         for_ms: options.within.map(milliseconds),
     };
     let bytes = component(file)?;
-    let mut body = spin_while(session, UPLOADING, || {
-        client.post_bytes(path, &query, &bytes)
-    })?;
+    let start = || client.call(routes::start_shadow(service, &query, &bytes));
+    let (mut report, mut body) = spin_while(session, UPLOADING, start)?;
     if !session.wants_json() {
-        let begun: ShadowReport = client.view(&body)?;
-        session.print(&format!("{}\n", head(&begun)))?;
+        session.print(&format!("{}\n", head(&report)))?;
     }
-    while client.view::<ShadowReport>(&body)?.state == ShadowState::Running {
+    while report.state == ShadowState::Running {
         std::thread::sleep(POLL_INTERVAL);
-        body = client.get(path)?;
+        (report, body) = client.call(routes::shadow_report(service))?;
     }
-    Ok(body)
+    Ok((report, body))
 }
 
 /// Chooses the service to use if the operator names none: the node's only service, or else the only
 /// service that has a shadow run report.
 fn shadowed_service(client: &Client) -> anyhow::Result<String> {
-    let body: Services = client.fetch("/v1/services")?;
+    let body = client.fetch(routes::list_services())?;
     let mut names: Vec<String> = body.services.into_iter().map(|one| one.name).collect();
     if names.len() > 1 {
-        names.retain(|name| client.get(&path_of(name)).is_ok());
+        names.retain(|name| client.send(routes::shadow_report(name)).is_ok());
     }
     match names.as_slice() {
         [only] => Ok(only.clone()),
@@ -97,10 +93,6 @@ fn shadowed_service(client: &Client) -> anyhow::Result<String> {
         .next("name the service: `host guest shadow SERVICE --report`, or `--stop`")
         .into()),
     }
-}
-
-fn path_of(service: &str) -> String {
-    format!("/v1/services/{service}/shadow")
 }
 
 /// Returns the exit code for a shadow run's report. The run fails if the new version gave a

@@ -1,7 +1,7 @@
 //! `host status` shows a node's health. `host node drain` makes a node reject new commands.
 
-use serde_json::json;
 use vnode_api::node::{Status, Verdict};
+use vnode_api::routes;
 
 use super::output::Session;
 use super::report::Exit;
@@ -10,8 +10,7 @@ use crate::text::entry;
 /// Prints the node's health and problems. Exits 3 if the node is unhealthy.
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/status")?;
-    let status: Status = client.view(&body)?;
+    let (status, body) = client.call(routes::status())?;
     let healthy = status.verdict == Verdict::Ok;
     session.print_either(&body, &text(session, &status, healthy))?;
     Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
@@ -56,7 +55,7 @@ fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
 
 /// Tells the node to reject new commands and finish those in flight.
 pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let body = session.client()?.post("/v1/node/drain", &json!({}))?;
+    let body = session.client()?.send(routes::drain())?;
     let text = "draining: the node refuses new commands and finishes those in flight; it keeps its \
                 partitions\n";
     session.print_either(&body, text)?;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use vnode_api::routes;
 use vnode_api::text::count;
 use vnode_api::transfers::{
-    LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, RepairStarted, TransferState,
-    Transfers,
+    LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, TransferState, Transfers,
 };
 
 use super::args;
@@ -47,8 +47,7 @@ fn list(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let mut shown = None;
     loop {
-        let body = client.get("/v1/transfers")?;
-        let list: Transfers = client.view(&body)?;
+        let (list, body) = client.call(routes::list_transfers())?;
         // Count unresponsive nodes as unfinished, because they may still have transfers.
         let left = list.transfers.len() + list.silent.len();
         if shown.as_ref() != Some(&body) {
@@ -74,8 +73,11 @@ fn list(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
 
 /// Runs `host transfers limit`, `pause`, `resume` or `repair`.
 fn control(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let body = match *command {
+    let changed = |_: &Session<'_>, LimitsChanged { limits }| match limits.paused {
+        true => "transfers are paused\n".into(),
+        false => format!("transfers go on, {}\n", limits_text(&limits)),
+    };
+    match *command {
         args::Transfers::Limit {
             n,
             inbound,
@@ -89,38 +91,26 @@ fn control(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Resu
                 bytes_per_second: rate.map(|rate| rate.as_u64()),
                 here,
             };
-            client.post("/v1/transfers/limit", &request)?
+            session.show(routes::limit_transfers(&request), changed)
         }
         args::Transfers::Pause { here } => {
-            client.post("/v1/transfers/pause", &PauseRequest { here })?
+            session.show(routes::pause_transfers(&PauseRequest { here }), changed)
         }
         args::Transfers::Resume { here } => {
-            client.post("/v1/transfers/resume", &PauseRequest { here })?
+            session.show(routes::resume_transfers(&PauseRequest { here }), changed)
         }
         args::Transfers::Repair { partition } => {
             let partition = partition.into();
-            client.post("/v1/transfers/repair", &RepairRequest { partition })?
+            let request = RepairRequest { partition };
+            session.show(routes::repair_partition(&request), |_, started| {
+                format!(
+                    "{} is repairing partition {partition}; `host transfers --watch` shows the \
+                     progress\n",
+                    started.node
+                )
+            })
         }
-    };
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
     }
-    let text = if let args::Transfers::Repair { partition } = command {
-        let RepairStarted { node, .. } = client.view(&body)?;
-        format!(
-            "{node} is repairing partition {partition}; `host transfers --watch` shows the \
-             progress\n"
-        )
-    } else {
-        let LimitsChanged { limits } = client.view(&body)?;
-        match limits.paused {
-            true => "transfers are paused\n".into(),
-            false => format!("transfers go on, {}\n", limits_text(&limits)),
-        }
-    };
-    session.print(&text)?;
-    Ok(Exit::Ok)
 }
 
 fn text(list: &Transfers) -> String {

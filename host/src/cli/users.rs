@@ -3,8 +3,9 @@
 use std::io::{BufRead, IsTerminal, Read};
 
 use anyhow::Context;
-use serde_json::{Value, json};
+use serde_json::Value;
 use vnode_access::secret::PASSWORD_BYTES_MAX;
+use vnode_api::routes;
 use vnode_api::users::{self as api, Secret, UserChanged, UserRequest};
 
 use super::args::{User, UserArgs};
@@ -20,38 +21,33 @@ pub(super) fn run(session: &mut Session<'_>, command: &User) -> anyhow::Result<E
         User::List => return list(session, &client),
         User::Add(args) => {
             let name = Some(args.name.clone());
-            (
-                client.post(
-                    "/v1/users",
-                    &UserRequest {
-                        name,
-                        ..args.request()?
-                    },
-                ),
-                "added",
-            )
+            let user = UserRequest {
+                name,
+                ..args.request()?
+            };
+            (client.call(routes::add_user(&user)), "added")
         }
         User::Set(args) => (
-            client.patch(&format!("/v1/users/{}", args.name), &args.request()?),
+            client.call(routes::change_user(&args.name, &args.request()?)),
             "changed",
         ),
         User::Remove {
             name,
             disable_access_control,
         } => {
-            let path = format!("/v1/users/{name}?disable_access_control={disable_access_control}");
-            (client.delete(&path), "removed")
+            let query = api::RemoveUserQuery {
+                disable_access_control: *disable_access_control,
+            };
+            (client.call(routes::remove_user(name, &query)), "removed")
         }
-        User::Token { name } => (
-            client.post(&format!("/v1/users/{name}/tokens"), &json!({})),
-            "issued a token for",
-        ),
-        User::Revoke { name, keep } => (
-            client.delete(&format!("/v1/users/{name}/tokens?keep={keep}")),
-            "revoked tokens of",
-        ),
+        User::Token { name } => (client.call(routes::issue_token(name)), "issued a token for"),
+        User::Revoke { name, keep } => {
+            let request = routes::revoke_tokens(name, &api::RevokeQuery { keep: *keep });
+            (client.call(request), "revoked tokens of")
+        }
     };
-    report(session, &client, &answer?, done)
+    let (changed, answer) = answer?;
+    report(session, changed, &answer, done)
 }
 
 impl UserArgs {
@@ -93,11 +89,10 @@ fn read_password() -> anyhow::Result<Secret> {
 /// can capture it.
 fn report(
     session: &mut Session<'_>,
-    client: &Client,
+    changed: UserChanged,
     answer: &Value,
     done: &str,
 ) -> anyhow::Result<Exit> {
-    let changed: UserChanged = client.view(answer)?;
     changed.warnings.iter().for_each(|warning| warn(warning));
     if !changed.unconfirmed.is_empty() {
         let members = changed.unconfirmed.join(", ");
@@ -119,8 +114,7 @@ fn report(
 }
 
 fn list(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
-    let answer = client.get("/v1/users")?;
-    let api::Users { users } = client.view(&answer)?;
+    let (api::Users { users }, answer) = client.call(routes::list_users())?;
     if session.wants_json() {
         session.print_json(&answer)?;
     } else if users.is_empty() {

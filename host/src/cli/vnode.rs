@@ -2,7 +2,10 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_api::routes;
+use vnode_api::service::VnodesQuery;
 
+use super::client::{Client, ClientError};
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::{Table, size};
@@ -15,10 +18,15 @@ pub(super) struct Body {
     pub(super) vnodes: Vec<Value>,
 }
 
+/// The node's own vnodes, with every field that it sends.
+pub(super) fn fetch(client: &Client) -> Result<Value, ClientError> {
+    client.send(routes::list_vnodes(&VnodesQuery::default()))
+}
+
 /// Lists all vnodes of the node.
 pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/vnodes")?;
+    let body = fetch(&client)?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -43,7 +51,7 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
             .into());
     };
     let client = session.client()?;
-    let body: Body = client.fetch("/v1/vnodes")?;
+    let body: Body = client.view(&fetch(&client)?)?;
     let wanted = |vnode: &Value| {
         let same = |service| {
             vnode["service"]

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::routes;
 use vnode_api::text::count_is;
-use vnode_api::transfers::{Transfer, TransferKind, Transfers};
+use vnode_api::transfers::{Transfer, TransferKind};
 use vnode_cluster::raft::voters::VOTERS_MAX;
 
 use super::args::Goal;
@@ -102,7 +103,7 @@ pub(super) fn until(
 pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow::Result<()> {
     let begin = Instant::now();
     loop {
-        let view = match client.fetch("/v1/cluster") {
+        let view = match client.fetch(routes::cluster()) {
             Ok(view) => view,
             Err(error) if error.is_transient() => Cluster::default(),
             Err(error) => return Err(error.into()),
@@ -191,9 +192,8 @@ fn explain_check(name: &str) -> &str {
 /// that should be a Raft voter is one. It is then safe to stop a node. Staged changes and members
 /// marked as down are ignored.
 fn settled(client: &Client) -> Result<Check, ClientError> {
-    let body = client.get("/v1/cluster")?;
-    let view: Cluster = client.view(&body)?;
-    let all: Transfers = client.fetch("/v1/transfers")?;
+    let (view, body) = client.call(routes::cluster())?;
+    let all = client.fetch(routes::list_transfers())?;
     let of = |kind: TransferKind| all.transfers.iter().filter(move |one| one.kind == kind);
     let moves: Vec<&Transfer> = of(TransferKind::Ownership).collect();
     let resizes = of(TransferKind::Resize).count() > 0;

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Context;
+use vnode_api::routes;
 use vnode_api::web::{Web, WebService, WebServiceChange};
 use vnode_protocol::app::files;
 
@@ -109,7 +110,7 @@ fn append_directory(component: &mut Vec<u8>, directory: &Path, prefix: &str) -> 
 /// Describes how a service appears on the node's web listener; empty if it does not.
 pub(super) fn text_of(client: &Client, service: &str) -> String {
     // A node of an older release lacks the route.
-    let Web { url, services } = client.fetch("/v1/web").unwrap_or_default();
+    let Web { url, services } = client.fetch(routes::show_web()).unwrap_or_default();
     let found = services
         .iter()
         .find(|one| one.service.eq_ignore_ascii_case(service));

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use serde_json::Value;
+use vnode_api::routes;
 use vnode_api::workflows::{
-    STATES, WorkflowDetails, WorkflowEvent, WorkflowStep, Workflows, WorkflowsQuery,
+    ForceQuery, STATES, WorkflowDetails, WorkflowEvent, WorkflowStep, Workflows, WorkflowsQuery,
 };
 
-use super::args::{self, WorkflowName};
+use super::args;
 use super::output::Session;
 use super::report::Exit;
 use super::table::Table;
@@ -17,16 +17,9 @@ use crate::text::one_line;
 /// The length of a value or an error in a table. JSON output is not truncated.
 const CELL_CHARS_MAX: usize = 100;
 
-impl WorkflowName {
-    fn path(&self, action: &str) -> String {
-        let id = utf8_percent_encode(&self.id, NON_ALPHANUMERIC);
-        format!("/v1/services/{}/workflows/{id}{action}", self.service)
-    }
-}
-
 pub(super) fn run(session: &mut Session<'_>, command: &args::Workflow) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let body = match command {
+    let (workflow, body) = match command {
         args::Workflow::List {
             service,
             state,
@@ -39,29 +32,39 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Workflow) -> anyhow
                 limit: Some(*limit),
                 within_ms: None,
             };
-            client.get_with(&format!("/v1/services/{service}/workflows"), &query)?
+            let (all, body) = client.call(routes::list_workflows(service, &query))?;
+            session.print_either(&body, &listing(all))?;
+            return Ok(Exit::Ok);
         }
-        args::Workflow::Show(workflow) => client.get(&workflow.path(""))?,
+        args::Workflow::Show(one) => client.call(routes::show_workflow(&one.service, &one.id))?,
         args::Workflow::Signal {
             workflow,
             event,
             payload,
         } => {
             let (event, payload) = (event.clone(), payload.clone());
-            client.post(&workflow.path("/signal"), &WorkflowEvent { event, payload })?
+            let event = WorkflowEvent { event, payload };
+            client.call(routes::signal_workflow(
+                &workflow.service,
+                &workflow.id,
+                &event,
+            ))?
         }
-        args::Workflow::Cancel(workflow) => client.post(&workflow.path("/cancel"), &json!({}))?,
-        args::Workflow::Terminate { workflow, force } => client.post(
-            &workflow.path(&format!("/terminate?force={force}")),
-            &json!({}),
-        )?,
-        args::Workflow::Retry(workflow) => client.post(&workflow.path("/retry"), &json!({}))?,
+        args::Workflow::Cancel(one) => {
+            client.call(routes::cancel_workflow(&one.service, &one.id))?
+        }
+        args::Workflow::Terminate { workflow, force } => {
+            let mut query = ForceQuery::default();
+            query.force = *force;
+            client.call(routes::terminate_workflow(
+                &workflow.service,
+                &workflow.id,
+                &query,
+            ))?
+        }
+        args::Workflow::Retry(one) => client.call(routes::retry_workflow(&one.service, &one.id))?,
     };
-    match command {
-        _ if session.wants_json() => session.print_json(&body)?,
-        args::Workflow::List { .. } => session.print(&listing(client.view(&body)?))?,
-        _ => session.print(&details(&client.view(&body)?))?,
-    }
+    session.print_either(&body, &details(&workflow))?;
     Ok(Exit::Ok)
 }
 

@@ -46,6 +46,7 @@ impl<T: ToSchema, Line: ToSchema> Media for OrLines<T, Line> {
 macro_rules! media {
     ($($name:ident: $media_type:literal, $schema:expr;)+) => {$(
         #[doc = concat!("A body of the type `", $media_type, "`.")]
+        #[derive(Clone)]
         pub enum $name {}
 
         impl Media for $name {

@@ -11,6 +11,7 @@ use super::Method;
 use super::media::{Bytes, Wasm};
 
 /// A request whose reply is an `R`.
+#[derive(Clone)]
 #[must_use]
 pub struct Request<'a, R> {
     /// The route's method.
@@ -25,6 +26,7 @@ pub struct Request<'a, R> {
 }
 
 /// The body of a [`Request`].
+#[derive(Clone)]
 pub enum Payload<'a> {
     /// A JSON body.
     Json(Value),
@@ -89,7 +91,12 @@ impl Body for Wasm {
 
 /// Encodes a name, so that it stays one segment of a path.
 pub(super) fn escape(segment: &str) -> impl Display {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b':')
+        .remove(b'@');
     utf8_percent_encode(segment, RESERVED)
 }
 

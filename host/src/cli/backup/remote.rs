@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use serde::de::DeserializeOwned;
 use vnode_api::backup::{
     Catalog, ChangesQuery, ChangesStep, HoldAction, HoldRequest, INTERRUPTED, ImportQuery,
-    LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreRequest,
+    LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreQuery, RestoreRequest,
 };
-use vnode_api::backup_settings::{BackupSettings, SwitchRequest, Switched};
-use vnode_api::effects::AllEffects;
+use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 use vnode_api::entity::Erasures;
+use vnode_api::routes::{self, Request};
 use vnode_backup::{Cluster, ClusterError};
 
 use crate::cli::client::{Client, ClientError};
@@ -21,7 +22,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a failing request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-const LEASES: &str = "/v1/backups/leases";
 
 pub(in crate::cli) struct Remote {
     client: Client,
@@ -46,35 +46,27 @@ impl Remote {
     /// Makes later restores leave the service's timers, messages and HTTP requests paused. Fails if
     /// the node is too old to support pausing, because such a node would ignore the option.
     pub(in crate::cli) fn pause_effects(&mut self) -> Result<(), ClientError> {
-        self.client.get(crate::cli::effects::PATH)?;
+        self.client.send(routes::list_effects())?;
         self.pauses_effects = true;
         Ok(())
     }
 
-    /// The URL of a step that begins or finishes a restore.
-    fn restore_url(
-        &self,
-        step: &str,
-        request: &RestoreRequest,
-        paused: &BTreeSet<String>,
-    ) -> String {
-        // The service names need no URL escaping, because they come from a validated manifest.
+    /// The query of a step that begins or finishes a restore.
+    fn restore_query(&self, request: &RestoreRequest, paused: &BTreeSet<String>) -> RestoreQuery {
         let names = request.services.iter().map(|one| one.name.as_str());
-        let paused = Vec::from_iter(names.filter(|name| paused.contains(*name))).join(",");
-        format!(
-            "/v1/backups/{step}?pause_effects={}&paused={paused}",
-            self.pauses_effects
-        )
+        let mut query = RestoreQuery::default();
+        query.paused = Vec::from_iter(names.filter(|name| paused.contains(*name))).join(",");
+        query.pause_effects = self.pauses_effects;
+        query
     }
 
     fn feature_level_is_at_least(&self, level: u8) -> Result<bool, ClientError> {
-        let cluster: vnode_api::cluster::Cluster =
-            self.retry(|| self.client.fetch("/v1/cluster"))?;
+        let cluster = self.fetch(routes::cluster())?;
         Ok(cluster.feature_level >= Some(level.into()))
     }
 
     pub(in crate::cli) fn fetch_catalog(&self) -> Result<Catalog, ClientError> {
-        self.retry(|| self.client.fetch("/v1/backups/catalog"))
+        self.fetch(routes::backup_catalog())
     }
 
     /// Fetches one page of a service's rows, in encoded form.
@@ -84,8 +76,7 @@ impl Remote {
         query: &ReadQuery,
         position: &[u8],
     ) -> Result<Vec<u8>, ClientError> {
-        let path = route(service, "read");
-        self.retry(|| self.client.download(&path, query, Some(position)))
+        self.download(routes::read_rows(service, query, position))
     }
 
     /// Runs `import` while holding a lease on `service`. If the cluster is not fully upgraded or
@@ -99,7 +90,7 @@ impl Remote {
             let service = service.to_owned();
             let step = LeaseStep::Import { service };
             let request = LeaseRequest { id, step };
-            match self.retry(|| self.client.post(LEASES, &request)) {
+            match self.fetch(routes::step_lease(&request)) {
                 Ok(_) => import(Some(id)),
                 Err(ClientError::Refused {
                     status: 403 | 404 | 501,
@@ -116,17 +107,24 @@ impl Remote {
         query: ImportQuery,
         rows: &[u8],
     ) -> Result<(), ClientError> {
-        let path = route(service, "import");
-        self.retry(|| self.client.post_bytes(&path, &query, rows))
+        self.fetch(routes::import_rows(service, &query, rows))
             .map(drop)
     }
 
-    /// Sends any request, and repeats it while the cluster recovers from a failure.
-    pub(in crate::cli) fn retrying<T>(
+    /// Sends a request, and repeats it while the cluster recovers from a failure.
+    pub(in crate::cli) fn fetch<R: Clone + DeserializeOwned>(
         &self,
-        request: impl Fn(&Client) -> Result<T, ClientError>,
-    ) -> Result<T, ClientError> {
-        self.retry(|| request(&self.client))
+        request: Request<'_, R>,
+    ) -> Result<R, ClientError> {
+        self.retry(|| self.client.fetch(request.clone()))
+    }
+
+    /// Like `fetch`, for a binary reply.
+    pub(in crate::cli) fn download(
+        &self,
+        request: Request<'_, routes::media::Bytes>,
+    ) -> Result<Vec<u8>, ClientError> {
+        self.retry(|| self.client.download(request.clone()))
     }
 
     fn retry<T>(&self, request: impl Fn() -> Result<T, ClientError>) -> Result<T, ClientError> {
@@ -150,12 +148,6 @@ impl Remote {
     }
 }
 
-/// Returns the URL path of a backup action. `service` needs no escaping, because it comes from a
-/// node or a validated manifest.
-fn route(service: &str, action: &str) -> String {
-    format!("/v1/backups/services/{service}/{action}")
-}
-
 impl Cluster for Remote {
     fn catalog(&self) -> Result<Catalog, ClusterError> {
         Ok(self.fetch_catalog()?)
@@ -166,7 +158,7 @@ impl Cluster for Remote {
     }
 
     fn settings(&self) -> Result<Option<BackupSettings>, ClusterError> {
-        let fetch = || self.retry(|| self.client.fetch("/v1/backups/settings"));
+        let fetch = || self.fetch(routes::backup_settings());
         Ok(self.feature_level_is_at_least(4)?.then(fetch).transpose()?)
     }
 
@@ -175,26 +167,24 @@ impl Cluster for Remote {
         request: &SwitchRequest,
         paused: &BTreeSet<String>,
     ) -> Result<Vec<String>, ClusterError> {
-        let url = self.restore_url("restore/switch", &request.restore, paused);
-        let switched: Switched = self
-            .client
-            .view(&self.retry(|| self.client.post(&url, request))?)?;
-        Ok(switched.warnings)
+        let query = self.restore_query(&request.restore, paused);
+        Ok(self
+            .fetch(routes::switch_restore(&query, request))?
+            .warnings)
     }
 
     fn paused_effects(&self) -> Result<BTreeSet<String>, ClusterError> {
-        let all: AllEffects = self.retry(|| self.client.fetch(crate::cli::effects::PATH))?;
+        let all = self.fetch(routes::list_effects())?;
         let paused = all.services.into_iter().filter(|one| one.paused);
         Ok(paused.map(|one| one.service).collect())
     }
 
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError> {
-        let path = route(service, "component");
-        Ok(self.retry(|| self.client.download(&path, &(), None))?)
+        Ok(self.download(routes::backup_component(service))?)
     }
 
     fn erasures(&self) -> Result<Erasures, ClusterError> {
-        match self.retry(|| self.client.fetch("/v1/backups/erasures")) {
+        match self.fetch(routes::list_erasures()) {
             // An older node records none.
             Err(ClientError::Refused { status: 404, .. }) => Ok(Erasures::default()),
             erasures => Ok(erasures?),
@@ -223,11 +213,10 @@ impl Cluster for Remote {
         query: ChangesQuery,
         position: &[u8],
     ) -> Result<Option<Vec<u8>>, ClusterError> {
-        let path = route(service, "changes");
-        let download = || self.client.download(&path, &query, Some(position));
+        let request = routes::follow_changes(service, &query, position);
         let page = match query.step {
-            ChangesStep::Begin | ChangesStep::Next => self.retry(download),
-            ChangesStep::End => download(),
+            ChangesStep::Begin | ChangesStep::Next => self.download(request),
+            ChangesStep::End => self.client.download(request),
         };
         match page {
             // A node of an older release lacks the route.
@@ -240,7 +229,7 @@ impl Cluster for Remote {
     }
 
     fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError> {
-        let post = || self.client.post("/v1/backups/holds", request).map(drop);
+        let post = || self.client.send(routes::hold_messages(request)).map(drop);
         Ok(match request.action {
             HoldAction::End => post(),
             HoldAction::Begin | HoldAction::Renew => self.retry(post),
@@ -248,27 +237,23 @@ impl Cluster for Remote {
     }
 
     fn offer(&self, component: &[u8]) -> Result<(), ClusterError> {
-        self.retry(|| {
-            self.client
-                .post_bytes("/v1/backups/components", &(), component)
-        })?;
+        self.fetch(routes::offer_component(component))?;
         Ok(())
     }
 
     fn lease(&self, request: &LeaseRequest) -> Result<(), ClusterError> {
-        self.client.post(LEASES, request)?;
+        self.client.send(routes::step_lease(request))?;
         Ok(())
     }
 
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        let url = self.restore_url("restore", request, &BTreeSet::new());
-        self.retry(|| self.client.post(&url, request))?;
+        let query = self.restore_query(request, &BTreeSet::new());
+        self.fetch(routes::begin_restore(&query, request))?;
         Ok(())
     }
 
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError> {
-        let path = route(service, "load");
-        self.retry(|| self.client.post_bytes(&path, query, rows))?;
+        self.fetch(routes::load_rows(service, query, rows))?;
         Ok(())
     }
 
@@ -281,8 +266,8 @@ impl Cluster for Remote {
         request: &RestoreRequest,
         paused: &BTreeSet<String>,
     ) -> Result<(), ClusterError> {
-        let url = self.restore_url("restore/finish", request, paused);
-        self.retry(|| self.client.post(&url, request))?;
+        let query = self.restore_query(request, paused);
+        self.fetch(routes::finish_restore(&query, request))?;
         Ok(())
     }
 }

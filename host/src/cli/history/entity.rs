@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use vnode_api::cluster::Cluster;
 use vnode_api::entity::{
     Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, EntityRow, Erasure,
     SentEffect,
 };
+use vnode_api::routes;
 use vnode_api::text::count;
 
 use super::text::{self, cell, plain};
@@ -23,10 +23,6 @@ const FIELDS_MAX: usize = 16;
 const EFFECTS_MAX: usize = 20;
 
 impl EntityName {
-    fn path(&self, action: &str) -> String {
-        format!("/v1/services/{}/entity{action}", self.service)
-    }
-
     fn query(&self, cursor: Option<String>, limit: Option<usize>) -> EntityQuery {
         let tag = self.tag.clone();
         EntityQuery { tag, cursor, limit }
@@ -34,7 +30,10 @@ impl EntityName {
 
     fn read(&self, client: &Client, limit: usize) -> anyhow::Result<Entity> {
         let page = |cursor| {
-            client.view::<Entity>(&client.get_with(&self.path(""), &self.query(cursor, None))?)
+            client.fetch(routes::show_entity(
+                &self.service,
+                &self.query(cursor, None),
+            ))
         };
         let mut all = page(None)?;
         while all.next.is_some() && all.rows.len() < limit {
@@ -50,7 +49,7 @@ impl EntityName {
     fn history(&self, client: &Client, limit: usize) -> anyhow::Result<EntityHistory> {
         let page = |cursor, limit: usize| {
             let query = self.query(cursor, Some(limit.min(1000)));
-            client.view::<EntityHistory>(&client.get_with(&self.path("/history"), &query)?)
+            client.fetch(routes::show_entity_history(&self.service, &query))
         };
         let mut all = page(None, limit)?;
         while all.next.is_some() && all.changes.len() < limit {
@@ -103,7 +102,7 @@ pub(in crate::cli) fn restore(
         to: args.to.clone(),
         dry_run: !change.applies(),
     };
-    let done: EntityRestored = client.view(&client.post(&entity.path("/restore"), &request)?)?;
+    let done = client.fetch(routes::restore_entity(&entity.service, &request))?;
     session.print_either(&done, &restore_text(&done))?;
     let is_done = change.applies() || change.dry_run || done.changes == 0;
     Ok(if is_done { Exit::Ok } else { Exit::Refused })
@@ -130,8 +129,8 @@ pub(in crate::cli) fn erase(
         });
     }
     let tag = entity.tag.clone();
-    let cluster: Cluster = client.fetch("/v1/cluster")?;
-    let body = client.post(&entity.path("/erase"), &Erasure { tag })?;
+    let cluster = client.fetch(routes::cluster())?;
+    let body = client.send(routes::erase_entity(&entity.service, &Erasure { tag }))?;
     let mut text = format!("{} is erased, with its history\n", cell(&entity.tag));
     match cluster.feature_level >= Some(4) {
         true => text += "each node now rewrites its files; earlier backups still have it\n",

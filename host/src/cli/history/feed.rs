@@ -1,6 +1,7 @@
 //! `host history changes`: prints the change feed of a service.
 
 use vnode_api::history::{Feed, FeedQuery};
+use vnode_api::routes;
 
 use super::text;
 use crate::cli::args::Changes;
@@ -13,7 +14,6 @@ const WAIT_MS: u64 = 5000;
 
 pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyhow::Result<Exit> {
     let remote = Remote::new(session)?;
-    let path = format!("/v1/services/{}/changes", options.service);
     let mut query = FeedQuery {
         cursor: options.cursor.clone(),
         limit: None,
@@ -21,7 +21,7 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyho
     };
     let mut all = Feed::default();
     loop {
-        let page = remote.retrying(|client| client.view::<Feed>(&client.get_with(&path, &query)?));
+        let page = remote.fetch(routes::read_changes(&options.service, &query));
         let page = page.inspect_err(|_| {
             let has_moved = query.cursor != options.cursor && !session.wants_json();
             if let Some(cursor) = query.cursor.as_ref().filter(|_| has_moved) {

@@ -1,7 +1,7 @@
 //! Reads the rows and the records from which an earlier state of a service is reconstructed.
 
 use anyhow::Context;
-use vnode_api::time;
+use vnode_api::{routes, time};
 use vnode_replica::cursor;
 use vnode_replica::history::{BucketSpan, ChangeId, OlderPage, OlderQuery, Record};
 use vnode_ring::strong::{decode, encode};
@@ -15,17 +15,16 @@ const FOREIGN: &str = "the node's answer cannot be decoded; use the CLI of the n
 /// One reading of a service's past.
 pub(super) struct Past<'a> {
     remote: &'a Remote,
-    path: String,
+    service: String,
     pub(super) outline: Outline,
 }
 
 impl<'a> Past<'a> {
     pub(super) fn of(remote: &'a Remote, service: &str) -> anyhow::Result<Past<'a>> {
-        let path = format!("{}/read", super::path(service));
-        let outline = decode(&step(remote, &path, &PastRequest::Begin)?).context(FOREIGN)?;
+        let outline = decode(&step(remote, service, &PastRequest::Begin)?).context(FOREIGN)?;
         Ok(Past {
             remote,
-            path,
+            service: service.to_owned(),
             outline,
         })
     }
@@ -39,7 +38,7 @@ impl<'a> Past<'a> {
         let (first, last) = span.hashes();
         let mut next = Some(cursor::encode(first, b""));
         while let Some(from) = next {
-            let answer = step(self.remote, &self.path, &PastRequest::Rows(from, last))?;
+            let answer = step(self.remote, &self.service, &PastRequest::Rows(from, last))?;
             let page: Rows = decode(&answer).context(FOREIGN)?;
             take(&page.rows)?;
             next = page.next;
@@ -63,7 +62,7 @@ impl<'a> Past<'a> {
         });
         while let Some(query) = next {
             let request = PastRequest::Records(self.outline.era, query);
-            let answer = step(self.remote, &self.path, &request)?;
+            let answer = step(self.remote, &self.service, &request)?;
             let page: OlderPage = decode(&answer).context(FOREIGN)?;
             (next, since_ms) = (page.next, since_ms.max(page.since_ms));
             for entry in page.entries {
@@ -76,9 +75,8 @@ impl<'a> Past<'a> {
     }
 }
 
-fn step(remote: &Remote, path: &str, request: &PastRequest) -> anyhow::Result<Vec<u8>> {
-    let body = encode(request);
-    Ok(remote.retrying(|client| client.download(path, &(), Some(&body)))?)
+fn step(remote: &Remote, service: &str, request: &PastRequest) -> anyhow::Result<Vec<u8>> {
+    Ok(remote.download(routes::read_past(service, &encode(request)))?)
 }
 
 /// Fails if the history begins after a time.

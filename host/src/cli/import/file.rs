@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use vnode_api::backup::{CatalogEntry, ImportQuery};
+use vnode_api::routes;
 use vnode_api::text::count;
 use vnode_api::web::Secrets;
 use vnode_backup::lines::{Header, Line, decode_line};
@@ -110,8 +111,7 @@ fn write(
         )?;
     }
     // A node of an older release lacks the route.
-    let secrets =
-        remote.retrying(|client| client.fetch(&format!("/v1/services/{service}/secrets")));
+    let secrets = remote.fetch(routes::list_secrets(service));
     if secrets.is_ok_and(|Secrets { names }| names.iter().any(|name| name == TOKEN_KEY)) {
         warn(&format!(
             "an import can replace accounts, so the users of {service} must sign in again"

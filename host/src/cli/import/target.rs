@@ -7,7 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use redis::{Cmd, Value, cmd};
 use rustls::ClientConfig;
-use vnode_api::cluster::{Cluster, Member};
+use vnode_api::cluster::Member;
+use vnode_api::routes;
 
 use super::link::Link;
 use super::plan::Limits;
@@ -65,7 +66,7 @@ impl Target {
         timeout: Duration,
         interrupt: Interrupt,
     ) -> anyhow::Result<Self> {
-        let cluster: Cluster = client.fetch("/v1/cluster")?;
+        let cluster = client.fetch(routes::cluster())?;
         let endpoint = resolve(client.endpoint().rsplit("://").next().unwrap_or_default());
         let address_of = |member: &Member| {
             let is_endpoint = Some(&member.name) == cluster.as_seen_by.as_ref();
