@@ -11,7 +11,7 @@ use std::ops::{Bound, ControlFlow};
 use bincode::{Decode, Encode};
 use tokio::time::Instant;
 use vnode_ring::ObjectRef;
-use vnode_store::{Batch, Scan, StoreError};
+use vnode_store::{Batch, RowKey, Scan, StoreError};
 
 use self::watch::Watch;
 use crate::internal::is_internal;
@@ -120,10 +120,19 @@ impl Watches {
     }
 }
 
-/// Whether a row is left out of backups and history, because it is of no use later: a stored reply
-/// for an idempotency token, or a backup's pause of message delivery.
-pub(crate) fn is_transient(key: &[u8], object: &[u8]) -> bool {
+/// Whether the history leaves a row out: a stored reply for an idempotency token, or a backup's
+/// pause of message delivery.
+pub fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
+}
+
+/// Appends a row in the form that a backup stores, if it stores the row at all.
+fn append(rows: &mut Batch, row: RowKey<'_>, object: &[u8]) {
+    if !is_transient(row.key, object) {
+        rows.pass_on(row, object);
+    } else if let Some(copy) = memo::backed_up(row.key, object) {
+        rows.pass_on(row, &copy);
+    }
 }
 
 fn is_tombstone(object: &[u8]) -> bool {
@@ -169,9 +178,7 @@ fn scan_rows(store: &mut RowStore, read: &Read, page_bytes: usize) -> Result<Row
             return ControlFlow::Break(());
         }
         bytes += row.key.len() + object.len();
-        if !is_transient(row.key, object) {
-            rows.pass_on(row, object);
-        }
+        append(&mut rows, row, object);
         ControlFlow::Continue(())
     })?;
     Ok(RowPage {

@@ -118,7 +118,7 @@ impl ChangeTracker {
                 return Ok(false);
             }
             store
-                .copy_changed(cursor::row(at), |_| true, &mut rows)
+                .copy_changed(cursor::row(at), &mut rows)
                 .map(|()| true)
         })?;
         Ok(all.map(|all| (rows, all)))

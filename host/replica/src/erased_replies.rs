@@ -23,7 +23,7 @@ pub(crate) fn replacement(key: &[u8], object: &[u8]) -> Option<Vec<u8>> {
 
 /// A reply without data stays.
 fn erased(reply: &[u8]) -> &[u8] {
-    match reply {
+    match memo::ordinary_reply(reply) {
         b"+OK\r\n" | b"_\r\n" => reply,
         _ => ERASED_REPLY,
     }

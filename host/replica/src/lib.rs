@@ -57,6 +57,8 @@ mod trees;
 mod watch;
 mod writer;
 
+#[doc(hidden)]
+pub use self::backup::is_transient;
 pub use self::backup::{Read, RowPage};
 #[doc(hidden)]
 pub use self::erased_replies::ERASED_REPLY;

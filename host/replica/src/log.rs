@@ -85,7 +85,7 @@ impl StrongLog {
         now: Instant,
     ) -> Result<(), StoreError> {
         let position = self.next_position().ok_or(StoreError::Closed)?;
-        self.sweep.count_memo(store, position, now)?;
+        self.sweep.count_memo(store, (memo, position), now)?;
         let dot = Dot {
             actor: Actor(position.term),
             seq: position.number,

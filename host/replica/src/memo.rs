@@ -4,11 +4,21 @@
 //! Expiry does not use the wall clock. A stored reply records the position of its log entry. The
 //! primary removes the reply once the retention period has passed, on its monotonic clock, since it
 //! saw the log reach that position.
+//!
+//! Below feature level 4, the row's key ends with a digest of the arguments, and its value is the
+//! reply. From then on the row is a *slot*, whose value has the digest, so that encryption hides it:
+//!
+//! ```text
+//! slot  kind:u8  digest of the arguments:u64  reply        big-endian
+//! ```
+//!
+//! A slot may also hold the ciphertext of that, or an error that has replaced it.
 
 use std::ops::{Bound, ControlFlow};
 use std::time::{Duration, Instant};
 
 use vnode_ring::strong::Position;
+use vnode_ring::{Actor, Dot, VersionRef, encode_successor};
 use vnode_store::{Batch, RowKey, Scan, StoreError};
 
 use crate::rows::RowStore;
@@ -20,6 +30,14 @@ pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// next [`SWEEP_ROWS`] rows are scanned for expired ones.
 const SWEEP_EVERY: u32 = 8;
 const SWEEP_ROWS: usize = 256;
+
+/// The end of a slot's key.
+const SLOT: &[u8] = b"ffffffffffffffff";
+/// The kinds of slots. Neither a RESP value nor a ciphertext starts with these bytes.
+const ORDINARY: u8 = 2;
+const SENSITIVE: u8 = 3;
+const NOT_BACKED_UP: &[u8] =
+    b"-ERASED the token has been used, and the restored backup omits its sensitive reply\r\n";
 
 /// The location of a stored reply.
 #[derive(Clone, Debug)]
@@ -37,6 +55,28 @@ impl Memo {
         Memo { hash, key }
     }
 
+    /// The slot of the request with this id.
+    #[doc(hidden)]
+    pub fn slot(hash: u64, id: u64) -> Memo {
+        Memo::new(hash, u128::from(id) << 64 | u128::from(u64::MAX))
+    }
+
+    /// The value of a slot, before encryption.
+    #[doc(hidden)]
+    pub fn wrap(reply: &[u8], arguments: u64, is_sensitive: bool) -> Vec<u8> {
+        let kind = if is_sensitive { SENSITIVE } else { ORDINARY };
+        [&[kind][..], &arguments.to_be_bytes(), reply].concat()
+    }
+
+    /// The reply in a decrypted value, unless it answers other arguments.
+    #[doc(hidden)]
+    pub fn reply_in(value: &[u8], arguments: u64) -> Option<&[u8]> {
+        match value {
+            [ORDINARY | SENSITIVE, rest @ ..] => rest.strip_prefix(&arguments.to_be_bytes()),
+            reply => Some(reply),
+        }
+    }
+
     /// The row that holds the reply.
     pub fn row(&self) -> RowKey<'_> {
         RowKey {
@@ -51,6 +91,40 @@ impl Memo {
 pub(crate) fn is_memo(key: &[u8]) -> bool {
     let name = key.strip_prefix(internal::PREFIX);
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
+}
+
+/// Strips the kind and the digest from an unencrypted value, unless it is sensitive.
+pub(crate) fn ordinary_reply(value: &[u8]) -> &[u8] {
+    let rest = value.strip_prefix(&[ORDINARY]);
+    rest.and_then(|rest| rest.get(size_of::<u64>()..))
+        .unwrap_or(value)
+}
+
+/// The object that a backup stores for a slot; `None` for any other row. Older stored replies do
+/// not say whether they are sensitive.
+pub(crate) fn backed_up(key: &[u8], object: &[u8]) -> Option<Vec<u8>> {
+    let version = internal::version(key, object).filter(|_| key.ends_with(SLOT))?;
+    let value = match version.value? {
+        [SENSITIVE, ..] => Some(NOT_BACKED_UP),
+        value => Some(value),
+    };
+    // The restored service has a new log. At its first position, the reply expires one retention
+    // period after the restore.
+    let dot = Dot {
+        actor: Actor(1),
+        seq: 1,
+    };
+    let mut copy = Vec::new();
+    encode_successor(
+        None,
+        VersionRef {
+            dot,
+            value,
+            ..version
+        },
+        &mut copy,
+    );
+    Some(copy)
 }
 
 /// The progress of the scan that removes the expired replies stored for idempotency tokens.
@@ -85,19 +159,25 @@ impl Sweep {
     pub(crate) fn count_memo(
         &mut self,
         store: &mut RowStore,
-        position: Position,
+        (memo, position): (&Memo, Position),
         now: Instant,
     ) -> Result<(), StoreError> {
         self.observe(position, now);
         let memos = (self.memos + 1) % SWEEP_EVERY;
         if let (0, Some(expired)) = (memos, self.expired) {
-            self.stage_expiry(store, expired)?;
+            self.stage_expiry(store, expired, memo)?;
         }
         self.memos = memos;
         Ok(())
     }
 
-    fn stage_expiry(&mut self, store: &mut RowStore, until: Position) -> Result<(), StoreError> {
+    /// Skips `replaced`, because a commit may change a row only once.
+    fn stage_expiry(
+        &mut self,
+        store: &mut RowStore,
+        until: Position,
+        replaced: &Memo,
+    ) -> Result<(), StoreError> {
         let (first, to_hash) = store.own_hashes();
         let from: Bound<RowKey<'_>> = cursor::resume(&self.reached, first);
         let scan = Scan {
@@ -113,7 +193,10 @@ impl Sweep {
                 term: version.dot.actor.0,
                 number: version.dot.seq,
             });
-            if is_memo(row.key) && written.is_some_and(|written| written < until) {
+            if is_memo(row.key)
+                && row != replaced.row()
+                && written.is_some_and(|written| written < until)
+            {
                 expired.pass_on(row, b"");
             }
             ControlFlow::Continue(())
@@ -150,5 +233,20 @@ mod tests {
         assert_eq!(observe(6, 4, 29), Some(1));
         assert_eq!(observe(6, 5, 99), Some(3));
         assert_eq!(observe(2, 1, 200), None);
+    }
+
+    #[test]
+    fn a_slot_has_a_fixed_format_and_answers_only_its_own_arguments() {
+        assert_eq!(
+            Memo::slot(0, 10).key,
+            b"\xffhost:000000000000000affffffffffffffff"
+        );
+        for (is_sensitive, kind) in [(false, b"\x02"), (true, b"\x03")] {
+            let value = Memo::wrap(b":1\r\n", 7, is_sensitive);
+            assert_eq!(value, [&kind[..], b"\0\0\0\0\0\0\0\x07:1\r\n"].concat());
+            assert_eq!(Memo::reply_in(&value, 7).unwrap(), b":1\r\n");
+            assert_eq!(Memo::reply_in(&value, 8), None);
+        }
+        assert_eq!(Memo::reply_in(NOT_BACKED_UP, 8), Some(NOT_BACKED_UP));
     }
 }

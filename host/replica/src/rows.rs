@@ -254,11 +254,10 @@ impl RowStore {
     pub(crate) fn copy_changed(
         &mut self,
         row: RowKey<'_>,
-        is_wanted: impl FnOnce(&[u8]) -> bool,
         out: &mut Batch,
     ) -> Result<(), StoreError> {
         match self.store.get(row)? {
-            Some(object) if is_wanted(object) => out.pass_on(row, object),
+            Some(object) => out.pass_on(row, object),
             None if self.is_strong => out.remove(row, false)?,
             _ => {}
         }

@@ -20,7 +20,7 @@ use vnode_ring::strong::{self, Body};
 use vnode_store::{Changes, RowKey};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::op::codec::memo_of;
+use crate::op::codec::memos_of;
 use crate::op::{Op, ReplicaRead, ReplicaWrite};
 use crate::request::{Request, Work};
 use crate::runner::{GuestRunner, Site};
@@ -108,8 +108,8 @@ fn visit_needs(
     actor: Option<u64>,
     mut visit: impl FnMut(Need<'_>),
 ) {
-    if let Some(memo) = memo_of(request) {
-        visit(Need::Row(memo.row()));
+    if let Some((_, memos)) = memos_of(request) {
+        memos.iter().for_each(|memo| visit(Need::Row(memo.row())));
     }
     let mut visit_rows = |rows: &[u8]| Changes::new(rows).for_each(|one| visit(Need::Row(one.row)));
     match Op::of(request) {

@@ -19,7 +19,7 @@ pub use crate::op::Trigger;
 pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 #[doc(hidden)]
-pub use crate::op::codec::{args_of_wait, chained, split_timed, strip_shared};
+pub use crate::op::codec::{SENSITIVE, args_of_wait, chained, split_timed, strip_shared};
 
 impl Trigger {
     /// Checks whether the command must be skipped, because it has already run or its task has

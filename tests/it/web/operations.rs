@@ -27,7 +27,7 @@ const OPERATIONS: &[(&[&str], &str)] = &[
     (&["secret remove parity VNODE_TOKEN_KEY"], "early token, late token, late watch"),
     (
         &["backup restore DIR/backup --yes"],
-        "row, index, late workflow, stored reply, history, late token, late watch, settings",
+        "row, index, late workflow, history, late token, late watch, settings",
     ),
 ];
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_store::{Batch, Change, StoreError};
 
-use super::is_transient;
 use crate::cursor;
 use crate::history::keys::is_history;
 use crate::rows::RowStore;
@@ -158,10 +157,12 @@ impl Watch {
         {
             self.memory_bytes -= entry_bytes(&at, &tombstone);
             let row = cursor::row(&at);
-            if !tombstone.is_empty() && !store.is_strong() && store.get(row)?.is_none() {
-                rows.pass_on(row, &tombstone);
-            } else {
-                store.copy_changed(row, |object| !is_transient(row.key, object), &mut rows)?;
+            let is_strong = store.is_strong();
+            match store.get(row)? {
+                Some(object) => super::append(&mut rows, row, object),
+                None if is_strong => rows.remove(row, false)?,
+                None if tombstone.is_empty() => {}
+                None => rows.pass_on(row, &tombstone),
             }
         }
         self.report_memory();

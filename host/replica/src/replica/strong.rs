@@ -89,8 +89,7 @@ impl Replica {
         self.rows.get_internal(memo.row())
     }
 
-    /// Adds the reply for an idempotency token to the next commit. The token must not have a stored
-    /// reply yet. `now` is the monotonic time.
+    /// Adds the reply for an idempotency token to the next commit. `now` is the monotonic time.
     pub fn stage_memo(
         &mut self,
         memo: &Memo,

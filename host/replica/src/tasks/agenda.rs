@@ -33,6 +33,9 @@ pub trait NodeState: Send + Sync {
 
     /// Whether the arguments of a command must not be recorded. `None` is the replica's service.
     fn is_sensitive(&self, service: Option<&str>, command: &str) -> bool;
+
+    /// Whether every member reads the formats of feature level 4.
+    fn is_at_level_4(&self) -> bool;
 }
 
 /// The timer schedule, shared by the replicas of one service on one node.
@@ -63,7 +66,9 @@ impl Agenda {
         self.node.get_or_init(|| Box::new(node));
     }
 
-    pub(crate) fn node(&self) -> Option<&dyn NodeState> {
+    /// The node, once it is connected.
+    #[doc(hidden)]
+    pub fn node(&self) -> Option<&dyn NodeState> {
         self.node.get().map(Box::as_ref)
     }
 

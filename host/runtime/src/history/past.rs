@@ -8,10 +8,11 @@ use vnode::backup::{BackupAnswer, BackupRequest};
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_replica::history::OlderQuery;
-use vnode_replica::{Read, cursor};
+use vnode_replica::{Read, cursor, is_transient};
 use vnode_ring::service::Settings;
 use vnode_ring::strong::encode;
 use vnode_ring::{HashId, RingSize};
+use vnode_store::{Batch, Change, Changes};
 
 use super::{History, HistoryError};
 use crate::Runtime;
@@ -60,6 +61,7 @@ pub struct Rows {
 }
 
 /// Reads a page of the rows from a cursor up to a hash. The service needs no history.
+/// Stored replies are left out, because no record could undo them.
 pub async fn rows(
     runtime: &Runtime,
     service: &Service,
@@ -78,8 +80,14 @@ pub async fn rows(
         return Err(Failure::Moving { partition: range });
     };
     let next_range = || (last < to_hash).then(|| cursor::encode(last + 1, b""));
+    let mut recorded = Batch::new();
+    for Change { row, object, .. } in Changes::new(&page.rows) {
+        if let Some(object) = object.filter(|object| !is_transient(row.key, object)) {
+            recorded.pass_on(row, object);
+        }
+    }
     Ok(Rows {
-        rows: page.rows,
+        rows: recorded.as_bytes().to_vec(),
         next: page.next.or_else(next_range),
     })
 }

@@ -284,7 +284,9 @@ impl Running<'_> {
     async fn reserve_token(&self, token: Token, words: &CommandArgs) -> Result<(), Failure> {
         let (hash, own) = (token.hash(), once::fingerprint(self.spec, words));
         let place = (self.command_table.ring_size().range_of(hash), hash);
-        let claim = CommandArgs::copy([own.as_slice()]);
+        let is_sensitive = self.command_table.policy(self.target).is_sensitive;
+        let marker = is_sensitive.then_some(vnode::origin::SENSITIVE);
+        let claim = CommandArgs::copy([own.as_slice()].into_iter().chain(marker));
         match self
             .send(place, (Work::Claim, token.id(None)), claim)
             .await?

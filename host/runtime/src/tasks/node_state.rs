@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use vnode::service::Service;
+use vnode_cluster::features::FeatureLevel;
 use vnode_replica::tasks::NodeState;
 
 use super::{cleanup, is_sensitive};
@@ -51,5 +52,10 @@ impl NodeState for Node {
             let own = runtime.service_at(self.service);
             own.is_none_or(|own| is_sensitive(&runtime, own, service, command))
         })
+    }
+
+    fn is_at_level_4(&self) -> bool {
+        let runtime = self.runtime.upgrade();
+        runtime.is_some_and(|runtime| runtime.cluster.feature_level() >= FeatureLevel::V4)
     }
 }

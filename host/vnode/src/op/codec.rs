@@ -59,6 +59,10 @@ pub const HISTORY: &[u8] = b"\xffhistory";
 /// append each task's identity to the list of tasks in its reply. Older hosts ignore it.
 pub const IDENTITIES: &[u8] = b"\xffidentities";
 
+/// An argument that follows the fingerprint in a [`Work::Claim`] for a sensitive command. Older
+/// hosts ignore it.
+pub const SENSITIVE: &[u8] = b"\xffsensitive";
+
 macro_rules! wire_numbers {
     ($($number:literal => $work:ident,)*) => {
         impl Work {
@@ -165,9 +169,10 @@ fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     }
 }
 
-/// The location of a request's stored reply; `None` if the request has no idempotency token. The
-/// location depends on the request's id, which is derived from the token.
-pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
+/// The digest of a request's arguments, and the rows that may have its stored reply: its slot, and
+/// the row from before feature level 4. `None` if the request has no idempotency token. The rows
+/// depend on the request's id, which is derived from the token.
+pub(crate) fn memos_of(request: &Request) -> Option<(u64, [Memo; 2])> {
     let digest = |digest, word| xxh3_64_with_seed(word, digest);
     let arguments = match request.work {
         Work::Once => request.words.args().fold(1, digest),
@@ -175,7 +180,8 @@ pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
         _ => return None,
     };
     let id = u128::from(request.id) << 64 | u128::from(arguments);
-    Some(Memo::new(request.hash, id))
+    let slot = Memo::slot(request.hash, request.id);
+    Some((arguments, [slot, Memo::new(request.hash, id)]))
 }
 
 fn marked<'a>(marker: u8, encoded: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
