@@ -11,7 +11,7 @@
 //! - `chain` follows tasks that cause each other.
 //! - `named` has the HTTP requests that can be cancelled.
 //! - `hold` holds messages back during a backup.
-//! - `sensitive` keeps arguments out of the history.
+//! - `sensitive` keeps arguments out of the history, and encrypts them.
 
 mod agenda;
 mod cause;
@@ -302,7 +302,10 @@ impl<'a> TaskWriter<'a> {
                     self.agenda.chains.insert(id, chain);
                 }
             }
-            let task = action.map(|action| self.new_task(action.clone(), now_ms));
+            let mut task = action.map(|action| self.new_task(action.clone(), now_ms));
+            if let Some((task, node)) = task.as_mut().zip(self.agenda.node()) {
+                node.encrypt_if_sensitive(id.queue, &mut task.action);
+            }
             // A timer fires much later, and does not continue the trace.
             let trace = trace.filter(|_| id.kind != Kind::Timer);
             let identity = identity.or(trace.and(id.identity()));

@@ -89,6 +89,11 @@ impl Keyring {
         self.in_use.store(in_use.unwrap_or(NO_KEY), Relaxed);
     }
 
+    /// The key on which the cluster has agreed.
+    pub fn in_use(&self) -> Option<KeyId> {
+        Some(self.in_use.load(Relaxed)).filter(|id| *id != NO_KEY)
+    }
+
     fn key(&self, id: KeyId) -> Option<&Key> {
         self.keys.get()?.iter().find(|key| key.id == id)
     }

@@ -34,6 +34,9 @@ pub trait NodeState: Send + Sync {
     /// Whether the arguments of a command must not be recorded. `None` is the replica's service.
     fn is_sensitive(&self, service: Option<&str>, command: &str) -> bool;
 
+    /// Encrypts the sensitive arguments of a new task, if the cluster has a secrets key.
+    fn encrypt_if_sensitive(&self, queue: u64, action: &mut super::Action);
+
     /// Whether every member reads the formats of feature level 4.
     fn is_at_level_4(&self) -> bool;
 }

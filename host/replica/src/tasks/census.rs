@@ -32,7 +32,7 @@ impl Call {
         Some(Call {
             service,
             words: 1 + run.args.len() + more,
-            command: run.command,
+            command: run.name().into(),
         })
     }
 }

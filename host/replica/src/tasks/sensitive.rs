@@ -1,4 +1,7 @@
-//! Keeps the arguments of sensitive commands out of the history's copies of tasks.
+//! Keeps the arguments of sensitive commands out of the history's copies of tasks, and encrypts
+//! them in the tasks themselves. The first argument is the key, and stays readable.
+
+use std::borrow::Cow;
 
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{VersionRef, encode_successor};
@@ -10,6 +13,30 @@ use crate::internal;
 
 const WITHHELD: &str = "the history does not keep the arguments of a sensitive command";
 const SUFFIX: &str = " (withheld)";
+/// Ends the name of a command whose arguments are encrypted. No real name has a space, whereas a
+/// client could imitate a marker in an argument.
+const ENCRYPTED: &str = " (encrypted)";
+
+impl Invocation {
+    /// The name of the command that will run.
+    pub(super) fn name(&self) -> &str {
+        self.command
+            .strip_suffix(ENCRYPTED)
+            .unwrap_or(&self.command)
+    }
+
+    /// Converts all arguments but the key, or none if one fails. `cipher` gets a context and a value.
+    fn convert(&mut self, cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>) -> Option<()> {
+        let (key, rest) = self.args.split_first()?;
+        let context = encode(&(self.name(), key));
+        let rest = rest.iter().map(|arg| cipher(&context, arg));
+        self.args = [Some(key.clone())]
+            .into_iter()
+            .chain(rest)
+            .collect::<Option<_>>()?;
+        Some(())
+    }
+}
 
 impl Task {
     /// Whether this is the history's copy of a sensitive task, which cannot run.
@@ -24,8 +51,48 @@ impl Action {
     /// it does. `is_sensitive` gets the receiver of a message, and the command.
     #[doc(hidden)]
     pub fn withhold(&mut self, is_sensitive: impl FnOnce(Option<&str>, &str) -> bool) -> bool {
-        let found = command_of(self).filter(|(service, run)| is_sensitive(*service, &run.command));
-        found.map(|(_, run)| run.args.truncate(1)).is_some()
+        let Some((service, run)) = command_of(self) else {
+            return false;
+        };
+        let is_withheld = run.command.ends_with(ENCRYPTED) || is_sensitive(service, &run.command);
+        if is_withheld {
+            run.command = run.name().into();
+            run.args.truncate(1);
+        }
+        is_withheld
+    }
+
+    /// Encrypts the arguments, if the action runs a sensitive command and `cipher` has a key.
+    #[doc(hidden)]
+    pub fn encrypt(
+        &mut self,
+        is_sensitive: impl FnOnce(Option<&str>, &str) -> bool,
+        cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>,
+    ) {
+        if let Some((service, run)) = command_of(self)
+            && is_sensitive(service, &run.command)
+            && run.convert(cipher).is_some()
+        {
+            run.command.push_str(ENCRYPTED);
+        }
+    }
+
+    /// The action as its guest has made it; `None` if `cipher` cannot decrypt it.
+    #[doc(hidden)]
+    pub fn decrypted(
+        &self,
+        cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>,
+    ) -> Option<Cow<'_, Action>> {
+        let mut action = Cow::Borrowed(self);
+        if self
+            .invocation()
+            .is_some_and(|run| run.command.ends_with(ENCRYPTED))
+        {
+            let (_, run) = command_of(action.to_mut())?;
+            run.convert(cipher)?;
+            run.command = run.name().into();
+        }
+        Some(action)
     }
 }
 
@@ -75,5 +142,43 @@ pub(crate) fn withhold_from_row(
     };
     if let Some(rewritten) = is_task(row).then(rewritten).flatten() {
         *object = rewritten;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tasks::Call;
+
+    fn message(command: &str, args: &[&str]) -> Action {
+        let args = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();
+        let run = Invocation {
+            command: command.into(),
+            args,
+        };
+        Action::Message {
+            service: "s".into(),
+            run,
+        }
+    }
+
+    #[test]
+    fn an_encrypted_task_has_a_fixed_format_and_is_counted_and_recorded_like_a_plain_one() {
+        let reverse = |context: &[u8], value: &[u8]| {
+            assert_eq!(context, b"\x03PIN\x01k");
+            Some(Vec::from_iter(value.iter().rev().copied()))
+        };
+        let plain = message("PIN", &["k", "123"]);
+        let mut stored = plain.clone();
+        stored.encrypt(|_, _| false, reverse);
+        stored.encrypt(|_, _| true, |_, _| None);
+        assert_eq!(stored, plain);
+        stored.encrypt(|_, _| true, reverse);
+        assert_eq!(stored, message("PIN (encrypted)", &["k", "321"]));
+        assert_eq!(stored.decrypted(reverse).as_deref(), Some(&plain));
+        assert!(stored.decrypted(|_, _| None).is_none());
+        assert_eq!(Call::of(stored.clone()), Call::of(plain));
+        assert!(stored.withhold(|_, _| false));
+        assert_eq!(stored, message("PIN", &["k"]));
     }
 }

@@ -4,8 +4,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use vnode::service::Service;
+use vnode_access::app::keyring::Keyring;
 use vnode_cluster::features::FeatureLevel;
-use vnode_replica::tasks::NodeState;
+use vnode_replica::tasks::{Action, NodeState};
 
 use super::{cleanup, is_sensitive};
 use crate::{Runtime, pubsub};
@@ -14,6 +15,7 @@ use crate::{Runtime, pubsub};
 struct Node {
     runtime: Weak<Runtime>,
     service: usize,
+    keyring: Arc<Keyring>,
     watch_memory: Arc<AtomicUsize>,
 }
 
@@ -22,6 +24,7 @@ pub(super) fn connect(runtime: &Arc<Runtime>, service: &Service, watch_memory: &
     service.agenda.connect(Node {
         runtime: Arc::downgrade(runtime),
         service: service.index.into(),
+        keyring: Arc::clone(&runtime.access.keyring),
         watch_memory: Arc::clone(watch_memory),
     });
 }
@@ -52,6 +55,17 @@ impl NodeState for Node {
             let own = runtime.service_at(self.service);
             own.is_none_or(|own| is_sensitive(&runtime, own, service, command))
         })
+    }
+
+    fn encrypt_if_sensitive(&self, queue: u64, action: &mut Action) {
+        if let Some(key) = self.keyring.in_use()
+            && !vnode_workflow::tasks::is_own(queue, action)
+        {
+            action.encrypt(
+                |service, command| self.is_sensitive(service, command),
+                |context, value| self.keyring.encrypt(key, context, value),
+            );
+        }
     }
 
     fn is_at_level_4(&self) -> bool {

@@ -300,7 +300,10 @@ impl<'a> Calls<'a> {
                 let service = self.service.name();
                 let secret = secrets::read_for_guest(self.runtime, service, name);
                 let secret = &secret
-                    .map_err(|why| Failure::Usage(why.describe(service, name)))?
+                    .map_err(|why| {
+                        let why = why.describe(service, name);
+                        Failure::Usage(format!("{why}; see `host secret set`"))
+                    })?
                     .0;
                 match mac {
                     Some(mac) => {
