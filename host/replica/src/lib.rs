@@ -26,7 +26,8 @@
 mod backup;
 mod changes;
 pub mod cursor;
-mod erased_replies;
+#[doc(hidden)]
+pub mod erasure;
 mod error;
 mod expiry;
 mod gaps;
@@ -61,7 +62,7 @@ mod writer;
 pub use self::backup::is_transient;
 pub use self::backup::{Read, RowPage};
 #[doc(hidden)]
-pub use self::erased_replies::ERASED_REPLY;
+pub use self::erasure::ERASED_REPLY;
 pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
 pub use self::gaps::{Alias, AliasState, Gaps};

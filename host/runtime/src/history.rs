@@ -2,11 +2,12 @@
 //! keeps state for it.
 //!
 //! - [`feed`] follows all changes from a cursor.
-//! - [`entity`] reads, restores and erases one entity.
+//! - [`entity`] reads and restores one entity, and [`erasure`] erases it.
 //! - [`past`] hands rows and records to the CLI, which restores or replays a whole service.
 //! - [`retention`] deletes old records.
 
 pub mod entity;
+pub mod erasure;
 pub mod feed;
 pub mod past;
 pub mod retention;

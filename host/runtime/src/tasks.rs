@@ -18,7 +18,7 @@
 mod attempt;
 #[doc(hidden)]
 pub mod census;
-mod cleanup;
+pub(crate) mod cleanup;
 #[doc(hidden)]
 pub mod clearance;
 pub mod dead_letters;

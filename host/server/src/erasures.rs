@@ -1,19 +1,46 @@
-//! Has the store purge its files after each erasure that the cluster map records.
+//! Resumes interrupted erasures, and has the store purge its files after each finished one.
 //!
-//! Every node does so, because the files of one that has handed a range away still hold its rows.
+//! Every node purges, because the files of one that has handed a range away still hold its rows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use vnode_ring::View;
+use vnode_ring::map::erasures::Intent;
 use vnode_runtime::Runtime;
+use vnode_runtime::history::erasure;
 
-use crate::health::Problem;
+use crate::problem::Problem;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A purge that is still pending this long after the erasure is reported.
 const OVERDUE_MS: u64 = 3_600_000;
+/// The age at which an unfinished erasure is resumed, and that at which it is reported.
+const RESUMED_AFTER_MS: u64 = 5_000;
+const REPORTED_AFTER_MS: u64 = 15_000;
+
+/// Finishes interrupted erasures whenever this node is the claimant.
+pub(crate) async fn resume(runtime: Arc<Runtime>) {
+    let mut views = runtime.router.views();
+    let has_work = |view: &Arc<View>| {
+        view.claimant() == Some(view.me()) && !view.map().unfinished_erasures().is_empty()
+    };
+    while views.wait_for(has_work).await.is_ok() {
+        let view = runtime.view();
+        for intent in unfinished(&runtime, &view, RESUMED_AFTER_MS) {
+            if let Err(failure) = erasure::finish(&runtime, intent).await {
+                tracing::debug!(service = intent.service, %failure, "cannot finish an erasure now");
+            }
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+fn unfinished<'a>(runtime: &Runtime, view: &'a View, age_ms: u64) -> Vec<&'a Intent> {
+    let (all, now_ms) = (view.map().unfinished_erasures(), runtime.clock.now_ms());
+    Vec::from_iter(all.iter().filter(|one| now_ms.abs_diff(one.at_ms) > age_ms))
+}
 
 /// Requests purges for as long as the node runs.
 pub(crate) async fn purge_files(runtime: Arc<Runtime>) {
@@ -60,8 +87,14 @@ fn may_have_erased_rows(runtime: &Runtime, view: &View) -> bool {
         })
 }
 
-/// Reports that the files cannot be purged.
+/// Reports that an erasure has stalled, or that the files cannot be purged.
 pub(crate) fn problem(runtime: &Runtime, view: &View) -> Option<Problem> {
+    if let Some(Intent { service, .. }) = unfinished(runtime, view, REPORTED_AFTER_MS).first() {
+        let text = format!("the erasure of an entity of {service} has not finished");
+        let hint = "the cluster keeps trying; it needs its ranges available, and the workflows \
+                    that have called the entity must not be paused";
+        return Some(Problem::new("erasure_incomplete", text, hint).about(service));
+    }
     pending(runtime, view)?;
     let erased_ms = view.map().erasures().values().map(|one| one.at_ms).max()?;
     let is_overdue = runtime.clock.now_ms().saturating_sub(erased_ms) > OVERDUE_MS;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use vnode_replica::erasure::Erase;
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
 use vnode_replica::tasks::{Kind, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key};
@@ -46,6 +47,8 @@ pub enum HistoryRequest {
     Scrub(OlderQuery),
     /// Returns where a reader of all kept records starts in each span of the range.
     Starts,
+    /// Replaces `Erase` from feature level 4 on, and has the same answer.
+    EraseStep(u64, Erase),
 }
 
 /// What takes an entity back to an earlier time.
@@ -92,19 +95,20 @@ pub(crate) fn serve(
     if span.first < own.first || span.last > own.last || !runner.service().is_strong() {
         return Err(Failure::Moving { partition });
     }
-    let needs_era = !matches!(operation, HistoryRequest::Sweep | HistoryRequest::Erase(..));
+    let erased = match operation {
+        HistoryRequest::Erase(hash, _) | HistoryRequest::EraseStep(hash, _) => Some(hash),
+        _ => None,
+    };
+    let needs_era = erased.is_none() && !matches!(operation, HistoryRequest::Sweep);
     if era != runner.service().timeline.era() || needs_era && era == 0 {
         let why = "the history of the service has just been turned on or off";
         return Err(Failure::NotActive(why.into()));
     }
-    if matches!(
-        operation,
-        HistoryRequest::Restore(..) | HistoryRequest::Erase(..)
-    ) {
+    if erased.is_some() || matches!(operation, HistoryRequest::Restore(..)) {
         // Stop the guest instance, because it may have cached rows that are about to change.
         runner.rest();
     }
-    if let HistoryRequest::Erase(hash, _) = operation {
+    if let Some(hash) = erased {
         runner.service().forbid_undo(hash);
     }
     runner.try_state()?.roll_back();
@@ -124,7 +128,11 @@ pub(crate) fn serve(
             return restore(runner, request, (era, rewind), call).map(encoded_answer);
         }
         HistoryRequest::Erase(hash, call) => {
-            replica.erase((hash, call), is_erased).map(encoded_answer)
+            (replica.erase((hash, &Erase::Legacy(call)), request.now_ms, is_erased))
+                .map(encoded_answer)
+        }
+        HistoryRequest::EraseStep(hash, step) => {
+            (replica.erase((hash, &step), request.now_ms, is_erased)).map(encoded_answer)
         }
         HistoryRequest::Scrub(query) => replica.scrub_history(query, at).map(encoded_answer),
     };

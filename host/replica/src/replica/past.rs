@@ -2,23 +2,20 @@
 //! primary of a strong range calls them.
 
 use std::mem;
-use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use vnode_ring::strong::Position;
 use vnode_ring::{Actor, Dot, Hlc};
-use vnode_store::{Batch, Commit, Page, RowKey, Scan, StoreError};
+use vnode_store::{Batch, Commit, RowKey, StoreError};
 
 use super::Replica;
+use crate::ReplicaError;
+use crate::erasure::{self, Erase};
 use crate::history::{
     BucketSpan, Buckets, Call, Calls, ChangeId, NewerPage, OlderPage, OlderQuery, Source, Summary,
     Timeline, prune,
 };
 use crate::rows::RowStore;
-use crate::{ReplicaError, erased_replies, internal};
-
-/// The number of rows that one commit of an erasure removes.
-const ERASED_ROWS_MAX: usize = 64 * 1024;
 
 /// A replica's state for recording.
 #[derive(Default)]
@@ -223,33 +220,15 @@ impl Replica {
         self.rows.update_internal(row, value, now_ms)
     }
 
-    /// Deletes rows of the entity with this hash that `is_erased` selects, erases its stored
-    /// replies, and records only `call`. Returns whether more may be left, and the id of that
-    /// record if history is on.
+    /// Commits one step of the erasure of the entity with this hash, and records only its call.
+    /// Returns whether more may be left, and the id of that record if there is one.
     pub fn erase(
         &mut self,
-        (hash, call): (u64, Call),
-        is_erased: impl Fn(RowKey<'_>, &[u8]) -> bool,
+        (hash, step): (u64, &Erase),
+        now_ms: u64,
+        is_deleted: impl Fn(RowKey<'_>, &[u8]) -> bool,
     ) -> Result<(bool, Option<ChangeId>), StoreError> {
-        let scan = Scan {
-            from: Bound::Included(RowKey { hash, key: b"" }),
-            to_hash: hash,
-            max_rows: usize::MAX,
-            max_bytes: usize::MAX,
-        };
         self.roll_back();
-        let (mut removals, mut replies) = (Batch::new(), Vec::new());
-        let page = self.scan(&scan, &mut |row, object| {
-            if is_erased(row, object) {
-                drop(removals.remove(row, internal::is_live(row.key, object)));
-            } else if let Some(value) = erased_replies::replacement(row.key, object) {
-                replies.push((row.key.to_vec(), value));
-            }
-            match removals.len() + replies.len() < ERASED_ROWS_MAX {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })?;
         // A new version, so that a copy that catches up sees the difference. A memo expires by the
         // log position in its dot, and a receipt by its time.
         let Position { term, number } = self.log.next_position().ok_or(StoreError::Closed)?;
@@ -257,21 +236,16 @@ impl Replica {
             actor: Actor(term),
             seq: number,
         };
-        let version = (dot, Hlc::next(Hlc::default(), call.now_ms));
-        *self.rows.staged_mut() = removals;
-        for (key, value) in &replies {
-            let staged = self
-                .rows
-                .stage_internal(RowKey { hash, key }, version, value);
-            staged.inspect_err(|_| self.rows.roll_back())?;
-        }
+        let version = (dot, Hlc::next(Hlc::default(), now_ms));
+        let staged = erasure::stage(&mut self.rows, (hash, step), version, is_deleted);
+        let (has_more, call) = staged.inspect_err(|_| self.rows.roll_back())?;
         let era = self.history.timeline.era();
-        if era == 0 {
-            return self.append_unrecorded().map(|_| (page == Page::More, None));
-        }
-        let (id, _) = self.change_history((era, call.now_ms), |buckets, store, at| {
+        let Some(call) = call.filter(|_| era != 0) else {
+            return self.append_unrecorded().map(|_| (has_more, None));
+        };
+        let (id, _) = self.change_history((era, now_ms), |buckets, store, at| {
             buckets.record_erasure(store, (hash, call), at)
         })?;
-        Ok((page == Page::More, Some(id)))
+        Ok((has_more, Some(id)))
     }
 }

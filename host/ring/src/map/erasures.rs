@@ -1,11 +1,25 @@
 //! The latest erasure of each service, from which nodes and backups learn that they must not keep
-//! older data. It does not say which entity was erased.
+//! older data. An unfinished erasure also has the hash of its entity, so that it can be resumed.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterMap;
+use super::extension::refused;
+use super::{ClusterMap, MapError};
+
+const UNFINISHED_MAX: usize = 1024;
+
+/// An erasure that has been requested. It lacks the entity's tag, which the Raft log would keep.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intent {
+    /// The entity's service.
+    pub service: String,
+    /// The hash of its tag.
+    pub hash: u64,
+    /// The time of the request.
+    pub at_ms: u64,
+}
 
 /// When an entity was erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,11 +39,30 @@ impl ClusterMap {
         &self.extended.level4.erasures
     }
 
-    pub(super) fn note_erasure(&mut self, service: String, at_ms: u64) {
-        let epoch = self.epoch();
-        self.extended
-            .level4
+    /// The erasures that are under way or were interrupted, oldest first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unfinished_erasures(&self) -> &[Intent] {
+        &self.extended.level4.unfinished_erasures
+    }
+
+    pub(super) fn begin_erasure(&mut self, intent: Intent) -> Result<(), MapError> {
+        let unfinished = &mut self.extended.level4.unfinished_erasures;
+        unfinished.retain(|one| (&one.service, one.hash) != (&intent.service, intent.hash));
+        if unfinished.len() >= UNFINISHED_MAX {
+            return Err(refused(format!(
+                "{UNFINISHED_MAX} erasures are unfinished; see `host status`"
+            )));
+        }
+        unfinished.push(intent);
+        Ok(())
+    }
+
+    pub(super) fn finish_erasure(&mut self, intent: Intent, at_ms: u64) {
+        let (epoch, state) = (self.epoch(), &mut self.extended.level4);
+        state.unfinished_erasures.retain(|one| *one != intent);
+        state
             .erasures
-            .insert(service, Erasure { epoch, at_ms });
+            .insert(intent.service, Erasure { epoch, at_ms });
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::app_settings::AppSettings;
 use super::apps::{AppEvent, Apps};
 use super::effects::PausedEffects;
-use super::erasures::Erasure;
+use super::erasures::{Erasure, Intent};
 use super::former_grants::FormerGrants;
 use super::history::{RetentionChange, Retentions};
 use super::late_rollbacks::Acknowledged;
@@ -57,11 +57,13 @@ pub enum Extension {
     KeyAnnounced(NodeName, Option<KeyId>),
     /// A restore has loaded all its rows, and its services get these settings.
     Restored(Switch, BTreeMap<String, AppSettings>),
-    /// An entity of a service has been erased at this time.
-    Erased(String, u64),
+    /// An erasure has finished at this time.
+    Erased(Intent, u64),
     /// The workflows that a user has started before this time keep these rights. `None` ends the
     /// period in which a removed user's name was free.
     GrantKept(String, Option<Grant>, u64),
+    /// An entity is about to be erased.
+    Erasing(Intent),
 }
 
 /// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
@@ -96,6 +98,8 @@ pub(super) struct Level4 {
     pub(super) secrets_key: SecretsKey,
     /// See [`ClusterMap::erasures`].
     pub(super) erasures: BTreeMap<String, Erasure>,
+    /// See [`ClusterMap::unfinished_erasures`].
+    pub(super) unfinished_erasures: Vec<Intent>,
     /// See [`ClusterMap::former_grants`].
     pub(super) former_grants: FormerGrants,
 }
@@ -118,7 +122,8 @@ impl ClusterMap {
             Extension::App(service, event) => self.apply_app_event(&service, event)?,
             Extension::KeyAnnounced(node, key) => self.announce_key(node, key),
             Extension::Restored(switch, settings) => self.switch_with_settings(switch, settings)?,
-            Extension::Erased(service, at_ms) => self.note_erasure(service, at_ms),
+            Extension::Erasing(intent) => self.begin_erasure(intent)?,
+            Extension::Erased(intent, at_ms) => self.finish_erasure(intent, at_ms),
             Extension::GrantKept(user, grant, until_ms) => self.keep_grant(user, grant, until_ms),
         }
         Ok(())

@@ -1,15 +1,13 @@
-//! Reads, restores and erases one entity: the rows whose keys have one tag.
+//! Reads and restores one entity: the rows whose keys have one tag.
 
 use std::collections::BTreeMap;
 
 use vnode::failure::Failure;
 use vnode::history::{HistoryRequest, Rewind, is_restored};
-use vnode::service::Service;
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, RowChange, Source};
 use vnode_replica::tasks::Deferred;
 
 use super::{History, HistoryError, record_of};
-use crate::Runtime;
 
 /// How many effects a plan lists.
 const EFFECTS_MAX: usize = 100;
@@ -41,7 +39,7 @@ pub struct Plan {
     rewind: Rewind,
 }
 
-fn query_of(hash: u64, before: Option<ChangeId>, after_ms: u64) -> OlderQuery {
+pub(super) fn query_of(hash: u64, before: Option<ChangeId>, after_ms: u64) -> OlderQuery {
     OlderQuery {
         span: BucketSpan::of_hash(hash),
         before,
@@ -176,33 +174,4 @@ fn undo(rows: &mut BTreeMap<Vec<u8>, RowChange>, bytes: &mut usize, record: &Rec
         *bytes += size(&undone);
         rows.insert(change.key.clone(), undone);
     }
-}
-
-/// Deletes an entity of a strong service, and its history if the service has one.
-pub async fn erase(
-    runtime: &Runtime,
-    service: &Service,
-    (hash, call): (u64, Call),
-) -> Result<(), Failure> {
-    let (history, span) = (
-        History::even_if_off(runtime, service),
-        BucketSpan::of_hash(hash),
-    );
-    let erasure = loop {
-        let request = HistoryRequest::Erase(hash, call.clone());
-        let (has_more, id): (bool, Option<ChangeId>) = history.call(span, request).await?;
-        if !has_more {
-            break id;
-        }
-    };
-    let mut query = erasure.map(|id| query_of(hash, Some(id), 0));
-    while let Some(next) = query {
-        query = history.call(span, HistoryRequest::Scrub(next)).await?;
-    }
-    // A history that was turned off may not have been deleted yet.
-    let mut has_more = runtime.view().map().retention(service.name()).is_some();
-    while has_more {
-        has_more = history.call(span, HistoryRequest::Sweep).await?;
-    }
-    Ok(())
 }

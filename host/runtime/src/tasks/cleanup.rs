@@ -106,6 +106,15 @@ impl Senders {
     }
 }
 
+/// The streams of all strong services that have a pending message or a dead letter.
+pub(crate) async fn pending_streams(runtime: &Runtime) -> Result<BTreeSet<u64>, Failure> {
+    let senders = Senders::current(runtime);
+    let streams = senders.streams(runtime).await?;
+    (Senders::current(runtime) == senders)
+        .then_some(streams)
+        .ok_or_else(void)
+}
+
 fn void() -> Failure {
     Failure::NotActive("the services or the clock have changed".into())
 }

@@ -100,6 +100,7 @@ pub(super) fn start_monitoring(node: &Arc<Shared>) {
         node.runtime(),
         tasks::workflows::stranded::watch,
     );
+    supervisor.spawn("erasures", node.runtime(), erasures::resume);
     supervisor.spawn("file purge", node.runtime(), erasures::purge_files);
     supervisor.spawn("access warnings", node, access::warn_of_exposure);
 }

@@ -1,0 +1,79 @@
+//! The commits of an erasure, each of which changes four rows in these tests.
+
+use vnode_ring::strong::encode;
+use vnode_store::RowKey;
+
+use super::strong::primary;
+use super::{NOW_MS, object, row, write};
+use crate::erasure::{Erase, UNFINISHED};
+use crate::history::Call;
+use crate::tasks::Ticket;
+use crate::{ERASED_REPLY, Replica, is_internal};
+
+/// Returns whether more may be left.
+fn erase(replica: &mut Replica, step: &Erase) -> bool {
+    let erased = replica.erase((row(1).hash, step), NOW_MS, |row, object| {
+        !is_internal(row.key, object)
+    });
+    erased.unwrap().0
+}
+
+#[test]
+fn an_erasure_continues_only_between_its_first_and_its_last_commit() {
+    let (mut replica, hash) = (primary(), row(1).hash);
+    let rows = Vec::from_iter(b"abcdef".chunks(1).map(|key| RowKey { hash, key }));
+    let left = |replica: &mut Replica| rows.iter().filter_map(|row| object(replica, *row)).count();
+    rows.iter()
+        .for_each(|row| write(&mut replica, *row, Some("old")));
+    for (step, expected) in [
+        (Erase::Continue, (false, 6)),
+        (Erase::Begin(Call::default()), (true, 2)),
+        (Erase::Continue, (false, 0)),
+    ] {
+        assert_eq!((erase(&mut replica, &step), left(&mut replica)), expected);
+    }
+    assert_eq!(
+        object(
+            &mut replica,
+            RowKey {
+                hash,
+                key: UNFINISHED
+            }
+        ),
+        None
+    );
+    write(&mut replica, rows[0], Some("new"));
+    erase(&mut replica, &Erase::Continue);
+    assert_eq!(left(&mut replica), 1);
+}
+
+#[test]
+fn the_reply_to_a_step_stays_until_its_workflow_has_recorded_it() {
+    let (mut replica, hash, reply) = (primary(), row(1).hash, &b":7\r\n"[..]);
+    let ticket = Ticket {
+        stream: 1,
+        seq: 2,
+        nonce: 3,
+        attempt: 0,
+    };
+    replica
+        .stage_reply((hash, &ticket), &Ok(reply.to_vec()), NOW_MS)
+        .unwrap();
+    replica.commit().unwrap();
+    for (step, expected) in [
+        (Erase::Begin(Call::default()), reply),
+        (Erase::Replies([(1, 4)].into()), reply),
+        (Erase::Replies([(1, 3)].into()), ERASED_REPLY),
+    ] {
+        erase(&mut replica, &step);
+        let repeated = replica.earlier_reply(hash, &ticket).unwrap();
+        assert_eq!(repeated, Some(Ok(expected.to_vec())));
+    }
+}
+
+#[test]
+fn the_steps_have_a_fixed_encoding() {
+    assert_eq!(encode(&Erase::Begin(Call::default()))[0], 0);
+    assert_eq!(encode(&Erase::Continue), [1]);
+    assert_eq!(encode(&Erase::Replies([(4, 5)].into())), [2, 1, 4, 5]);
+}

@@ -1,0 +1,182 @@
+//! Erases an entity of a strong service, with its history.
+//!
+//! The cluster map records the intent before the first row is deleted. All later steps can be
+//! repeated by any node, so an erasure that has deleted a row always finishes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vnode::failure::Failure;
+use vnode::history::HistoryRequest;
+use vnode::service::Service;
+use vnode_cluster::features::FeatureLevel;
+use vnode_replica::cursor;
+use vnode_replica::erasure::{Erase, StepId, answered_step};
+use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
+use vnode_ring::map::erasures::Intent;
+use vnode_ring::map::extension::Extension;
+use vnode_ring::service::Mode;
+use vnode_store::Changes;
+
+use super::entity::query_of;
+use super::{History, past, record_of};
+use crate::Runtime;
+use crate::tasks::cleanup::pending_streams;
+
+/// How long one attempt waits for workflows to record their replies, and how often it checks.
+const RECORDED_WITHIN: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// The number of replies that one request erases.
+const REPLIES_MAX: usize = 4096;
+
+/// Erases the entity with this hash. `call` becomes the only record of its history.
+pub async fn erase(
+    runtime: &Runtime,
+    service: &Service,
+    (hash, call): (u64, Call),
+) -> Result<(), Failure> {
+    let history = History::even_if_off(runtime, service);
+    let entity = Entity { history, hash };
+    if runtime.cluster.feature_level() < FeatureLevel::V4 {
+        while entity
+            .commit(HistoryRequest::Erase(hash, call.clone()))
+            .await?
+        {}
+        return entity.erase_records().await;
+    }
+    // If a workflow cannot record its reply, this fails before any row is deleted.
+    entity.erase_step_replies().await?;
+    let intent = Intent {
+        service: service.name().into(),
+        hash,
+        at_ms: runtime.clock.now_ms(),
+    };
+    propose(runtime, Extension::Erasing(intent.clone())).await?;
+    entity.step(Erase::Begin(call)).await?;
+    finish(runtime, &intent).await
+}
+
+/// Completes an erasure from wherever it has stopped. One that has deleted nothing is dropped.
+pub async fn finish(runtime: &Runtime, intent: &Intent) -> Result<(), Failure> {
+    let (view, name) = (runtime.view(), &intent.service);
+    let entry = view.map().services().get(name);
+    if entry.is_some_and(|one| one.is_hosted() && one.settings.mode == Mode::Strong) {
+        let not_loaded = || Failure::NotActive(format!("this node has not loaded {name} yet"));
+        let service = runtime.registry.service(name).ok_or_else(not_loaded)?;
+        let history = History::even_if_off(runtime, service);
+        let entity = Entity {
+            history,
+            hash: intent.hash,
+        };
+        while entity.step(Erase::Continue).await? {}
+        entity.erase_records().await?;
+        entity.erase_step_replies().await?;
+    }
+    propose(
+        runtime,
+        Extension::Erased(intent.clone(), runtime.clock.now_ms()),
+    )
+    .await
+}
+
+async fn propose(runtime: &Runtime, event: Extension) -> Result<(), Failure> {
+    match runtime.cluster.propose(event.into()).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Failure::NotActive(format!(
+            "cannot record the erasure: {error}"
+        ))),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Entity<'a> {
+    history: History<'a>,
+    hash: u64,
+}
+
+impl Entity<'_> {
+    /// Returns whether more rows may be left.
+    async fn commit(self, request: HistoryRequest) -> Result<bool, Failure> {
+        let span = BucketSpan::of_hash(self.hash);
+        let (has_more, _): (bool, Option<ChangeId>) = self.history.call(span, request).await?;
+        Ok(has_more)
+    }
+
+    async fn step(self, step: Erase) -> Result<bool, Failure> {
+        self.commit(HistoryRequest::EraseStep(self.hash, step))
+            .await
+    }
+
+    /// Deletes the records that precede the entity's latest erasure.
+    async fn erase_records(self) -> Result<(), Failure> {
+        let (history, span) = (self.history, BucketSpan::of_hash(self.hash));
+        let latest = self.latest_erasure().await?;
+        let mut query = latest.map(|id| query_of(self.hash, Some(id), 0));
+        while let Some(next) = query {
+            query = history.call(span, HistoryRequest::Scrub(next)).await?;
+        }
+        // A history that was turned off may not have been deleted yet.
+        let view = history.runtime.view();
+        let mut has_more = view.map().retention(history.service.name()).is_some();
+        while has_more {
+            has_more = history.call(span, HistoryRequest::Sweep).await?;
+        }
+        Ok(())
+    }
+
+    async fn latest_erasure(self) -> Result<Option<ChangeId>, Failure> {
+        let mut query = (self.history.era != 0).then(|| query_of(self.hash, None, 0));
+        while let Some(next) = query {
+            let page = self.history.older(next).await?;
+            for entry in &page.entries {
+                if record_of(entry)?.call.source == Source::Erase {
+                    return Ok(Some(entry.id));
+                }
+            }
+            query = page.next;
+        }
+        Ok(None)
+    }
+
+    /// Erases the replies that the entity has given to workflows so far, each once its call has
+    /// left the workflow's outbox. Until then, the workflow may have to fetch the reply again.
+    async fn erase_step_replies(self) -> Result<(), Failure> {
+        let (mut waiting, begun) = (self.answered_steps().await?, Instant::now());
+        while !waiting.is_empty() {
+            let is_last_check = begun.elapsed() > RECORDED_WITHIN;
+            let pending = pending_streams(self.history.runtime).await?;
+            let recorded: Vec<StepId>;
+            (waiting, recorded) = waiting
+                .into_iter()
+                .partition(|(stream, _)| pending.contains(stream));
+            for some in recorded.chunks(REPLIES_MAX) {
+                let some = BTreeSet::from_iter(some.iter().copied());
+                self.step(Erase::Replies(some)).await?;
+            }
+            if waiting.is_empty() {
+                break;
+            } else if is_last_check {
+                let why = "a workflow has yet to record a reply of the entity; check whether its \
+                           service is paused or removed";
+                return Err(Failure::NotActive(why.into()));
+            }
+            sleep(CHECK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    async fn answered_steps(self) -> Result<Vec<StepId>, Failure> {
+        let History {
+            runtime, service, ..
+        } = self.history;
+        let (mut next, mut steps) = (Some(cursor::encode(self.hash, b"")), Vec::new());
+        while let Some(from) = next {
+            let page = past::rows(runtime, service, (from, self.hash)).await?;
+            let rows = Changes::new(&page.rows);
+            steps.extend(rows.filter_map(|one| answered_step(one.row.key, one.object?)));
+            next = page.next;
+        }
+        Ok(steps)
+    }
+}
