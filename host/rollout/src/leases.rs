@@ -116,7 +116,23 @@ impl RolloutManager {
         }
         let view = self.runtime.view();
         let epoch = self.propose_lease(LeaseEvent::End(id)).await?;
-        for name in loaded_by(&view, id) {
+        let mut changed = loaded_by(&view, id);
+        // A node signs no valid token until it knows that an import has ended.
+        if let Some(lease) = view.map().leases().get(&id) {
+            let is_importing = |name: &&str| {
+                view.map()
+                    .app(name)
+                    .is_some_and(|app| app.sessions.is_importing())
+            };
+            changed.extend(
+                lease
+                    .services
+                    .iter()
+                    .map(String::as_str)
+                    .filter(is_importing),
+            );
+        }
+        for name in changed {
             self.await_applied(name, epoch).await?;
         }
         Ok(())

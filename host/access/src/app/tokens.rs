@@ -14,6 +14,8 @@ pub const TOKEN_BYTES_MAX: usize = 8 << 10;
 /// How far an issuer's clock may be ahead of this node's.
 const CLOCK_SKEW_SECONDS: f64 = 60.0;
 const KEYS_MAX: usize = 32;
+/// How each token of a host below feature level 4 begins: `{"typ":"JWT","alg":"HS256"}`.
+const UNSTAMPED_HEADER: &str = "eyJ0eXAiOiJKV1QiLCJhbGciOiJIUzI1NiJ9.";
 
 type Claims = Map<String, Value>;
 
@@ -247,10 +249,15 @@ fn verify(
     if !(starts - CLOCK_SKEW_SECONDS..ends).contains(&(expected.now_ms as f64 / 1000.0)) {
         return Err(TokenError::Expired);
     }
+    let issued_seconds = claims.get("iat").and_then(Value::as_u64);
+    let stamp = match token.starts_with(UNSTAMPED_HEADER) {
+        true => issued_seconds.map(Stamp::of_older_host),
+        false => decoded.header.kid.as_deref().and_then(Stamp::parse),
+    };
     Ok(Verified {
         subject: subject.to_owned(),
-        stamp: decoded.header.kid.as_deref().and_then(Stamp::parse),
-        issued_seconds: claims.get("iat").and_then(Value::as_u64),
+        stamp,
+        issued_seconds,
         #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
         expires_ms: (ends * 1000.0).ceil() as u64,
         claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
@@ -333,5 +340,24 @@ mod tests {
             keys.verify(&token.unwrap(), SHOP).unwrap_err(),
             TokenError::UnknownKey
         );
+    }
+
+    #[test]
+    fn a_restore_refuses_the_later_tokens_of_an_older_cluster_that_still_runs() {
+        let mut sessions = Sessions::default();
+        sessions.rewind(vnode_ring::map::sessions::Rewind {
+            era: 1,
+            at_ms: 9000,
+            to_ms: 5000,
+        });
+        let is_valid = |now_ms| {
+            let then = Expected { now_ms, ..SHOP };
+            let token = sign(KEY, then, ("ada", "{}"), 60, None).unwrap();
+            verify_own(KEY, &token, then)
+                .unwrap()
+                .check_session(&sessions)
+                .is_ok()
+        };
+        assert_eq!([4000, 6000, 10_000].map(is_valid), [true, false, false]);
     }
 }

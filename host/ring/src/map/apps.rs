@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::extension::refused;
 use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
@@ -43,6 +44,8 @@ pub enum AppEvent {
     EndpointSuspended(String, bool),
     /// Replaces [`App::suspended_calls`].
     CallsSuspended(BTreeSet<String>),
+    /// The import with this lease begins to write at this time. No token is valid until it ends.
+    Importing(u64, u64),
 }
 
 /// The states by service name, in lower case.
@@ -114,6 +117,12 @@ impl ClusterMap {
             }
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);
+            }
+            AppEvent::Importing(lease, at_ms) => {
+                if self.lease_on(service).is_none_or(|(id, _)| id != lease) {
+                    return Err(refused("the import's lease has ended; run it again"));
+                }
+                self.change_app(service, |app| app.sessions.begin_import(at_ms));
             }
             // A full list must not keep an operator from denying an endpoint. Its requests then
             // become dead letters.

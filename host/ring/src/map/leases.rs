@@ -277,7 +277,9 @@ impl ClusterMap {
 
     fn end_lease(&mut self, id: u64) {
         let lease = self.extended.leases.remove(&id);
+        let seed = id ^ self.epoch().rotate_left(32);
         for name in lease.iter().flat_map(|lease| &lease.services) {
+            self.change_app(name, |app| app.sessions.end_import(seed));
             if let Some(staged) = self.services.abandon(name, self.member_numbers()) {
                 self.versions.remove(&staged);
             }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The tokens of older eras are refused.
 const ERAS_MAX: usize = 256;
+/// The era of a running import. Its tokens are never valid, since any batch may replace accounts.
+const IMPORTING: u64 = u64::MAX;
 
 /// When the host signed a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,13 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// The stamp that stands in for the `iat` claim of a host below feature level 4.
+    #[must_use]
+    pub fn of_older_host(seconds: u64) -> Stamp {
+        let at_ms = seconds.saturating_mul(1000).saturating_add(999);
+        Stamp { era: 0, at_ms }
+    }
+
     /// The inverse of `to_string`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Stamp> {
@@ -72,16 +81,35 @@ impl Sessions {
     #[must_use]
     pub fn accepts(&self, Stamp { era, at_ms }: Stamp) -> bool {
         let covers = |&(ended, until_ms): &(u64, u64)| ended == era && at_ms < until_ms;
-        era == self.era || self.ended.iter().any(covers)
+        era != IMPORTING && (era == self.era || self.ended.iter().any(covers))
     }
 
-    /// Whether a token without a stamp is valid, given its `iat` claim. Up to the last restore, an
-    /// older host may have signed it. Later ones come from another program that has the key.
+    /// Whether a token from another program that has the key is valid, given its `iat` claim.
     #[must_use]
     pub fn accepts_unstamped(&self, seconds: u64) -> bool {
-        let earliest_ms = seconds.saturating_mul(1000);
-        let at_ms = earliest_ms.saturating_add(999);
-        earliest_ms >= self.restored_ms || self.accepts(Stamp { era: 0, at_ms })
+        seconds.saturating_mul(1000) >= self.restored_ms
+            || self.accepts(Stamp::of_older_host(seconds))
+    }
+
+    /// Whether an import has begun to write, and still has its lease.
+    #[must_use]
+    pub fn is_importing(&self) -> bool {
+        self.era == IMPORTING
+    }
+
+    pub(super) fn begin_import(&mut self, at_ms: u64) {
+        self.rewind(Rewind {
+            era: IMPORTING,
+            at_ms,
+            to_ms: 0,
+        });
+    }
+
+    /// Begins an era that is derived from `seed`, if an import has been writing.
+    pub(super) fn end_import(&mut self, seed: u64) {
+        if self.is_importing() {
+            self.era = seed.clamp(1, IMPORTING - 1);
+        }
     }
 
     /// Begins a new era. This is idempotent.

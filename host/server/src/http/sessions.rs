@@ -1,6 +1,5 @@
 //! Refuses the tokens of end users whose accounts an operation may have undone.
 
-use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::sessions::Rewind;
@@ -36,33 +35,63 @@ pub(super) async fn rewinding<T>(
     Ok(outcome)
 }
 
-async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Result<(), Problem> {
-    let (rollouts, name) = (node.rollouts(), service.name());
-    // An operator may give a site its old key afterwards.
-    let may_get_key = rollouts.has_apps() && service.base_version().guest.manifest().faces_web();
-    if !has_token_key(node, name) && !may_get_key {
-        return Ok(());
+/// Runs `work`, which writes one batch of an import. With a lease, only the first batch changes the
+/// cluster map, and tokens are refused until the lease ends.
+pub(super) async fn importing<T>(
+    node: &Shared,
+    (service, lease): (&Service, Option<u64>),
+    work: impl Future<Output = T>,
+) -> Result<T, Problem> {
+    let Some(lease) = lease.filter(|_| has_eras(node, service)) else {
+        return rewinding(node, (service, UNKNOWN_TIME), work).await;
+    };
+    let (runtime, name) = (node.runtime(), service.name());
+    let is_importing = || {
+        let view = runtime.view();
+        view.map()
+            .app(name)
+            .is_some_and(|app| app.sessions.is_importing())
+    };
+    if !is_importing() {
+        let event = AppEvent::Importing(lease, runtime.clock.now_ms());
+        node.rollouts()
+            .change_app(name, event)
+            .await
+            .map_err(refused)?;
     }
-    if !rollouts.has_apps() {
-        let detail =
-            format!("old tokens of {name} could open other accounts if its rows went back");
-        return Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
-            "finish upgrading all nodes, or first sign its users out with `host secret remove \
-             {name} {TOKEN_KEY}`"
-        )));
+    let outcome = work.await;
+    if !is_importing() {
+        refuse_tokens_since(node, service, UNKNOWN_TIME).await?;
     }
-    let event = AppEvent::Rewound(rewind_to(node, to_ms));
-    rollouts.change_app(name, event).await.map_err(refused)
+    Ok(outcome)
 }
 
-/// Signs all users out after a backup was restored below feature level 4, which has no eras.
+/// Whether the map tracks the eras of a service's tokens. A site without a key counts, because an
+/// operator may give it its old key afterwards.
+fn has_eras(node: &Shared, service: &Service) -> bool {
+    let is_site = service.base_version().guest.manifest().faces_web();
+    node.rollouts().has_apps() && (is_site || has_token_key(node, service.name()))
+}
+
+async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Result<(), Problem> {
+    if !has_eras(node, service) {
+        return remove_token_key(node, service.name()).await;
+    }
+    let event = AppEvent::Rewound(rewind_to(node, to_ms));
+    node.rollouts()
+        .change_app(service.name(), event)
+        .await
+        .map_err(refused)
+}
+
+/// Signs all users out below feature level 4, whose hosts check only a token's key.
 pub(super) async fn remove_token_key(node: &Shared, service: &str) -> Result<(), Problem> {
     if !has_token_key(node, service) {
         return Ok(());
     }
     tracing::warn!(
         service,
-        "removing {TOKEN_KEY} after a restore; users must sign in again"
+        "removing {TOKEN_KEY} because rows go back in time; users must sign in again"
     );
     let event = WebEvent::SecretSet(TOKEN_KEY.into(), None);
     node.rollouts()
