@@ -215,6 +215,43 @@ fn a_duplicate_is_named_and_stops_neither_the_filling_nor_other_writes() {
     assert_eq!(stored("duplicates"), []);
 }
 
+/// A record of a version whose index on the code is not unique.
+#[derive(Serialize, Deserialize)]
+struct Lax(New);
+
+const BY_ANY_CODE: Index<Lax, Option<u32>> = Index::new("code", |row| row.0.code);
+
+impl Record for Lax {
+    const TABLE: &'static str = "t";
+    const INDEXES: &'static [&'static dyn AnyIndex<Lax>] = &[&BY_ANY_CODE];
+    type Key = i64;
+
+    fn key(&self) -> i64 {
+        self.0.id
+    }
+}
+
+#[test]
+fn an_index_that_becomes_unique_reports_its_duplicates() {
+    let (lax, (_, new)) = (Table::<Lax>::of("lax").unwrap(), tables("lax"));
+    for id in 0..300_u32 {
+        lax.insert(&Lax(row(id.into(), "g", Some(id.min(298)))))
+            .unwrap();
+    }
+    assert_eq!(
+        [new.fill_indexes(), new.fill_indexes()],
+        [Ok(false), Ok(false)]
+    );
+    assert!(
+        new.fill_indexes()
+            .unwrap_err()
+            .message()
+            .contains("298 and 299")
+    );
+    new.delete(&299).unwrap();
+    assert_eq!(new.fill_indexes(), Ok(true));
+}
+
 #[test]
 fn a_table_that_is_too_large_to_scan_needs_its_index() {
     let (old, new) = tables("large");

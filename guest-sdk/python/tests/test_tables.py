@@ -120,6 +120,18 @@ def test_a_duplicate_is_named_and_stops_neither_the_filling_nor_other_writes() -
         new.insert(Row(1, "g", None))
 
 
+def test_an_index_that_becomes_unique_reports_its_duplicates() -> None:
+    lax, new = Table("t", Row, key=lambda row: row.id), NEW.of("e")
+    lax.index("code", lambda row: row.code)
+    for id in range(300):
+        lax.of("e").insert(Row(id, "g", min(id, 298)))
+    assert [new.fill_indexes(), new.fill_indexes()] == [False, False]
+    with pytest.raises(Conflict, match="298 and 299"):
+        new.fill_indexes()
+    new.delete(299)
+    assert new.fill_indexes()
+
+
 def test_a_table_that_is_too_large_to_scan_needs_its_index() -> None:
     old, new = OLD.of("e"), NEW.of("e")
     for id in range(2001):

@@ -1,12 +1,12 @@
 //! Finds the records that shared a value before a unique index was added. The index has all of
 //! them, and marks the value until at most one is left.
 
-use super::key::{ESCAPE, describe};
+use super::key::{ESCAPE, describe, is_none};
 use super::layout::{Header, StoredIndex};
 use super::maintenance::STEP_ROWS;
 use super::{Record, Table};
-use crate::Result;
 use crate::store::{self, Range};
+use crate::{Result, log};
 
 impl<R: Record> Table<R> {
     /// The primary keys of the first entries with this value.
@@ -23,7 +23,7 @@ impl<R: Record> Table<R> {
     }
 
     /// Names two records that have this value, if there are two.
-    pub(super) fn duplicate(&self, index: &StoredIndex, value: &[u8]) -> Result<Option<String>> {
+    fn duplicate(&self, index: &StoredIndex, value: &[u8]) -> Result<Option<String>> {
         let [one, other] = &self.holders(index, value, 2)?[..] else {
             return Ok(None);
         };
@@ -48,6 +48,25 @@ impl<R: Record> Table<R> {
             }
         }
         Ok(None)
+    }
+
+    /// Marks a value that should be unique and is not. Logs the first such value of a step.
+    pub(super) fn mark_if_shared(
+        &self,
+        index: &StoredIndex,
+        value: &[u8],
+        has_warned: &mut bool,
+    ) -> Result<()> {
+        if index.unique
+            && !is_none(value)
+            && let Some(duplicate) = self.duplicate(index, value)?
+        {
+            store::put(self.layout.duplicate(index.id, value), value)?;
+            if !std::mem::replace(has_warned, true) {
+                log::warn!("{duplicate}");
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn unmark_if_resolved(&self, index: &StoredIndex, value: &[u8]) -> Result<()> {

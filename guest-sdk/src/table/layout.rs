@@ -29,6 +29,10 @@ pub(super) struct Header {
     /// The ids of dropped indexes whose rows are not all deleted yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) dropped: Vec<u32>,
+    /// After an index has become unique: the lowest primary key that has not been checked for
+    /// duplicates, in hexadecimal. The Python SDK of 0.1.2 would reject this field in an index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unchecked_from: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -25,7 +25,10 @@ impl<R: Record> Table<R> {
         let mut header = stored.clone();
         self.maintain(&mut header)?;
         self.layout.write_header(&header)?;
-        if !header.dropped.is_empty() || header.indexes.iter().any(|one| one.lacks_from.is_some()) {
+        if !header.dropped.is_empty()
+            || header.unchecked_from.is_some()
+            || header.indexes.iter().any(|one| one.lacks_from.is_some())
+        {
             return Ok(false);
         }
         match self.first_duplicate(&header)? {
@@ -136,6 +139,9 @@ impl<R: Record> Table<R> {
                     lacks_from: (header.count > 0).then(String::new),
                 }
             });
+            if definition.is_unique && !stored.unique {
+                header.unchecked_from = Some(String::new());
+            }
             stored.unique = definition.is_unique;
             self.fill(&mut stored, *index)?;
             header.indexes.push(stored);
@@ -149,6 +155,22 @@ impl<R: Record> Table<R> {
         {
             header.dropped.pop();
         }
+        self.check(header)
+    }
+
+    /// Checks the next records for duplicates, after an index has become unique.
+    fn check(&self, header: &mut Header) -> Result<()> {
+        let Some(from) = &header.unchecked_from else {
+            return Ok(());
+        };
+        let mut has_warned = false;
+        let next = self.step(&hex::decode(from).unwrap_or_default(), |_, record| {
+            for (stored, index) in header.indexes.iter().zip(R::INDEXES) {
+                self.mark_if_shared(stored, &index.value_of(&record), &mut has_warned)?;
+            }
+            Ok(())
+        })?;
+        header.unchecked_from = next.map(|key| hex::encode(&key));
         Ok(())
     }
 
@@ -157,22 +179,12 @@ impl<R: Record> Table<R> {
         let Some(from) = &stored.lacks_from else {
             return Ok(());
         };
-        let mut duplicate = None;
+        let mut has_warned = false;
         let next = self.step(&hex::decode(from).unwrap_or_default(), |key, record| {
             let value = index.value_of(&record);
             self.set_entry(stored, &value, key, true)?;
-            if stored.unique
-                && !is_none(&value)
-                && let Some(found) = self.duplicate(stored, &value)?
-            {
-                store::put(self.layout.duplicate(stored.id, &value), &value)?;
-                duplicate.get_or_insert(found);
-            }
-            Ok(())
+            self.mark_if_shared(stored, &value, &mut has_warned)
         })?;
-        if let Some(duplicate) = duplicate {
-            log::warn!("{duplicate}");
-        }
         stored.lacks_from = next.map(|key| hex::encode(&key));
         Ok(())
     }
@@ -189,6 +201,7 @@ impl<R: Record> Table<R> {
             let (table, name) = (R::TABLE, index.definition().name);
             let why =
                 format!("the index {name} of {table} is not complete; see `Table::fill_indexes`");
+            log::warn!("{why}");
             return Err(Error::new("INDEXING", why));
         }
         let mut next = Some(from);

@@ -142,6 +142,16 @@ inCommand('a duplicate is named, and stops neither the filling nor other writes'
   assert.throws(() => rows.insert({ id: 1, group: 'g', code: null }), /t already has this key/);
 });
 
+inCommand('an index that becomes unique reports its duplicates', () => {
+  const Lax = table('t', Row, { key: (r) => r.id, indexes: { code: { value: (r) => r.code } } });
+  const [lax, rows] = [Lax.of(entity), New.of(entity)];
+  for (let id = 0; id < 300; id++) lax.insert({ id, group: 'g', code: Math.min(id, 298) });
+  assert.deepEqual([rows.fillIndexes(), rows.fillIndexes()], [false, false]);
+  assert.throws(() => rows.fillIndexes(), /298 and 299/);
+  rows.delete(299);
+  assert.ok(rows.fillIndexes());
+});
+
 inCommand('a table that is too large to scan needs its index', () => {
   const [old, rows] = [Old.of(entity), New.of(entity)];
   for (let id = 0; id <= 2000; id++) old.insert({ id, group: 'g', code: null });

@@ -45,6 +45,9 @@ class Header:
     """The indexes that every write since their creation has maintained."""
     dropped: list[int] = field(default_factory=list)
     """The ids of dropped indexes whose rows are not all deleted yet."""
+    unchecked_from: str | None = None
+    """After an index has become unique: the lowest primary key that has not been checked for
+    duplicates, in hexadecimal."""
 
     def complete(self, index: Index[Any, Any]) -> int | None:
         """The id of an index, if it has an entry for every record."""
@@ -53,8 +56,12 @@ class Header:
 
     def to_json(self) -> dict[str, Any]:
         indexes = [{k: v for k, v in vars(one).items() if v is not None} for one in self.indexes]
-        lists = {"indexes": indexes, "dropped": list(self.dropped)}
-        return {"count": self.count, **{name: one for name, one in lists.items() if one}}
+        rest = {
+            "indexes": indexes or None,
+            "dropped": list(self.dropped) or None,
+            "unchecked_from": self.unchecked_from,
+        }
+        return {"count": self.count, **{name: one for name, one in rest.items() if one is not None}}
 
 
 class Layout:
@@ -85,7 +92,8 @@ class Layout:
             return Header()
         found = _json.loads(data)
         indexes = [StoredIndex(**one) for one in found.get("indexes", ())]
-        return Header(found["count"], indexes, found.get("dropped", []))
+        dropped = found.get("dropped", [])
+        return Header(found["count"], indexes, dropped, found.get("unchecked_from"))
 
     def write_header(self, header: Header) -> None:
         if header.count or header.dropped:

@@ -4,7 +4,7 @@ A write drops from the header each index that its guest version does not declare
 rolled-back version has not maintained is therefore filled anew, and never used as it was.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import count
 from typing import Any, Generic
 
@@ -64,7 +64,8 @@ class Storage(Generic[R]):
         before = header.to_json()
         self._maintain(header)
         self.layout.write_header(header)
-        if header.dropped or any(one.lacks_from is not None for one in header.indexes):
+        is_filling = any(one.lacks_from is not None for one in header.indexes)
+        if is_filling or header.dropped or header.unchecked_from is not None:
             return False
         duplicate = self._first_duplicate(header)
         # An error rolls its command back, so it waits until the last step is committed.
@@ -76,6 +77,7 @@ class Storage(Generic[R]):
         """The records from a primary key on, in place of an index that is not complete."""
         if self.layout.read_header().count > SCAN_ROWS_MAX:
             why = f"the index {index.name} of {self.table.name} is not complete; see fill_indexes"
+            log.warn(why)
             raise Error(why, "INDEXING")
         following: bytes | None = start
         while following is not None:
@@ -152,6 +154,8 @@ class Storage(Generic[R]):
                 stored = StoredIndex(next(ids), index.name, index.unique, index.counted, lacks_from)
             else:
                 others.remove(stored)
+            if index.unique and not stored.unique:
+                header.unchecked_from = ""
             stored.unique = index.unique
             self._fill(stored, index)
             header.indexes.append(stored)
@@ -160,22 +164,37 @@ class Storage(Generic[R]):
             rows = store.Range(self.layout.index(header.dropped[-1]), limit=STEP_ROWS)
             if rows.delete() < STEP_ROWS:
                 header.dropped.pop()
+        self._check(header)
+
+    def _check(self, header: Header) -> None:
+        """Checks the next records for duplicates, after an index has become unique."""
+        if header.unchecked_from is None:
+            return
+        records, following = self._step(bytes.fromhex(header.unchecked_from))
+        for stored, index in zip(header.indexes, self.table.indexes, strict=True):
+            self._mark_shared(stored, [index.value_of(record) for _, record in records])
+        header.unchecked_from = None if following is None else following.hex()
 
     def _fill(self, stored: StoredIndex, index: Index[R, Any]) -> None:
         """Adds the next records to an incomplete index."""
         if stored.lacks_from is None:
             return
         records, following = self._step(bytes.fromhex(stored.lacks_from))
-        duplicate: str | None = None
-        for key, record in records:
-            value = index.value_of(record)
+        values = {key: index.value_of(record) for key, record in records}
+        for key, value in values.items():
             self._set_entry(stored, value, key, True)
+        self._mark_shared(stored, values.values())
+        stored.lacks_from = None if following is None else following.hex()
+
+    def _mark_shared(self, stored: StoredIndex, values: Iterable[bytes]) -> None:
+        """Marks the values that should be unique and are not, and logs the first."""
+        duplicate: str | None = None
+        for value in values:
             if _must_be_unique(stored, value) and (found := self._duplicate(stored, value)):
                 store.put(self.layout.duplicates(stored.id) + value, value)
                 duplicate = duplicate or found
         if duplicate is not None:
             log.warn(duplicate)
-        stored.lacks_from = None if following is None else following.hex()
 
 
 def _must_be_unique(stored: StoredIndex, value: bytes) -> bool:

@@ -2,7 +2,8 @@
 // and marks the value until at most one is left.
 
 import type { Binary } from '../binary.ts';
-import { ESCAPE } from './key.ts';
+import { warn } from '../log.ts';
+import { ESCAPE, isNone } from './key.ts';
 import { STEP_ROWS, type Header, type Rows, type StoredIndex } from './rows.ts';
 
 /** The primary keys of the first entries with this value. */
@@ -12,7 +13,7 @@ export function holders<R>(rows: Rows<R>, { id }: StoredIndex, value: Binary, li
 }
 
 /** Names two records that have this value, if there are two. */
-export function duplicate<R>(rows: Rows<R>, index: StoredIndex, value: Binary): string | undefined {
+function duplicate<R>(rows: Rows<R>, index: StoredIndex, value: Binary): string | undefined {
   const keys = holders(rows, index, value, 2);
   if (keys.length < 2) return undefined;
   const { name, keyOf } = rows.definition;
@@ -31,6 +32,17 @@ export function firstDuplicate<R>(rows: Rows<R>, header: Header): string | undef
     }
   }
   return undefined;
+}
+
+/** Marks the values that should be unique and are not, and logs the first. */
+export function markShared<R>(rows: Rows<R>, index: StoredIndex, values: Binary[]): void {
+  let first: string | undefined;
+  for (const value of values) {
+    const found = index.unique && !isNone(value) ? duplicate(rows, index, value) : undefined;
+    if (found !== undefined) rows.set(rows.duplicates(index.id) + value, value);
+    first ??= found;
+  }
+  if (first !== undefined) warn(first);
 }
 
 export function unmarkIfResolved<R>(rows: Rows<R>, index: StoredIndex, value: Binary): void {

@@ -5,8 +5,7 @@
 
 import { fromHex, fromText, toHex, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
-import { warn } from '../log.ts';
-import { duplicate, firstDuplicate, holders, unmarkIfResolved } from './duplicates.ts';
+import { firstDuplicate, holders, markShared, unmarkIfResolved } from './duplicates.ts';
 import { isNone } from './key.ts';
 import { isSame, printHeader, STEP_ROWS } from './rows.ts';
 import type { Header, Index, Rows, StoredIndex } from './rows.ts';
@@ -18,6 +17,7 @@ export function fillIndexes<R>(rows: Rows<R>): boolean {
   maintain(rows, header);
   rows.writeHeader(header);
   if (header.dropped.length > 0 || header.indexes.some((one) => 'lacks_from' in one)) return false;
+  if (header.unchecked_from !== undefined) return false;
   const found = firstDuplicate(rows, header);
   // An error rolls its command back, so it waits until the last step is committed.
   if (found !== undefined && printHeader(header) === unmaintained) {
@@ -80,6 +80,7 @@ function maintain<R>(rows: Rows<R>, header: Header): void {
   header.indexes = rows.definition.indexes.map((index) => {
     const { name, unique, counted } = index;
     const at = others.findIndex((other) => isSame(other, index));
+    if (unique && others[at]?.unique === false) header.unchecked_from = '';
     const stored: StoredIndex =
       at >= 0
         ? { ...others.splice(at, 1)[0]!, unique }
@@ -93,21 +94,27 @@ function maintain<R>(rows: Rows<R>, header: Header): void {
     const range = { prefix: rows.index(last), start: undefined, end: undefined, reverse: false };
     if (rows.host.deleteRange(range, STEP_ROWS) < STEP_ROWS) header.dropped.pop();
   }
+  check(rows, header);
+}
+
+/** Checks the next records for duplicates, after an index has become unique. */
+function check<R>(rows: Rows<R>, header: Header): void {
+  if (header.unchecked_from === undefined) return;
+  const { records, next } = rows.step(fromHex(header.unchecked_from));
+  rows.definition.indexes.forEach((index, i) => {
+    const values = records.map(([, record]) => index.valueFor(record));
+    markShared(rows, header.indexes[i]!, values);
+  });
+  header.unchecked_from = next === undefined ? undefined : toHex(next);
 }
 
 /** Adds the next records to an incomplete index. */
 function fill<R>(rows: Rows<R>, stored: StoredIndex, index: Index<R>): void {
   if (stored.lacks_from === undefined) return;
   const { records, next } = rows.step(fromHex(stored.lacks_from));
-  let first: string | undefined;
-  for (const [key, record] of records) {
-    const value = index.valueFor(record);
-    setEntry(rows, stored, value, key, true);
-    const found = stored.unique && !isNone(value) ? duplicate(rows, stored, value) : undefined;
-    if (found !== undefined) rows.set(rows.duplicates(stored.id) + value, value);
-    first ??= found;
-  }
-  if (first !== undefined) warn(first);
+  const values = records.map(([, record]) => index.valueFor(record));
+  records.forEach(([key], i) => setEntry(rows, stored, values[i]!, key, true));
+  markShared(rows, stored, values);
   if (next === undefined) delete stored.lacks_from;
   else stored.lacks_from = toHex(next);
 }

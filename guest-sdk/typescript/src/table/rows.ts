@@ -12,6 +12,7 @@ import { check, type Schema } from '../app/schema.ts';
 import { fromText, toJson, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { running, type Entry, type Host } from '../host.ts';
+import { warn } from '../log.ts';
 import { encode, ESCAPE, type SortKey } from './key.ts';
 
 /** The rows that one step reads or deletes for each index. */
@@ -51,6 +52,8 @@ export interface Header {
   indexes: StoredIndex[];
   /** The ids of dropped indexes whose rows are not all deleted yet. */
   dropped: number[];
+  /** After an index has become unique: the lowest primary key not yet checked, in hexadecimal. */
+  unchecked_from?: string | undefined;
 }
 
 /** The positions from `start` to before `end`, which follow a prefix. */
@@ -65,9 +68,10 @@ export function isSame(stored: StoredIndex, index: Index<never>): boolean {
   return stored.name === index.name && stored.counted === index.counted;
 }
 
-export function printHeader({ count, indexes, dropped }: Header): string {
+export function printHeader({ count, indexes, dropped, unchecked_from }: Header): string {
   const unlessEmpty = (list: unknown[]) => (list.length > 0 ? list : undefined);
-  return JSON.stringify({ count, indexes: unlessEmpty(indexes), dropped: unlessEmpty(dropped) });
+  const lists = { indexes: unlessEmpty(indexes), dropped: unlessEmpty(dropped) };
+  return JSON.stringify({ count, ...lists, unchecked_from });
 }
 
 export class Rows<R> {
@@ -158,7 +162,9 @@ export class Rows<R> {
   *scanFor(index: Index<R>, start: Binary = ''): Generator<[key: Binary, record: R]> {
     if (this.readHeader().count > SCAN_ROWS_MAX) {
       const which = `the index ${index.name} of ${this.definition.name}`;
-      throw new CommandError(`${which} is not complete; see \`fillIndexes\``, 'INDEXING');
+      const why = `${which} is not complete; see \`fillIndexes\``;
+      warn(why);
+      throw new CommandError(why, 'INDEXING');
     }
     for (let step = this.step(start); ; step = this.step(step.next)) {
       yield* step.records;
