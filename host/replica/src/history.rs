@@ -26,11 +26,11 @@ pub use self::read::{Entry, NewerPage, OlderPage, OlderQuery};
 pub use self::record::{Call, Record, RowChange, Source};
 pub(crate) use self::write::Calls;
 
-/// How far the time of records may be ahead of the node's clock. Beyond that, some clock has
-/// jumped, and the time returns to the node's.
+/// How far record timestamps may be ahead of the node's clock. A larger lead means that a clock has
+/// jumped, and resets them.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// What the replicas of one service on one node share: whether they record, and at what time.
+/// The era and the clock of a service's history, shared by its replicas on one node.
 ///
 /// The time is a hybrid logical clock. It travels with messages, so a message is never received
 /// before it was sent, nor removed from its outbox before it was received.
@@ -48,7 +48,7 @@ impl Timeline {
         self.era.load(Ordering::Acquire)
     }
 
-    /// Starts an era, or with 0 stops recording.
+    /// Starts an era. Era 0 stops recording.
     pub fn set_era(&self, era: u64) {
         self.era.store(era, Ordering::Release);
     }

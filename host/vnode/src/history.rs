@@ -51,7 +51,7 @@ pub enum HistoryRequest {
     EraseStep(u64, Erase),
 }
 
-/// What takes an entity back to an earlier time.
+/// The rows that restore an entity to an earlier time.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Rewind {
     /// The hash of the entity's tag.

@@ -37,9 +37,9 @@ pub enum Verdict {
     Same,
     /// They differ. Each difference has the recorded result as `running`.
     Differs(Vec<Difference>),
-    /// They differ only where runs of the guest with different random values do.
+    /// They differ only in parts that depend on random values.
     Random,
-    /// The record lacks what it takes to run the command again.
+    /// The record is too incomplete to run the command again.
     Skipped,
 }
 
@@ -80,7 +80,7 @@ impl RandomParts {
 /// A range's rows, and the guest that runs on them.
 pub struct Replay {
     guest: Arc<Guest>,
-    /// `None` only while an instance has it.
+    /// `None` while a guest instance owns the state.
     state: Option<VnodeState>,
 }
 

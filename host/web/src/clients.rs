@@ -14,17 +14,17 @@ use tokio::time::Instant;
 
 use crate::Settings;
 
-/// How far a client may run ahead of its rate.
+/// The burst that a client may send, as a duration at its rate limit.
 const BURST: Duration = Duration::from_secs(1);
 /// The memory for the bodies of all requests and responses, and the share of it that one
 /// address may hold.
 const BODIES_BYTES_MAX: usize = 256 << 20;
 const CLIENT_SHARE: usize = 8;
-/// What a request may always hold, so that large ones cannot crowd out the rest.
+/// The memory that every request is granted, so that large bodies cannot starve small ones.
 const SMALL_BYTES: usize = 16 << 10;
-/// The watches that an address may have for each connection that it may have.
+/// An address's limit on watches, as a multiple of its limit on connections.
 const WATCHES_PER_CONNECTION: usize = 16;
-/// The table is first swept at this size.
+/// The number of clients at which idle ones are first removed.
 const SWEEP_MIN: usize = 1024;
 
 /// The usage of all clients.
@@ -32,7 +32,7 @@ pub(crate) struct Clients {
     connections_max: usize,
     client_connections_max: usize,
     client_bytes_max: usize,
-    /// The time that one request adds to its client's debt.
+    /// The interval between two requests at the rate limit.
     interval: Duration,
     limits_loopback: bool,
     state: Mutex<State>,
@@ -59,7 +59,7 @@ struct Usage {
     watches: usize,
     requests: usize,
     body_bytes: usize,
-    /// When the client's requests so far are paid for at its rate.
+    /// When the client's requests so far would end if they were spaced at the rate limit.
     paid_at: Option<Instant>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Ticket {
     clients: Arc<Clients>,
     /// `None` if the client has no limits.
     client: Option<Client>,
-    /// What is left of [`SMALL_BYTES`].
+    /// The unused part of [`SMALL_BYTES`].
     free_bytes: usize,
     body_bytes: usize,
 }
@@ -220,7 +220,7 @@ impl Ticket {
         Bytes::from_owner(Attached(body, self))
     }
 
-    /// Reserves memory for a body's bytes. Returns false if there is none.
+    /// Reserves memory for a body. Returns false if a memory limit would be exceeded.
     pub(crate) fn hold(&mut self, bytes: usize) -> bool {
         if let Some(left) = self.free_bytes.checked_sub(bytes) {
             self.free_bytes = left;
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn only_named_proxies_are_believed() {
+    fn x_forwarded_for_is_trusted_only_from_configured_proxies() {
         let proxies = ["10.0.0.0/8".parse().unwrap()];
         let client = |peer, header: &str| {
             let headers = [("x-forwarded-for".parse().unwrap(), header.parse().unwrap())];
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_network_gets_its_own_connections_rate_and_memory() {
+    async fn connection_rate_and_memory_limits_apply_per_network() {
         let (clients, one, other) = (clients(false), ip("2001:db8::1"), ip("192.0.2.1"));
         let open =
             [one, ip("2001:db8::2"), one, other, other].map(|one| clients.connect(Some(one)));

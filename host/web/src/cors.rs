@@ -63,8 +63,8 @@ impl Grant {
         Grant { varies, origin }
     }
 
-    /// Refuses a change that another site's page asks for. A browser sends a form, with its
-    /// cookies, without a preflight request.
+    /// Refuses a write from an origin that is not allowed. CORS alone would not stop it, because
+    /// browsers submit forms, with cookies, without a preflight request.
     pub(crate) fn check(&self, request: &Parts) -> Result<(), Refusal> {
         match !request.method.is_safe() && self.origin.is_none() && is_foreign(request) {
             true => Err(forbidden()),
@@ -108,13 +108,13 @@ impl Grant {
     }
 }
 
-/// The origin of a request, if it is a page of another origin.
+/// The origin of a cross-origin request.
 pub(crate) fn foreign_origin(request: &Parts) -> Option<HeaderValue> {
     let origin = request.headers.get(header::ORIGIN).cloned();
     is_foreign(request).then(|| origin.unwrap_or(HeaderValue::from_static("null")))
 }
 
-/// Refuses a page's use of a socket, to which browsers do not apply CORS themselves.
+/// Refuses a WebSocket from an origin that is not allowed. Browsers do not apply CORS to those.
 pub(crate) fn check_origin(
     allowed: &BTreeSet<String>,
     origin: &HeaderValue,

@@ -30,7 +30,7 @@ pub(crate) fn arguments(query: &str) -> Result<Vec<Vec<u8>>, Refusal> {
     exchange::decode_arguments(&args.map_err(|_| invalid())?)
 }
 
-/// The head of a stream.
+/// The status and headers of an event stream.
 pub(crate) fn response() -> Response {
     let mut response = Response::default();
     response.headers_mut().extend([

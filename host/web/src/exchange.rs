@@ -1,4 +1,4 @@
-//! Converts between HTTP and what a guest takes and gives.
+//! Converts HTTP requests to a guest's input, and its results to HTTP responses.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -33,7 +33,7 @@ const HOST_HEADERS: [&str; 8] = [
 const HEADERS_MAX: usize = 100;
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
-/// Reads a body. Memory is taken only for bytes that have arrived.
+/// Reads a body, and reserves memory only as its bytes arrive.
 pub(crate) async fn read_body(
     mut body: Incoming,
     settings: &Settings,
@@ -66,7 +66,7 @@ pub(crate) async fn read_body(
         Refusal::new(
             StatusCode::REQUEST_TIMEOUT,
             "TIMEOUT",
-            "the body came too slowly",
+            "the request body did not arrive in time",
         )
     };
     (tokio::time::timeout(settings.read_timeout, read).await).map_err(too_slow)?
@@ -172,7 +172,7 @@ pub(crate) fn respond(outcome: Outcome, manifest: &Manifest) -> Result<Response,
 pub(crate) fn value(outcome: Outcome, manifest: &Manifest) -> Result<String, Refusal> {
     match outcome {
         Outcome::Response(_) => Err(Refusal::internal(
-            "the procedure answered like a route".into(),
+            "the procedure returned an HTTP response instead of a value".into(),
         )),
         Outcome::Reply(error) if error.starts_with(b"-") => {
             Err(Refusal::of_reply(&error, manifest))

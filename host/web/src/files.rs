@@ -13,7 +13,7 @@ use vnode_protocol::app::files::File;
 
 use crate::{Response, Web};
 
-/// Smaller files fit in one packet anyway.
+/// The smallest file that is compressed. Smaller ones fit in one packet anyway.
 const COMPRESS_FROM_BYTES: usize = 1024;
 
 /// The file in the encoding that the request accepts, or 304 if the client has it.

@@ -22,7 +22,7 @@ use crate::sites::{Found, Lookup};
 use crate::watch::{Client, Watch};
 use crate::{Response, Site, Sites, Web, events, exchange, files, identity, path, socket};
 
-/// One request on its way to a response.
+/// The state of a request that is being handled.
 struct Handler<'a> {
     web: &'a Arc<Web>,
     sites: &'a Sites,
@@ -37,9 +37,9 @@ struct Handler<'a> {
     sequel: Sequel,
 }
 
-/// What follows the head of a response.
+/// What the connection sends after a response's headers.
 pub(crate) enum Sequel {
-    /// Its body.
+    /// An ordinary body.
     Body,
     /// A WebSocket.
     Socket(Box<Client>),
@@ -47,7 +47,7 @@ pub(crate) enum Sequel {
     Events(Box<(Client, Watch<()>)>),
 }
 
-/// What a request asks of its site.
+/// The kind of resource that a request addresses.
 enum Target<'a> {
     Mounted(Found<'a>),
     Public(GuestCommand, Visibility),
@@ -337,7 +337,7 @@ impl<'a> Handler<'a> {
 }
 
 fn other_methods(allowed: &str) -> Refusal {
-    let message = format!("this path takes only {allowed}");
+    let message = format!("this path allows only {allowed}");
     let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "INVALID", message);
     match HeaderValue::from_str(allowed) {
         Ok(allowed) => refusal.with(header::ALLOW, allowed),

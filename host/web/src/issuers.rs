@@ -16,9 +16,9 @@ use vnode_access::app::tokens::{Expected, KeySet, TokenError, Verified};
 use crate::Web;
 use crate::refusal::Refusal;
 
-/// Older keys are fetched again in the background, so that a busy node never waits for them.
+/// The age at which keys are refreshed in the background, so that a busy node never waits for them.
 const REFRESH_AFTER: Duration = Duration::from_secs(45);
-/// Older keys are fetched again before they are used, so that a withdrawn key stops working.
+/// The age at which keys are refreshed before use, so that a withdrawn key stops working.
 const FRESH_FOR: Duration = Duration::from_secs(60);
 /// How long keys are used while their issuer cannot be reached.
 const USABLE_FOR: Duration = Duration::from_secs(3600);
@@ -53,14 +53,14 @@ pub fn check_issuer(url: &str) -> Result<(), String> {
     }
 }
 
-/// The issuers that tokens have named, by URL. Only trusted ones get here.
+/// The cached keys of trusted issuers, by URL.
 #[derive(Default)]
 pub(crate) struct Issuers(Mutex<BTreeMap<String, Arc<Issuer>>>);
 
 #[derive(Default)]
 struct Issuer {
     state: Mutex<State>,
-    /// Held during a fetch, and while that waits for its turn.
+    /// Serializes fetches. It is also held during the pause between two of them.
     fetching: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -94,7 +94,7 @@ impl State {
     }
 }
 
-/// Tells a watch when it must have its token verified again.
+/// Identifies the keys that verified a token, so that a watch can tell when they are outdated.
 pub(crate) struct Proof {
     keys: Weak<KeySet>,
     until: Instant,

@@ -60,7 +60,7 @@ type Response = http::Response<Bytes>;
 pub struct Settings {
     /// The certificate. With one, the listener accepts only TLS.
     pub tls: Option<Arc<ClientTls>>,
-    /// The proxies whose `X-Forwarded-For` header is believed.
+    /// The proxies whose `X-Forwarded-For` header is trusted.
     pub proxies: Vec<IpNet>,
     /// The maximum size of a request's body.
     pub body_bytes_max: usize,
@@ -105,7 +105,7 @@ impl Web {
         }
     }
 
-    /// What the listener serves now.
+    /// The sites that the listener currently serves.
     pub fn sites(&self) -> Arc<Sites> {
         let sites = Arc::clone(&self.sites.read());
         if sites.is_current(&self.runtime) {

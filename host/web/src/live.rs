@@ -18,13 +18,13 @@ use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness, QueryRun};
 use crate::refusal::{Refusal, Shown};
 use crate::{Web, exchange};
 
-/// The limits of a node: its distinct queries, the bytes of their values, and the runs at one time.
+/// A node's limits on distinct queries, on the total size of their values, and on concurrent runs.
 const QUERIES_MAX: usize = 65_536;
 const VALUES_BYTES_MAX: usize = 256 << 20;
 const RUNS_MAX: usize = 256;
-/// A value of this size always has room, so that large ones cannot crowd out the rest.
+/// Values up to this size are always admitted, so that large ones cannot starve them.
 const SMALL_BYTES: usize = 4 << 10;
-/// The backoff while the cluster does not answer a query, and when its watchers are told so.
+/// The backoff between failed runs, and how long runs may fail before watchers get the error.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const REPORT_AFTER: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// An encoded end user, or `None` for a client that has not signed in.
 pub(crate) type Caller = Option<Arc<str>>;
 
-/// What a client asks to watch.
+/// The call that a client watches.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Question {
     pub(crate) service: String,
@@ -40,10 +40,10 @@ pub(crate) struct Question {
     pub(crate) args: Vec<Vec<u8>>,
 }
 
-/// A question, and the user for whom alone it is answered, if any.
+/// Identifies a query by its call and, unless all users share the result, its user.
 type Key = (Arc<Question>, Option<Caller>);
 
-/// All queries.
+/// The running queries of this node.
 pub(crate) struct Live {
     queries: Mutex<BTreeMap<Key, (Arc<Query>, AbortHandle)>>,
     running: Semaphore,
@@ -54,8 +54,8 @@ pub(crate) struct Live {
 
 struct Query {
     key: Key,
-    /// Whom it runs as, which is its first watcher. Others get its answer only if the guest has not
-    /// asked for the user.
+    /// The user as whom the query runs: its first watcher. Other users share the result only if the
+    /// guest has not read the caller's identity.
     caller: Caller,
     dependencies: Arc<Dependencies>,
     state: Mutex<State>,
@@ -64,7 +64,7 @@ struct Query {
 #[derive(Default)]
 struct State {
     answer: Option<Arc<Answer>>,
-    /// The number of the latest request for a run that has been served.
+    /// The sequence number of the latest refresh request that a run has served.
     served: u64,
     watchers: BTreeMap<u64, Arc<Notify>>,
     /// The watchers that must be woken after the next run, even if its answer is the same.
@@ -84,11 +84,11 @@ pub(crate) struct Answer {
 pub(crate) struct Audience {
     /// The query's visibility in that run; `Internal` if it no longer exists.
     pub(crate) visibility: Visibility,
-    /// The only user who may, if the guest has asked for the user.
+    /// The only user who may see the answer, if the guest has read the caller's identity.
     pub(crate) only: Option<Caller>,
 }
 
-/// The bytes of one value in [`Live::value_bytes`].
+/// One value's reservation in [`Live::value_bytes`].
 struct Memory(Arc<AtomicUsize>, usize);
 
 impl Drop for Memory {
@@ -97,7 +97,7 @@ impl Drop for Memory {
     }
 }
 
-/// One watcher of a query. The query stops with its last one.
+/// One watcher of a query. The query stops when its last watcher is dropped.
 pub(crate) struct Subscription {
     web: Arc<Web>,
     query: Arc<Query>,
@@ -193,8 +193,8 @@ impl Subscription {
         &self.query.dependencies
     }
 
-    /// The newest answer, and the latest request that it serves. The watcher is woken after the
-    /// next run if that is not yet the request `awaited`.
+    /// Returns the newest answer, and the latest refresh request that it reflects. If that is
+    /// earlier than `awaited`, the watcher is woken after the next run.
     pub(crate) fn answer(&self, awaited: u64) -> Option<(Arc<Answer>, u64)> {
         let mut state = self.query.state.lock();
         if state.served < awaited {
@@ -240,7 +240,8 @@ impl Query {
         }
     }
 
-    /// Runs the query once. The last value is false if it must run again without a change.
+    /// Runs the query once. The returned flag is false if the run must be retried even though no
+    /// data changes.
     async fn run(
         &self,
         web: &Web,
@@ -314,5 +315,5 @@ impl Query {
     }
 }
 
-/// A value in JSON with its memory, or why there is none.
+/// A run's value in JSON with its memory reservation, or its error.
 type Found = Result<(String, Option<Memory>), Refusal>;

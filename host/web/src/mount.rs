@@ -9,7 +9,7 @@ const BYTES_MAX: usize = 512;
 /// A parsed `HOST/PREFIX`. The default is `/` on every host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
-    /// In lower case.
+    /// The host name, in lower case.
     host: Option<String>,
     prefix: Vec<String>,
 }
@@ -67,7 +67,7 @@ impl Mount {
         !self.prefix.is_empty()
     }
 
-    /// Of the mounts that match a request, the one with the highest value serves it.
+    /// Ranks the mounts that match a request. The highest one serves it.
     pub(crate) fn specificity(&self) -> (bool, usize) {
         (self.host.is_some(), self.prefix.len())
     }

@@ -89,7 +89,7 @@ fn call(manifest: &Manifest, spec: &CommandSpec, is_strong: bool) -> Value {
     })
 }
 
-/// Strings, named after the command's syntax.
+/// Describes a command's arguments as strings, with the names from its syntax.
 fn untyped_parameters(spec: &CommandSpec, count: usize) -> Vec<(String, Value)> {
     let mut words = spec.syntax.split_whitespace().map(str::to_owned);
     let name = |nth| words.next().unwrap_or_else(|| format!("arg{nth}"));

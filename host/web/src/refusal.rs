@@ -1,5 +1,5 @@
-//! Error responses. A stranger sees the guest's own errors, but of any other only its kind and the
-//! request's id.
+//! Error responses. Clients see a guest's own errors in full. Other errors show only their kind and
+//! the request's id.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use vnode_protocol::app::Manifest;
 
 use crate::{Response, Web};
 
-/// How the host's own errors appear: their codes, status and message.
+/// Maps the host's error codes to an HTTP status and a public message.
 #[rustfmt::skip]
 const HOST_ERRORS: [(&[&str], StatusCode, &str); 5] = [
     (&["BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE"],
@@ -148,18 +148,18 @@ impl Refusal {
         self
     }
 
-    /// The cause, if the client is not told, and whether it is a fault rather than an overload.
+    /// The cause that is hidden from the client, and whether it is a fault rather than an overload.
     fn hidden_cause(&self) -> Option<(&str, bool)> {
         let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR;
         Some((self.0.detail.as_deref()?, is_fault))
     }
 
-    /// Whether a client could tell it from an earlier refusal only by the request id.
+    /// Whether two refusals look the same to a client, apart from their request ids.
     pub(crate) fn is_shown_as(&self, earlier: &Shown) -> bool {
         (&self.0.code, &self.0.message) == (&earlier.code, &earlier.message)
     }
 
-    /// Logs what the client is not told, under the id that it is told.
+    /// Logs the hidden cause under the request id that the client gets.
     pub(crate) fn show(&self, web: &Web, service: Option<&str>) -> Shown {
         let id = format!("{:016x}", vnode::seed(web.runtime.router.next_id()));
         let service = service.and_then(|name| web.runtime.registry.service(name));

@@ -1,4 +1,4 @@
-//! A snapshot of what the listener serves, and the choice of what answers a request.
+//! A snapshot of the published services, and the routing of requests to them.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ use crate::refusal::Refusal;
 
 const INDEX: &str = "index.html";
 
-/// The services that have something for the web listener.
+/// The services that publish routes, files or calls.
 pub struct Sites {
     pub(crate) table: Arc<CommandTable>,
     pub(crate) epoch: u64,
@@ -34,7 +34,7 @@ pub struct Site {
     pub service: Arc<Service>,
     /// Its web settings.
     pub settings: WebSettings,
-    /// Where it appears.
+    /// Its host name and path prefix.
     pub mount: Mount,
     pub(crate) guest: Arc<Guest>,
     /// The other version of a rollout in progress.
@@ -43,7 +43,7 @@ pub struct Site {
     previous: Option<Arc<Guest>>,
 }
 
-/// What answers a request.
+/// The result of routing a request.
 pub(crate) enum Found<'a> {
     Route(&'a Route, Vec<(String, String)>),
     /// A file and its path.
@@ -54,7 +54,7 @@ pub(crate) enum Found<'a> {
     OtherMethods(Vec<&'a str>),
 }
 
-/// The parts of a request that select what answers it.
+/// The parts of a request that routing depends on.
 pub(crate) struct Lookup<'a> {
     pub(crate) method: &'a str,
     pub(crate) host: &'a str,
@@ -115,7 +115,7 @@ impl Sites {
         (visibility >= Visibility::Public).then_some((site, command, visibility))
     }
 
-    /// Whether a call certainly writes nothing.
+    /// Whether a call is known to be read-only.
     pub(crate) fn is_read(&self, command: GuestCommand) -> bool {
         let kind = self.table.spec(command).map(|spec| spec.kind);
         matches!(kind, Some(CommandKind::Read | CommandKind::Coverage))
@@ -151,7 +151,7 @@ impl Sites {
         })
     }
 
-    /// Finds what answers a request. Only the services of the most specific mount are asked.
+    /// Routes a request among the services of the most specific mount that matches it.
     pub(crate) fn find<'a>(&'a self, request: &Lookup<'_>) -> Option<(&'a Site, Found<'a>)> {
         let strip =
             |site: &'a Site| Some((&site.mount, site.mount.strip(request.host, request.path)?));

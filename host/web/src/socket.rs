@@ -33,9 +33,9 @@ use crate::{Response, exchange, identity};
 /// The limits of one socket. It reads no message while this many calls are unanswered.
 const WATCHES_MAX: usize = 256;
 const CALLS_MAX: usize = 64;
-/// Most sockets are idle, and most messages are short.
+/// The buffer is small, because most sockets are idle and most messages are short.
 const READ_BUFFER_BYTES: usize = 512;
-/// How long a client has to take its last message.
+/// How long a closing socket waits for its client to read the last message.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Answers the opening handshake (RFC 6455, 4.2).
@@ -55,7 +55,7 @@ pub(crate) fn accept(request: &Parts) -> Result<Response, Refusal> {
         .filter(|_| is_upgrade);
     let accept = key.and_then(|key| derive_accept_key(key.as_bytes()).try_into().ok());
     let accept = accept.ok_or_else(|| {
-        let why = "this path is a WebSocket (version 13, over HTTP/1.1)";
+        let why = "this path needs a WebSocket handshake (version 13, over HTTP/1.1)";
         let refusal = Refusal::new(StatusCode::UPGRADE_REQUIRED, "INVALID", why);
         refusal.with(
             header::SEC_WEBSOCKET_VERSION,
@@ -107,7 +107,7 @@ struct Socket<S> {
     client: Client,
     watches: BTreeMap<Id, Box<Watch<Reply>>>,
     calls: JoinSet<Reply>,
-    /// The replies that have not been sent. A watch refers to each that it holds back.
+    /// The unsent replies. A watch delays one by holding a reference to it.
     replies: VecDeque<Rc<Reply>>,
 }
 
@@ -167,7 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.replies.push_back(reply);
     }
 
-    /// Answers the calls in progress. The client watches again on its next node.
+    /// Finishes the calls in progress. The client renews its watches when it reconnects.
     async fn finish_calls(&mut self) -> Result<(), Error> {
         self.watches.clear();
         while let Some(reply) = self.calls.join_next().await {
@@ -189,7 +189,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Starts on a request. Returns its answer, if that is known already.
+    /// Begins to handle a request. Returns its answer, if that is available at once.
     async fn serve(
         &mut self,
         id: &Id,
@@ -209,7 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 self.watches.remove(id);
                 if self.watches.len() >= WATCHES_MAX {
                     return Err(Refusal::too_big(format!(
-                        "a socket may have {WATCHES_MAX} watches"
+                        "a socket may have at most {WATCHES_MAX} watches"
                     )));
                 }
                 let watch = Watch::open(&self.client, question, &ticket()?).await?;

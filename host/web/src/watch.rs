@@ -29,11 +29,11 @@ pub(crate) struct Client {
     pub(crate) token: Option<String>,
     /// The origin of the page that has opened a socket, unless it is the listener's own.
     pub(crate) foreign_origin: Option<HeaderValue>,
-    /// Notified when one of its watches may have news.
+    /// Notified when one of the client's watches may have a new answer.
     pub(crate) wake: Arc<Notify>,
 }
 
-/// A call that a client may make.
+/// A call that has passed the access checks.
 pub(crate) struct Permitted<'a> {
     pub(crate) site: &'a Site,
     pub(crate) target: GuestCommand,
@@ -79,16 +79,16 @@ pub(crate) struct Watch<R> {
     subscription: Subscription,
     caller: Caller,
     expires_ms: u64,
-    /// The epoch of the cluster map in which the client was last permitted.
+    /// The epoch of the cluster map at the client's last access check.
     permitted_in: u64,
     proof: Option<Proof>,
-    /// The request for a run that was made when it joined its query. An earlier answer could be
-    /// older than what the client has seen elsewhere.
+    /// The refresh request made when the watch joined its query. An earlier answer could be older
+    /// than what the client has seen elsewhere.
     first: u64,
-    /// The replies that it holds back, each until a request has been served.
+    /// The delayed replies, each with the refresh request that must be served first.
     held: VecDeque<(u64, Rc<R>)>,
     sent: Option<Arc<Answer>>,
-    /// Why its next poll ends it.
+    /// The error with which the next poll ends the watch.
     end: Option<Refusal>,
     _counted: Counted,
 }
@@ -144,8 +144,8 @@ impl<R> Watch<R> {
         self.expires_ms
     }
 
-    /// Keeps a reference to `reply` until [`poll`](Self::poll) has returned each change that this
-    /// node knows of now.
+    /// Delays `reply` until [`poll`](Self::poll) has returned every change that this node knows of
+    /// now.
     pub(crate) fn hold(&mut self, reply: &Rc<R>) {
         let request = self.subscription.dependencies().requests();
         self.held.push_back((request, Rc::clone(reply)));
@@ -189,7 +189,7 @@ impl<R> Watch<R> {
             || self.proof.as_ref().is_some_and(Proof::is_stale)
     }
 
-    /// The newest answer, unless the client has it. An error ends the watch.
+    /// Returns the newest answer, unless it was already sent. An error ends the watch.
     pub(crate) async fn poll(&mut self, client: &Client) -> Result<Option<Arc<Answer>>, Refusal> {
         self.end.take().map_or(Ok(()), Err)?;
         if self.expires_ms < u64::MAX && self.expires_ms <= client.web.runtime.clock.now_ms() {

@@ -49,7 +49,7 @@ fn run_through_a_kill(mut cluster: Cluster, script: &mut Command) {
 }
 
 #[test]
-fn a_typescript_client_has_types_and_outlasts_its_node() {
+fn a_typescript_client_is_typed_and_survives_the_loss_of_its_node() {
     let (folder, runtime) = (
         tempfile::tempdir().unwrap(),
         root().join("host/clients/typescript"),
@@ -86,7 +86,7 @@ fn a_typescript_client_has_types_and_outlasts_its_node() {
 }
 
 #[test]
-fn a_python_client_has_types_and_outlasts_its_node() {
+fn a_python_client_is_typed_and_survives_the_loss_of_its_node() {
     let (folder, tools) = (
         tempfile::tempdir().unwrap(),
         root().join("target/python-venv/bin"),
@@ -104,7 +104,7 @@ fn a_python_client_has_types_and_outlasts_its_node() {
 }
 
 #[test]
-fn generating_replaces_no_file_of_the_user_and_needs_a_public_call() {
+fn generation_refuses_an_unsuitable_service_or_folder_and_writes_nothing() {
     let (cluster, folder) = (
         cluster_of(1, "parity-rust", &in_memory()),
         tempfile::tempdir().unwrap(),

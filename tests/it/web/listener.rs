@@ -92,7 +92,7 @@ fn a_route_sees_the_request_and_sets_status_headers_and_cookies() {
 }
 
 #[test]
-fn a_stranger_sees_the_guests_errors_but_of_a_fault_only_its_id() {
+fn clients_see_guest_errors_in_full_and_faults_only_as_a_request_id() {
     let (node, site) = desk(&[]);
     let fail = |how| site.call("desk/FAIL", &json!([how]));
     for (code, status) in [("GONE", 410), ("NOTFOUND", 404), ("SOLDOUT", 400)] {
@@ -328,7 +328,7 @@ fn services_are_mounted_on_hosts_and_prefixes_and_a_clash_is_refused() {
 }
 
 #[test]
-fn with_a_certificate_it_speaks_http2_and_no_plaintext() {
+fn a_listener_with_a_certificate_serves_http2_and_refuses_plaintext() {
     let (Some(mut curl), folder) = (tool("curl"), tempfile::tempdir().unwrap()) else {
         return;
     };

@@ -277,7 +277,7 @@ fn bad_messages_are_refused_and_leave_the_socket_usable() {
 }
 
 #[test]
-fn a_plain_client_gets_events_until_its_node_stops() {
+fn server_sent_events_continue_until_the_node_stops() {
     let mut cluster = parity(1);
     let site = Site::of(cluster.node(1));
     assert_eq!(

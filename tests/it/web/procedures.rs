@@ -227,7 +227,7 @@ fn a_stopping_node_finishes_its_procedures() {
 }
 
 #[test]
-fn a_procedure_gives_nobody_more_rights() {
+fn a_procedure_does_not_widen_its_callers_rights() {
     let (node, site) = desk(&[]);
     node.client().run("kv.SET greeting hello");
     let add_admin = "user add root --role admin --password-stdin";

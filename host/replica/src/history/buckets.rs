@@ -44,7 +44,7 @@ pub(crate) struct Buckets {
     pub(crate) latest_ms: u64,
 }
 
-/// What a range's history holds.
+/// The size and the time span of a range's history.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
 pub struct Summary {
     /// The size of the records.

@@ -1,4 +1,4 @@
-//! Where records are stored, and how they are identified. All of it is stored format.
+//! The row keys and ids of records. Both are part of the stored format.
 //!
 //! All rows of a bucket have one hash. Their keys are [`PREFIX`] and then, big-endian:
 //!

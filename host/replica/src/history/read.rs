@@ -12,7 +12,7 @@ use super::record::{Head, Record};
 use crate::internal;
 use crate::rows::RowStore;
 
-/// A page ends once it has examined this much. The vnode serves nothing else meanwhile.
+/// The limit on what one page examines. The vnode serves nothing else while it reads a page.
 const PAGE_BYTES: usize = 512 * 1024;
 
 /// A record as it is stored. It is decoded by its reader, so that the vnode does not have to.
@@ -52,11 +52,11 @@ pub struct NewerPage {
 /// Asks for the records of some buckets, bucket by bucket and each from its newest record.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
 pub struct OlderQuery {
-    /// The buckets that are left.
+    /// The buckets that have yet to be read.
     pub span: BucketSpan,
     /// The first bucket continues before this record.
     pub before: Option<ChangeId>,
-    /// A bucket ends at its first record that is not later than this time.
+    /// Only records after this time are returned.
     pub after_ms: u64,
     /// Only the records of the entity with this hash are returned.
     pub entity: Option<u64>,
@@ -65,7 +65,7 @@ pub struct OlderQuery {
 /// The answer to an [`OlderQuery`].
 #[derive(Debug, Encode, Decode)]
 pub struct OlderPage {
-    /// The records. There may be none although more follow.
+    /// The records. A page can be empty even if more pages follow.
     pub entries: Vec<Entry>,
     /// The query for the rest.
     pub next: Option<OlderQuery>,

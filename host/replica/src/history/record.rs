@@ -1,4 +1,4 @@
-//! What a record holds. The order of fields and variants is stored format.
+//! The types of a record. The order of fields and variants is part of the stored format.
 
 use bincode::{Decode, Encode};
 use vnode_store::RowKey;
@@ -84,7 +84,7 @@ pub struct Call {
     pub source: Source,
     /// The command, or the commands of a transaction. An operator's action has one without a name.
     pub commands: Vec<Invocation>,
-    /// The user, as a request names it.
+    /// The user, encoded as the caller of a request.
     pub caller: Option<String>,
     /// The version of the guest.
     pub version: String,
@@ -120,7 +120,7 @@ impl Call {
         }
     }
 
-    /// Like [`outline`](Self::outline), but still says what kinds of effects have left.
+    /// Like [`outline`](Self::outline), but keeps the kinds of the outgoing effects.
     #[must_use]
     pub fn redacted(mut self) -> Call {
         let effects = std::mem::take(&mut self.effects).into_iter();

@@ -41,7 +41,7 @@ impl Calls {
         }
     }
 
-    /// The time that the last call was given; 0 if there is none.
+    /// The timestamp of the last call; 0 if there is none.
     pub(crate) fn now_ms(&self) -> u64 {
         self.0.last().map_or(0, |(call, _)| call.now_ms)
     }

@@ -182,7 +182,7 @@ fn a_reader_starts_before_the_kept_records_of_each_log_that_has_merged() {
 }
 
 #[test]
-fn no_later_change_gets_a_time_that_a_reader_has_passed() {
+fn a_new_record_is_later_than_any_time_that_was_already_read() {
     let mut replica = recording(primary(), ERA);
     assert_eq!(backwards(&mut replica, NOW_MS + 500), []);
     write_at(&mut replica, NOW_MS, 1, Some("late"));

@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 4 << 20;
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
 /// How many spans are read at once.
 const SPANS_AT_ONCE: usize = 16;
-/// A reader that waits polls the ranges, at first often and then less so.
+/// The backoff with which a waiting reader polls the ranges.
 const POLL_FIRST: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(200);
 /// How often a reader without a cursor starts over because the oldest records were just pruned.
@@ -218,7 +218,7 @@ struct Reader<T> {
 }
 
 impl<T> Reader<T> {
-    /// Takes records while there is room, and returns their size.
+    /// Adds records until the page is full, and returns their size.
     fn take(
         &mut self,
         page: NewerPage,

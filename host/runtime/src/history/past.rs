@@ -18,7 +18,7 @@ use super::{History, HistoryError};
 use crate::Runtime;
 use crate::backup::call_range;
 
-/// One step of a client. The order of the variants is part of the wire format.
+/// A request of the client. The order of the variants is part of the wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum PastRequest {
     /// Returns an [`Outline`].
@@ -29,7 +29,7 @@ pub enum PastRequest {
     Records(u64, OlderQuery),
 }
 
-/// What a client must know before it reads.
+/// The extent of the history, and how the service places its keys.
 #[derive(Debug, Encode, Decode)]
 pub struct Outline {
     /// The era of the history.
@@ -93,7 +93,7 @@ pub async fn rows(
 }
 
 impl History<'_> {
-    /// Takes one step of a client, and returns the encoded answer.
+    /// Serves one request, and returns the encoded answer.
     pub async fn serve(self, request: PastRequest) -> Result<Vec<u8>, HistoryError> {
         let (runtime, service) = (self.runtime, self.service);
         Ok(match request {

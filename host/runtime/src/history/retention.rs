@@ -1,4 +1,4 @@
-//! Deletes the records that are too old, or for which a service's size budget has no room.
+//! Deletes the records that exceed a service's retention period or size budget.
 //!
 //! One node does this for the whole cluster, so that all ranges lose their records up to the same
 //! time. Two nodes doing it at once would do no harm.
@@ -17,8 +17,7 @@ use super::History;
 use crate::{Runtime, join_all};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A record outlives its retention by up to this fraction of it, so that each pruning is worth its
-/// commits.
+/// A record may outlive its retention period by this fraction, so that deletions are batched.
 const SLACK_SHARE: u64 = 32;
 const SLACK_MAX_MS: u64 = 60_000;
 /// While a store is full, each check deletes this fraction of the history.
@@ -27,7 +26,7 @@ const YIELDED_SHARE: u64 = 8;
 /// Keeps the history of every service within its limits, for as long as the node runs.
 pub async fn run(runtime: Arc<Runtime>) {
     let mut views = runtime.router.views();
-    // For each service, the era in which this node has deleted the rows of all others.
+    // For each service, the era whose predecessors this node has finished deleting.
     let mut swept = BTreeMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
@@ -93,7 +92,7 @@ impl History<'_> {
             )
         };
         let has_more = any(join_all(ranges.into_iter().map(prune).collect()).await)?;
-        // The time that the excess reaches to is an estimate, so check it again.
+        // The cutoff time is an estimate, so check the size again.
         Ok(has_more || bytes > retention.bytes_max / SLACK_SHARE && bytes < u64::MAX)
     }
 }

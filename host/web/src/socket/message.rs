@@ -49,7 +49,7 @@ struct Fields<'a> {
     ping: bool,
 }
 
-/// Tells a field that is `null` from one that is missing.
+/// Distinguishes a `null` field from a missing one.
 fn present<'a, D: Deserializer<'a>>(field: D) -> Result<Option<Option<String>>, D::Error> {
     Option::deserialize(field).map(Some)
 }
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_one_meaning_and_an_invalid_one_keeps_its_id() {
+    fn ambiguous_or_invalid_messages_are_refused_with_their_id() {
         let parsed = |text: &str| {
             let (Id(id), request) = parse(text.as_bytes());
             let kind = match request {
