@@ -350,3 +350,31 @@ fn after_a_restore_messages_from_a_redeployed_service_are_not_dropped_as_duplica
     new.must(&["backup", "restore", at, "--yes"]);
     send_three(&new, 6);
 }
+
+#[test]
+fn workflow_steps_that_are_in_flight_during_a_backup_apply_once_after_its_restore() {
+    let cluster = crate::web::cluster_of(1, "parity-rust", &in_memory());
+    let (node, at) = (cluster.node(1), cluster.folder().join("backup"));
+    // Each workflow adds to two new entities, and returns whether both have the right total.
+    let start = |step: u64| drop(retry(node, &format!("GAMBLE g{} 1", step / 10)));
+    let started = under_load(start, |done| {
+        node.must(&["backup", "create", tests::arg(&at)]);
+        done()
+    });
+    node.must(&["backup", "restore", tests::arg(&at), "--yes"]);
+    for nth in 0..started / 10 {
+        let result = eventually("the workflow to finish", || {
+            match node.get(&format!("/v1/services/parity/workflows/g{nth}")) {
+                (404, _) if nth >= 2 => Some(None),
+                (_, shown) => shown.contains("slept").then_some(Some(shown)),
+            }
+        });
+        if let Some(shown) = result {
+            let total = |name| retry(node, &format!("ADJUST stock:g{nth}-{name} 0")).int();
+            assert!(
+                shown.contains("true nobody") && total("a").min(total("b")) > 0,
+                "{shown}"
+            );
+        }
+    }
+}

@@ -1,5 +1,7 @@
 //! What erasing an entity leaves in files, backups, stored replies and watches.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::json;
@@ -164,4 +166,30 @@ fn an_erasure_takes_timers_and_finished_workflows_and_waits_for_running_ones() {
     assert_eq!(counts(), [1, 1]);
     host(node, "entity erase parity f --yes");
     assert_eq!(counts(), [0, 0]);
+}
+
+#[test]
+fn an_erasure_finishes_by_itself_after_its_node_is_killed() {
+    let mut cluster = cluster_of(1, "wallet", SMALL);
+    let (node, file) = (cluster.node(1), cluster.folder().join("rows"));
+    // One commit cannot delete this many rows. The balance sorts before them.
+    let row = |nth| json!({"key": format!("{{e}}z{nth}"), "value": "1"}).to_string() + "\n";
+    std::fs::write(&file, String::from_iter((0..70_000).map(row))).unwrap();
+    host(node, &format!("import {} --service wallet", arg(&file)));
+    retry(node, "DEPOSIT e 5");
+    let request = "POST /v1/services/wallet/entity/erase HTTP/1.1\r\nhost: localhost\r\n\
+        content-type: application/json\r\ncontent-length: 11\r\n\r\n{\"tag\":\"e\"}";
+    let mut stream = TcpStream::connect(node.http).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    eventually("the first commit", || {
+        (super::balance(node, "wallet", "e") == 0).then_some(())
+    });
+    cluster.kill(1);
+    cluster.restart(1);
+    let node = cluster.node(1);
+    eventually("the erasure to finish", || {
+        node.json("/v1/backups/erasures")["age_ms"]["wallet"].as_u64()
+    });
+    assert_eq!(super::balance(node, "wallet", "e"), 0);
+    assert_eq!(json_of(node, "entity show wallet e")["rows"], json!([]));
 }

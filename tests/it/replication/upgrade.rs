@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
 use tests::resp::Reply;
+use tests::site::Site;
 use tests::{Cluster, Node, arg, eventually, finish, host, root, text};
 
 use super::healing::check_history;
@@ -329,4 +330,27 @@ fn release_0_1_1_refuses_to_restore_a_backup_of_a_later_feature_level() {
         .output()
         .unwrap();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("use a newer host"));
+}
+
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn an_import_during_an_upgrade_works_and_signs_users_out_on_every_node() {
+    let mut cluster = released_cluster(&Release::third(), 2);
+    crate::strong::deploy(cluster.node(1), "desk", &[]);
+    stop(&mut cluster, 1);
+    start(&mut cluster, 1, &host());
+    let (node, file) = (cluster.node(1), cluster.folder().join("rows"));
+    let token = crate::strong::retry(node, "desk.TOKEN ada 3600").text();
+    let statuses = || {
+        [1, 2].map(|nth| {
+            Site::of(cluster.node(nth))
+                .signed_in(&token)
+                .get("/me")
+                .status
+        })
+    };
+    assert_eq!((level(node), statuses()), (3, [200; 2]));
+    std::fs::write(&file, r#"{"key":"a","value":"1"}"#).unwrap();
+    node.must(&["import", arg(&file), "--service", "desk"]);
+    assert_eq!(statuses(), [401; 2]);
 }

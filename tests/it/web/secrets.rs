@@ -72,6 +72,10 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     let restore = ["backup", "restore", arg(&backup), "--yes"];
     new.must(&restore);
     assert_eq!(signature(new), signature(old));
+    assert_eq!(
+        retry(new, "VNODE.WITH ID once -- desk.ADD a 918273645").int(),
+        918_273_645
+    );
     let [late, own] = [old, new].map(|node| own_token(&Site::of(node), "desk", 3600));
     let status = |token: String| Site::of(new).signed_in(&token).get("/me").status;
     assert_eq!([early, late, own].map(status), [200, 401, 200]);
@@ -137,4 +141,37 @@ fn a_key_is_introduced_and_replaced_node_by_node_while_secrets_work() {
     eventually("a report", || problem(cluster.node(2), "secrets_missing"));
     let refused = host_with_input(cluster.node(2), "secret set desk OTHER", SECRET);
     assert_has(&text(&refused), "the same key");
+}
+
+#[test]
+fn sensitive_arguments_and_replies_need_the_key_after_a_restore() {
+    let mut nodes = Cluster::apart(1, SMALL);
+    let (key, backup) = (key_file(nodes.folder(), "a"), nodes.folder().join("backup"));
+    let [keyed, keyless] = [nodes.add(&[FLAG, &key]), 1].map(|number| nodes.node(number));
+    let create = ["backup", "create", arg(&backup)];
+    let restore = ["backup", "restore", arg(&backup), "--yes"];
+    let unlock = format!("VNODE.WITH ID once -- desk.UNLOCK a {SECRET}");
+    for (node, is_withheld) in [(keyless, true), (keyed, false)] {
+        deploy(node, "desk", &[]);
+        retry(node, &unlock);
+        retry(node, "desk.ADD a 5");
+        node.must(&create);
+        node.must(&restore);
+        assert_eq!(retry(node, &unlock).is_error("ERASED"), is_withheld);
+        assert_eq!(retry(node, "desk.ADD a 0").int(), 5);
+    }
+
+    deploy(keyed, "courier", &[]);
+    host(keyed, "effects pause courier");
+    retry(keyed, &format!("courier.TELL a desk UNLOCK a {SECRET}"));
+    keyed.must(&create);
+    keyless.must(&restore);
+    for node in [keyed, keyless] {
+        host(node, "effects resume courier");
+    }
+    eventually("the message", || {
+        (retry(keyed, "desk.ADD a 0").int() == 0).then_some(())
+    });
+    eventually("a report", || problem(keyless, "tasks_blocked"));
+    assert!(!reveals(&keyed.data, SECRET));
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::map::apps::AppEvent;
 use crate::map::change::{Change as RingChange, Staged};
 use crate::map::quotas::Quota;
+use crate::map::sessions::Stamp;
 use crate::map::web::{Secret, StoredSecret, WebEvent};
 use crate::rollout::shadow::Expected;
 use crate::service::{Change, Deployment, Settings, State, storage_name};
@@ -345,4 +346,21 @@ fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() 
     assert_eq!(Vec::from_iter(map.secret_names("a")), ["rotated"]);
     map.apply(&purge("a")).unwrap();
     assert_eq!(map.app("a"), None);
+}
+
+#[test]
+fn no_token_from_before_the_end_of_an_import_is_valid_even_if_its_lease_expires() {
+    let events: [MapEvent; 3] = [
+        LeaseEvent::Import(7, "a".into()).into(),
+        Extension::App("a".into(), AppEvent::Importing(7, 5)).into(),
+        LeaseEvent::Expire(7, 0).into(),
+    ];
+    let [during, ended] =
+        [2, 3].map(|count| after(&events[..count]).app_settings("a").app.sessions);
+    let stamps = [0, during.era(), ended.era()].map(|era| Stamp { era, at_ms: 1 });
+    assert_eq!(stamps.map(|stamp| during.accepts(stamp)), [false; 3]);
+    assert_eq!(
+        stamps.map(|stamp| ended.accepts(stamp)),
+        [false, false, true]
+    );
 }
