@@ -17,7 +17,7 @@ use vnode_replica::tasks::{
 };
 use vnode_ring::strong::encode;
 
-use super::clearance::{Unanswered, check_receiver};
+use super::clearance::{Unanswered, check_receiver, decrypted};
 use super::{
     cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of, trouble,
 };
@@ -181,7 +181,8 @@ async fn attempt(
     if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
         return complete(&ended).await;
     }
-    match &task.action {
+    let action = decrypted(runtime, service, &task.action)?;
+    match &*action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
             check_receiver(runtime, service, to)?;

@@ -2,10 +2,12 @@
 //! holds them. A request that lacks something which an operator can supply waits for it, and so
 //! do messages and the calls of workflows.
 
+use std::borrow::Cow;
 use vnode::failure::Failure;
+
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
-use vnode_replica::tasks::HttpRequest;
+use vnode_replica::tasks::{Action, HttpRequest};
 use vnode_wasm::app::SECRET_HEADER;
 
 use super::attempt::Failed;
@@ -13,6 +15,8 @@ use super::is_own_name;
 use crate::Runtime;
 use crate::router::permissions;
 use crate::secrets::{self, Unusable};
+
+const NO_KEY: &str = "the arguments need a key that is not in the node's --secrets-key-file";
 
 /// Why a request has no response.
 pub(super) enum Unanswered {
@@ -62,6 +66,21 @@ pub(super) fn check_receiver(runtime: &Runtime, own: &Service, name: &str) -> Re
         return Ok(());
     };
     Err(wait(runtime, own, Obstacle::Service(name.into()), why))
+}
+
+/// Decrypts a task's sensitive arguments, or makes the task wait for their key.
+pub(super) fn decrypted<'a>(
+    runtime: &Runtime,
+    service: &Service,
+    action: &'a Action,
+) -> Result<Cow<'a, Action>, Failed> {
+    let action = action.decrypted(|context, value| runtime.access.keyring.decrypt(context, value));
+    action.ok_or_else(|| {
+        let delay_ms = service
+            .blocked
+            .note(Obstacle::SecretsKey, runtime.clock.now_ms());
+        Failed::Blocked(NO_KEY.into(), delay_ms)
+    })
 }
 
 /// Makes a workflow's call wait for a service that `own` may no longer call. The inner error
@@ -129,6 +148,7 @@ pub fn obstacles(runtime: &Runtime, service: &Service) -> Vec<(Obstacle, String)
             Obstacle::Secret(name) => header_secret(runtime, service, name)
                 .err()?
                 .describe(service.name(), name),
+            Obstacle::SecretsKey => NO_KEY.into(),
             Obstacle::Endpoint(prefix) if service.settings().endpoints.allows(prefix) => {
                 return None;
             }

@@ -1,4 +1,4 @@
-//! Health problems of secrets and their key, and the work that waits for an operator.
+//! Reports missing secrets and keys, and the work that waits for an operator.
 
 use vnode::service::blocked::Obstacle;
 use vnode_ring::{NodeName, View};
@@ -21,6 +21,7 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
         }
         for (obstacle, why) in clearance::obstacles(runtime, service) {
             let (code, what) = match obstacle {
+                Obstacle::SecretsKey => ("tasks_blocked", "sensitive tasks"),
                 Obstacle::Secret(_) | Obstacle::Endpoint(_) => {
                     ("requests_blocked", "HTTP requests")
                 }
@@ -31,6 +32,7 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
             };
             let text = format!("{what} of {name} are waiting, because {why}");
             let hint = match obstacle {
+                Obstacle::SecretsKey => "add that key to the file, and restart the node".into(),
                 Obstacle::Secret(_) => format!("they are sent after `host secret set {name} NAME`"),
                 Obstacle::Endpoint(_) => format!(
                     "they are sent after `host service set {name} --allow-http URL`; to let them \

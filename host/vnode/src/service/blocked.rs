@@ -18,6 +18,8 @@ const OBSTACLES_MAX: usize = 16;
 pub enum Obstacle {
     /// The secret of this name cannot be used.
     Secret(String),
+    /// The node lacks the key that has encrypted a task's arguments.
+    SecretsKey,
     /// This prefix was removed from the allowlist.
     Endpoint(String),
     /// A message or a workflow calls this service, which has been removed.
