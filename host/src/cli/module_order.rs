@@ -12,7 +12,7 @@ use self::checker::{Source, backward_imports, sources};
 const ORDER: &str = "
     language templates args
     trust client resp_tls report json_error output progress interrupt
-    table command_table reply sdk_tables writes safety
+    table command_table reply writes safety
     status vnode ring transfers wait changes plan cluster
     observe settings tls users scrub recover bench shell
     effects dead_letters workflow quota secret web guest rollout shadow services

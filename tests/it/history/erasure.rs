@@ -85,6 +85,8 @@ fn a_later_backup_shares_no_chunk_with_the_erased_rows_and_no_retry_runs_again()
     let before = chunks();
     deposit(50);
     assert!(chunks().contains(&before[0]));
+    let earlier = cluster.folder().join("earlier");
+    host(node, &format!("backup create {}", arg(&earlier)));
     host(node, "entity erase wallet w7 --yes");
     assert!(!chunks().contains(&before[0]));
 
@@ -94,6 +96,8 @@ fn a_later_backup_shares_no_chunk_with_the_erased_rows_and_no_retry_runs_again()
         ["w7", "w8"].map(|one| super::balance(node, "wallet", one)),
         [0, 5]
     );
+    let restored = node.cli(&["backup", "restore", arg(&earlier), "--yes"]);
+    crate::web::assert_has(&tests::text(&restored), "erase them again");
 }
 
 #[test]

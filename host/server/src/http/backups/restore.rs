@@ -28,7 +28,7 @@ use super::super::access::Identity;
 use super::super::body::JsonBody;
 use super::super::deploys::{compile, component, refused};
 use super::super::problem::Problem;
-use super::super::sessions::{self, UNKNOWN_TIME};
+use super::super::sessions;
 use super::super::{Node, services};
 use super::leases::{holder, lapsed, require_unleased};
 use super::{DONE, invalid, unavailable};
@@ -218,7 +218,7 @@ pub(in crate::http) async fn import_rows(
         check_not_swapped(&node, &service).await?;
     } else if !rows.is_empty() {
         let imported = backup::import(node.runtime(), &service, &rows);
-        let imported = sessions::rewinding(&node, (&service, UNKNOWN_TIME), imported);
+        let imported = sessions::importing(&node, (&service, query.lease), imported);
         imported.await?.map_err(not_stored)?;
     }
     Ok(DONE)
@@ -254,6 +254,10 @@ fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> 
     let key = change.row.key;
     if !is_private(key) && key.len() > limits.key_bytes_max {
         return Err("has a key longer than key_bytes_max".into());
+    }
+    // The CLI deletes the rows of a table that the file lacks.
+    if is_private(key) && object.is_some_and(|object| object.is_deleted()) {
+        return Ok(());
     }
     for version in object.ok_or("has no value")?.versions() {
         let content = version.content();

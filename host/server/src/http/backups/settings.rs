@@ -102,6 +102,14 @@ impl Plan<'_> {
             Some(settings) => self.backed_up(name, settings.clone())?,
             None => self.present(name),
         };
+        let erasure = self.map.erasures().get(name);
+        if self.is_in_place(name)
+            && erasure.is_some_and(|one| one.at_ms > self.request.settings.begun_ms)
+        {
+            self.warnings.push(format!(
+                "the backup may have entities of {name} that were erased since; erase them again"
+            ));
+        }
         let valid_until_ms = self.choose_token_key(name, &mut settings);
         settings
             .app

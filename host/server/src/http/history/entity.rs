@@ -15,15 +15,13 @@ use vnode_api::entity::{
 };
 use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
-use vnode_cluster::FeatureLevel;
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
-use vnode_ring::map::extension::Extension::Erased;
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
-use vnode_runtime::history::{History, entity, past};
+use vnode_runtime::history::{History, erasure, past};
 use vnode_runtime::replication::replicas::preflist;
 use vnode_store::{Change, Changes, RowKey};
 use vnode_workflow::{Head, State as WorkflowState};
@@ -33,7 +31,6 @@ use super::{cursor, failed, limit, parameters, rows};
 use crate::http::Node;
 use crate::http::access::Identity;
 use crate::http::body::JsonBody;
-use crate::http::changes::propose_problem;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
@@ -309,15 +306,8 @@ pub(in crate::http) async fn erase_entity(
         );
     }
     let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
-    let erased = entity::erase(node.runtime(), &service, (hash, call)).await;
+    let erased = erasure::erase(node.runtime(), &service, (hash, call)).await;
     erased.map_err(failed)?;
-    if node.cluster.feature_level() >= FeatureLevel::V4 {
-        let event = Erased(service.name().into(), node.runtime().clock.now_ms());
-        node.cluster.propose(event.into()).await.map_err(|error| {
-            let hint = "the entity is deleted, but not from the files; repeat the request";
-            propose_problem(error).hint(hint)
-        })?;
-    }
     Ok(Json(request))
 }
 
