@@ -6,7 +6,7 @@
 //! - [`create()`] takes a backup; `segments` stores only changed rows, and `hold` pauses the
 //!   delivery of messages.
 //! - [`verify`] reads a backup, and [`restore()`] loads it under a `lease`.
-//! - [`lines`] is the JSON Lines format of exports.
+//! - [`lines`] is the JSON Lines format of exports, and `tables` decodes the SDKs' rows.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod changes;
@@ -25,6 +25,8 @@ mod pace;
 mod repository;
 mod restore;
 mod segments;
+#[doc(hidden)]
+pub mod tables;
 
 pub use self::cluster::{Cluster, ClusterError, Progress};
 pub use self::create::{CreateOptions, create};

@@ -32,7 +32,8 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
     let mut out = BufWriter::new(&mut *session.out);
     writeln!(out, "{}", serde_json::to_string(&header(&catalog, entry))?)?;
     for_each_line(&remote, entry, |line| {
-        writeln!(out, "{}", text::escape(&line)).map(ControlFlow::Continue)
+        writeln!(out, "{}", text::escape(&line))?;
+        Ok(ControlFlow::Continue(()))
     })?;
     writeln!(out, "{}", lines::END)?;
     out.flush()?;
@@ -67,7 +68,7 @@ pub(super) fn header(catalog: &Catalog, entry: &CatalogEntry) -> Header {
 pub(super) fn for_each_line(
     remote: &Remote,
     entry: &CatalogEntry,
-    mut visit: impl FnMut(String) -> std::io::Result<ControlFlow<()>>,
+    mut visit: impl FnMut(String) -> anyhow::Result<ControlFlow<()>>,
 ) -> anyhow::Result<()> {
     let mut position = Vec::new();
     loop {

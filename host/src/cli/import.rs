@@ -17,6 +17,7 @@ mod plan;
 mod rerun;
 mod source;
 mod summary;
+mod tables;
 mod target;
 mod wire;
 

@@ -45,7 +45,6 @@ mod ring;
 mod rollout;
 mod safety;
 mod scrub;
-mod sdk_tables;
 mod secret;
 mod services;
 mod settings;

@@ -41,7 +41,15 @@ fn indexes_work_after_restores_to_a_time_without_them_and_an_import_mixes_no_tab
     std::fs::write(&file, &export).unwrap();
     node.must(&import);
     add(node, "parity", 0, 0);
-    node.refuses(&import, &[r#"the table "books" of "shelf:s""#]);
+    let partial = export.lines().filter(|line| !line.contains(r#"t699\""#));
+    std::fs::write(&file, Vec::from_iter(partial).join("\n")).unwrap();
+    node.refuses(
+        &import,
+        &[r#"699 records of the table "books" of "shelf:s""#],
+    );
+    std::fs::write(&file, &export).unwrap();
+    node.must(&import);
+    assert!(node.cli(&["export", "parity"]).stdout == export.as_bytes());
 
     host(node, "entity erase parity shelf:s --yes");
     host(node, "service set parity --history 1h");

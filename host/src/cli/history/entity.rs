@@ -8,13 +8,13 @@ use vnode_api::entity::{
 };
 use vnode_api::routes;
 use vnode_api::text::count;
+use vnode_backup::tables::{Header, lost_index_text};
 
 use super::text::{self, cell, plain};
 use crate::cli::args::{EntityChange, EntityName, RestoreEntity};
 use crate::cli::client::Client;
 use crate::cli::output::Session;
 use crate::cli::report::Exit;
-use crate::cli::sdk_tables::{Header, lost_index_text};
 use crate::cli::table::Table;
 use crate::text::warn;
 
@@ -237,7 +237,7 @@ fn restore_text(done: &EntityRestored) -> String {
         false => format!(
             "restoring to {to} would undo {changes}:\n{rows}{effects}nothing was changed; to \
              restore, repeat with --to {to} --yes, which also signs out any end user who has \
-             signed in since then\n"
+             signed in since then, or all of them during an upgrade from 0.1.2\n"
         ),
     }
 }

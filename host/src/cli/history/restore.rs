@@ -11,6 +11,7 @@ use vnode_api::backup_settings::SwitchRequest;
 use vnode_api::entity::SentEffect;
 use vnode_api::text::count;
 use vnode_api::time;
+use vnode_backup::tables::{Header, lost_index_text};
 use vnode_backup::{Cluster, ClusterError, with_lease};
 use vnode_replica::history::{BucketSpan, Record, RowChange, Source};
 use vnode_replica::is_internal;
@@ -27,7 +28,6 @@ use crate::cli::backup::remote::Remote;
 use crate::cli::output::Session;
 use crate::cli::progress::spin_while;
 use crate::cli::report::{Exit, Failure};
-use crate::cli::sdk_tables::{Header, lost_index_text};
 use crate::text::warn;
 
 /// The size of one request that loads rows.
@@ -187,8 +187,7 @@ impl Copy<'_> {
             }
             plan.erasures += usize::from(record.call.source == Source::Erase);
             for (row, change) in record.changes() {
-                let header =
-                    |object: &Option<Vec<u8>>| Some(Header::in_row(row.key, object.as_ref()?)?.0);
+                let header = |object: &Option<Vec<u8>>| Header::in_row(row.key, object.as_ref()?);
                 if let Some((after, before)) = header(&change.after).zip(header(&change.before)) {
                     plan.lost_indexes.extend(after.lost_indexes(&before));
                 }

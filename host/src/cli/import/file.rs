@@ -1,7 +1,6 @@
 //! `host import FILE`: writes the rows of an export into a service. Both the CLI and the node
 //! validate the whole file first, so that an invalid line is found before anything is written.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::ops::ControlFlow;
@@ -14,16 +13,18 @@ use vnode_api::text::count;
 use vnode_api::web::Secrets;
 use vnode_backup::lines::{Header, Line, decode_line};
 use vnode_ring::map::web::TOKEN_KEY;
-use vnode_ring::{ObjectRef, is_private};
+use vnode_ring::{
+    Actor, Dot, FIRST_SCHEMA, Hlc, ObjectRef, VersionRef, encode_successor, is_private,
+};
 use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
 
+use super::tables::Tables;
 use crate::cli::args::Import;
 use crate::cli::backup::remote::Remote;
 use crate::cli::export;
 use crate::cli::output::Session;
 use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
-use crate::cli::sdk_tables;
 use crate::text::warn;
 
 /// Maximum length of a line. The largest value fits within this limit, even if JSON escapes every
@@ -70,10 +71,8 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     remote.while_importing(name, |lease| {
         if !args.replace {
             check_empty(&remote, target)?;
-        } else if counts.private > 0 {
-            check_tables(&remote, target, path)?;
         }
-        write(session, (&remote, name, lease), path, &counts)
+        write(session, (&remote, target, lease), path, &counts)
     })?;
     session.print_either(
         &serde_json::json!({ "service": name, "rows": done }),
@@ -87,15 +86,17 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
 struct Counts {
     total: usize,
     private: usize,
+    tables: Tables,
 }
 
 /// Writes the rows of an already validated export file to the service.
 fn write(
     session: &Session<'_>,
-    (remote, service, lease): (&Remote, &str, Option<u64>),
+    (remote, target, lease): (&Remote, &CatalogEntry, Option<u64>),
     path: &Path,
     counts: &Counts,
 ) -> anyhow::Result<()> {
+    let service = target.definition.name.as_str();
     let (bar, mut done) = (Bar::new(session, "importing"), 0);
     let send = |rows: &Batch, dry_run| {
         remote.import(service, ImportQuery { lease, dry_run }, rows.as_bytes())
@@ -110,12 +111,27 @@ fn write(
             |rows| send(rows, true).context("nothing was imported"),
         )?;
     }
+    let (source, mut surplus) = ((path, &counts.tables), 0);
+    let checked = for_each_surplus(remote, target, source, |rows| {
+        surplus += rows.len();
+        let accepted = lease.map_or(Ok(()), |_| send(rows, true));
+        accepted.context("cannot delete rows of a table, which needs a node of 0.1.3 or later")
+    });
+    checked.context("nothing was imported")?;
     // A node of an older release lacks the route.
     let secrets = remote.fetch(routes::list_secrets(service));
     if secrets.is_ok_and(|Secrets { names }| names.iter().any(|name| name == TOKEN_KEY)) {
         warn(&format!(
             "an import can replace accounts, so the users of {service} must sign in again"
         ));
+    }
+    if surplus > 0 {
+        let rows = count(surplus, "row");
+        warn(&format!(
+            "tables are replaced whole: deleting {rows} that the file lacks"
+        ));
+        for_each_surplus(remote, target, source, |rows| Ok(send(rows, false)?))
+            .context("the import stopped; run it again")?;
     }
     let mut store = |rows: &Batch| {
         send(rows, false).with_context(|| {
@@ -197,6 +213,7 @@ fn check(
         if let Some(schema) = found.find(|schema| !schemas.contains(schema)) {
             return Err(lines.bad(&format!("the guest cannot read values of schema {schema}")));
         }
+        rows.tables.add(&key, &object);
         rows.total += 1;
         rows.private += usize::from(is_private(&key));
     }
@@ -223,50 +240,53 @@ fn check_empty(remote: &Remote, target: &CatalogEntry) -> anyhow::Result<()> {
     }
 }
 
-/// Refuses to overwrite a part of a table, which would leave its count and its indexes wrong.
-fn check_tables(remote: &Remote, target: &CatalogEntry, path: &Path) -> anyhow::Result<()> {
-    let (mut lines, mut tables, mut keys) = (Lines::open(path)?, BTreeSet::new(), BTreeSet::new());
-    let table_of = |tables: &BTreeSet<Vec<u8>>, key: &Vec<u8>| {
-        let table = tables.range::<Vec<u8>, _>(..key).next_back();
-        table.filter(|table| key.starts_with(table)).cloned()
-    };
-    // An export has the header of a table before its other rows.
-    while let Some(line) = lines.next()? {
-        let Line::Row(key, object) = line else {
-            continue;
-        };
-        if table_of(&tables, &key).is_some() {
-            keys.insert(key);
-        } else if let Some((_, table)) = sdk_tables::Header::in_row(&key, &object) {
-            tables.insert(table.to_vec());
-            keys.insert(key);
-        }
-    }
+/// Passes batches of tombstones to `visit`, for the rows of the file's tables that only the service
+/// has. Both list private rows in key order. If the file was reordered, some of its own rows are
+/// included too, and the import writes them again.
+fn for_each_surplus(
+    remote: &Remote,
+    target: &CatalogEntry,
+    (path, tables): (&Path, &Tables),
+    mut visit: impl FnMut(&Batch) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     if tables.is_empty() {
         return Ok(());
     }
-    let mut mixed = None;
+    let (mut lines, mut rows, tombstone) = (Lines::open(path)?, Batch::new(), tombstone());
+    let mut in_file = lines.next_private_key()?;
     export::for_each_line(remote, target, |line| {
         if let Ok(Line::Row(key, _)) = decode_line(line.as_bytes())
-            && !keys.contains(&key)
+            && is_private(&key)
         {
-            mixed = table_of(&tables, &key);
+            while in_file.as_ref().is_some_and(|next| *next < key) {
+                in_file = lines.next_private_key()?;
+            }
+            if in_file.as_ref() != Some(&key) && tables.displace(&key)? {
+                rows.pass_on(RowKey { hash: 0, key: &key }, &tombstone);
+            }
         }
-        Ok(match mixed {
-            Some(_) => ControlFlow::Break(()),
-            None => ControlFlow::Continue(()),
-        })
+        if rows.as_bytes().len() >= REQUEST_BYTES {
+            visit(&std::mem::take(&mut rows))?;
+        }
+        Ok(ControlFlow::Continue(()))
     })?;
-    let Some(table) = mixed else {
-        return Ok(());
+    visit(&rows)
+}
+
+/// An object without a value. The node assigns its own dot and timestamp.
+fn tombstone() -> Vec<u8> {
+    let version = VersionRef {
+        dot: Dot {
+            actor: Actor(1),
+            seq: 1,
+        },
+        hlc: Hlc(1),
+        schema: FIRST_SCHEMA,
+        value: None,
     };
-    let why = format!(
-        "{} has rows that the file lacks, so its count and indexes would be wrong",
-        sdk_tables::describe(&table)
-    );
-    let next = "nothing was imported; import into an empty service, or use `host history \
-                restore-entity` or `host entity erase` on that entity first";
-    Err(Failure::refused(why).next(next).into())
+    let mut object = Vec::new();
+    encode_successor(None, version, &mut object);
+    object
 }
 
 struct Lines<'a> {
@@ -312,6 +332,16 @@ impl<'a> Lines<'a> {
                 }
                 line => Ok(Some(line)),
             };
+        }
+    }
+
+    fn next_private_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+        loop {
+            match self.next()? {
+                Some(Line::Row(key, _)) if is_private(&key) => return Ok(Some(key)),
+                Some(_) => {}
+                None => return Ok(None),
+            }
         }
     }
 

@@ -1,15 +1,11 @@
 //! Decodes the keys and objects of rows for display. No I/O.
-//!
-//! The tables of the SDKs are recognized by their layout, which `guest-sdk/tests/tables.txt` pins.
 
 use serde_json::Value as Json;
 use vnode_api::history::RowName;
 use vnode_api::time;
+use vnode_backup::tables::{TableKey, private_part, text};
 use vnode_protocol::resp::value::Value;
-use vnode_ring::{ObjectRef, database_key, private_hash, private_prefix};
-
-/// The first part of the rest of a table's key, if the row is a record.
-const RECORD: i128 = 1;
+use vnode_ring::{ObjectRef, database_key};
 
 /// Bytes as a string, or as Base64 if they are not UTF-8.
 pub(super) fn json(bytes: &[u8]) -> Json {
@@ -48,21 +44,13 @@ pub(super) fn name(key: &[u8]) -> RowName {
             let label = format!("{} in database {database}", text(key));
             (Some("database"), None, Some(label))
         }
-        (_, Some(TableKey { table, rest, .. })) => match rest.split_first() {
-            Some((Part::Integer(RECORD), primary)) => {
-                let primary = Vec::from_iter(primary.iter().map(Part::text)).join(", ");
-                (
-                    Some("record"),
-                    Some(table.clone()),
-                    Some(format!("{table}[{primary}]")),
-                )
-            }
-            _ => (
-                Some("index"),
-                Some(table.clone()),
-                Some(format!("index of {table}")),
-            ),
-        },
+        (_, Some(row)) => {
+            let (kind, label) = match row.primary() {
+                Some(primary) => ("record", format!("{}[{primary}]", row.table)),
+                None => ("index", format!("index of {}", row.table)),
+            };
+            (Some(kind), Some(row.table), Some(label))
+        }
         _ => {
             let label = format!(
                 "private {}",
@@ -79,99 +67,10 @@ pub(super) fn name(key: &[u8]) -> RowName {
     }
 }
 
-fn text(bytes: &[u8]) -> String {
-    std::str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
-}
-
-/// The part of a private row's key that its guest has chosen.
-fn private_part(key: &[u8]) -> Option<&[u8]> {
-    key.strip_prefix(private_prefix(private_hash(key)?).as_slice())
-}
-
-/// The key of a table's row.
-struct TableKey {
-    entity: Vec<u8>,
-    table: String,
-    rest: Vec<Part>,
-}
-
-impl TableKey {
-    fn of(key: &[u8]) -> Option<TableKey> {
-        let (mut bytes, mut parts) = (private_part(key)?, Vec::new());
-        while !bytes.is_empty() {
-            parts.push(Part::take(&mut bytes)?);
-        }
-        let mut parts = parts.into_iter();
-        match (parts.next()?, parts.next()?, parts.as_slice().first()?) {
-            (Part::Bytes(entity), Part::Text(table), Part::Integer(0..=2)) => Some(TableKey {
-                entity,
-                table,
-                rest: parts.collect(),
-            }),
-            _ => None,
-        }
-    }
-}
-
-/// One element of a key in the encoding of FoundationDB's tuples.
-enum Part {
-    Bytes(Vec<u8>),
-    Text(String),
-    Integer(i128),
-    Other(String),
-}
-
-impl Part {
-    fn take(bytes: &mut &[u8]) -> Option<Part> {
-        const ZERO: u8 = 0x14;
-        let number = |bytes: &mut &[u8], length: u8| {
-            let digits = bytes.split_off(..usize::from(length))?;
-            Some(digits.iter().fold(0, |all, one| all << 8 | u64::from(*one)))
-        };
-        Some(match *bytes.split_off_first()? {
-            0x00 => Part::Other("null".into()),
-            0x01 => Part::Bytes(take_string(bytes)?),
-            0x02 => Part::Text(String::from_utf8(take_string(bytes)?).ok()?),
-            code @ ZERO..=0x1c => Part::Integer(number(bytes, code - ZERO)?.into()),
-            code @ 0x0c..ZERO => {
-                let all_ones = (1_i128 << (8 * (ZERO - code))) - 1;
-                Part::Integer(i128::from(number(bytes, ZERO - code)?) - all_ones)
-            }
-            0x21 => {
-                let bits = number(bytes, 8)?;
-                let flipped = if bits >> 63 == 1 { 1 << 63 } else { u64::MAX };
-                Part::Other(f64::from_bits(bits ^ flipped).to_string())
-            }
-            code @ (0x26 | 0x27) => Part::Other((code == 0x27).to_string()),
-            _ => return None,
-        })
-    }
-
-    fn text(&self) -> String {
-        match self {
-            Part::Bytes(bytes) => text(bytes),
-            Part::Text(text) | Part::Other(text) => text.clone(),
-            Part::Integer(number) => number.to_string(),
-        }
-    }
-}
-
-/// Takes bytes up to a zero byte. A zero byte inside the string is followed by `0xff`.
-fn take_string(bytes: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut string = Vec::new();
-    loop {
-        let byte = *bytes.split_off_first()?;
-        match (byte, bytes.strip_prefix(b"\xff")) {
-            (0, None) => return Some(string),
-            (0, Some(rest)) => *bytes = rest,
-            _ => {}
-        }
-        string.push(byte);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use vnode_ring::private_prefix;
+
     use super::*;
 
     #[test]
