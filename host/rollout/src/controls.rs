@@ -55,7 +55,7 @@ impl RolloutManager {
     #[doc(hidden)]
     pub async fn change_web(&self, service: &str, event: WebEvent) -> Result<(), DeployError> {
         if let WebEvent::Changed(change) = &event
-            && let Some(callable) = change.callable.as_ref().filter(|_| self.has_apps())
+            && let Some(callable) = change.callable.as_ref().filter(|_| self.is_at_level_4())
         {
             let suspension = self
                 .runtime
@@ -75,7 +75,7 @@ impl RolloutManager {
 
     /// Whether every member supports [`Self::change_app`], and restores with settings.
     #[doc(hidden)]
-    pub fn has_apps(&self) -> bool {
+    pub fn is_at_level_4(&self) -> bool {
         self.runtime.cluster.feature_level() >= FeatureLevel::V4
     }
 
@@ -86,7 +86,7 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn change_app(&self, service: &str, event: AppEvent) -> Result<(), DeployError> {
-        match self.has_apps() {
+        match self.is_at_level_4() {
             true => {
                 self.control(service, Extension::App(service.to_owned(), event))
                     .await

@@ -161,7 +161,7 @@ impl RolloutManager {
         settings: BTreeMap<String, AppSettings>,
         is_dry_run: bool,
     ) -> Result<(), DeployError> {
-        if !self.has_apps() {
+        if !self.is_at_level_4() {
             return Err(DeployError::OldMembers);
         }
         let event = Extension::Restored(switch.clone(), settings).into();

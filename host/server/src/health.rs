@@ -4,10 +4,10 @@
 pub(crate) mod clocks;
 mod effects;
 pub mod gossip;
+mod obstacles;
 pub(crate) mod overload;
 pub(crate) mod readiness;
 mod rollouts;
-mod secrets;
 mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +210,7 @@ impl HealthReport {
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
         problems.extend(overload::problems(&self.runtime));
-        problems.extend(secrets::problems(&self.runtime, view));
+        problems.extend(obstacles::problems(&self.runtime, view));
         problems.extend(rollouts::dropping_fields(&self.runtime));
         problems.extend(self.web.get().into_iter().flat_map(|web| web.problems()));
         if let Some(certificates) = self.certificates.get() {

@@ -70,7 +70,7 @@ pub(super) async fn importing<T>(
 /// operator may give it its old key afterwards.
 fn has_eras(node: &Shared, service: &Service) -> bool {
     let is_site = service.base_version().guest.manifest().faces_web();
-    node.rollouts().has_apps() && (is_site || has_token_key(node, service.name()))
+    node.rollouts().is_at_level_4() && (is_site || has_token_key(node, service.name()))
 }
 
 async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Result<(), Problem> {
