@@ -54,8 +54,8 @@ function guestSkew(members) {
   return [...new Set(skewed.map((guest) => guest.name))].map((name) => ({
     code: 'guest_skew',
     text: `the nodes run different components for ${name}`,
-    since: null,
-    hint: null,
+    since: '',
+    hint: '',
   }));
 }
 
