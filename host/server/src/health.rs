@@ -101,7 +101,7 @@ impl HealthReport {
                  services still serve commands",
                 "start the voters that are down, because a majority has to be up; if the majority \
                  is permanently lost, find the surviving node with the highest epoch in `host \
-                 cluster status --format json`, stop it, and run `host recover --data DIR --force` \
+                 cluster status --format json`, stop it, and run `host recover --data DIR --yes` \
                  on it",
             ));
         }
@@ -297,7 +297,7 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
         "the data directory was restored from an older copy, so this node takes no part in cluster \
          changes or strong services until enough other Raft voters have responded",
         "start the other voters; if they are permanently lost, stop the surviving node with the \
-         highest epoch and run `host recover --data DIR --force` on it",
+         highest epoch and run `host recover --data DIR --yes` on it",
     );
     let cluster = &runtime.cluster;
     cluster

@@ -42,7 +42,7 @@ fn read_changes(service) query(FeedQuery) -> Feed {
 
 /// Read raw rows and records
 ///
-/// This route is for `host service restore` and `host guest replay`, and its format is internal.
+/// This route is for `host history restore-service` and `replay`, and its format is internal.
 /// An admin gets all that a backup would have, and other users what the change feed shows them.
 POST "/v1/services/{service}/history/read" needs Service(Deploy);
 fn read_past(service) body(Bytes) -> Bytes {

@@ -80,7 +80,7 @@ fn unknown(id: &str) -> Problem {
         StatusCode::NOT_FOUND,
         format!("there is no dead letter {id:.80}"),
     )
-    .hint("`host service dead-letters SERVICE` lists the dead letters")
+    .hint("`host effects dead-letters SERVICE` lists the dead letters")
 }
 
 fn unavailable(failure: Failure) -> Problem {

@@ -121,7 +121,7 @@ pub(super) async fn read_past(
             StatusCode::UNPROCESSABLE_ENTITY,
             "the request body is not a valid step",
         )
-        .hint("use `host service restore` or `host guest replay` of the node's version")
+        .hint("use `host history restore-service` or `host history replay` of the node's version")
     })?;
     let viewer = Viewer::new(node.runtime(), &service, &identity)?;
     let (history, filter) = (

@@ -105,7 +105,7 @@ pub(super) async fn start_rollout(
             StatusCode::CONFLICT,
             format!("the rollout was refused because these changes need --force: {why}"),
         )
-        .hint("`host guest plan FILE` shows all changes; --force accepts them"));
+        .hint("`host guest upgrade FILE --dry-run` shows all changes; --force accepts them"));
     }
     let how = (terms, !query.unguarded);
     let begun = node

@@ -108,7 +108,7 @@ fn require_closed_tags(service: &Service) -> Result<(), Problem> {
             StatusCode::CONFLICT,
             "a key of this service can own rows of other tags",
         )
-        .hint("nothing was changed; use `host service restore`, and copy the key from there")),
+        .hint("nothing was changed; use `host history restore-service`, and copy the key")),
     }
 }
 
