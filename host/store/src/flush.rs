@@ -61,19 +61,9 @@ impl Flush {
         }
     }
 
-    /// Requests a flush of the rows written so far, and waits until that flush has finished.
-    pub(super) fn run_once(&self) {
-        let mut state = self.lock();
-        let awaited = state.begun + 1;
-        state.wanted = true;
-        self.wake.notify_one();
-        self.done
-            .wait_while(&mut state, |state| state.ended < awaited && !state.stop);
-    }
-
-    /// Like [`run_once`](Self::run_once), but stops waiting when `gives_up` returns true. Returns
-    /// whether the flush has ended.
-    pub(super) fn run_once_unless(&self, gives_up: impl Fn() -> bool) -> bool {
+    /// Requests a flush of the rows written so far, and waits until it has ended or `gives_up`
+    /// returns true. Returns whether it has ended.
+    pub(super) fn run_once(&self, gives_up: impl Fn() -> bool) -> bool {
         let awaited = self.lock().begun + 1;
         self.want();
         while !gives_up() {

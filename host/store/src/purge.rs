@@ -89,7 +89,7 @@ fn purge(shared: &Shared, number: u64) -> Result<(), String> {
     // A flush that follows a failed one takes no new rows, and a full disk skips it.
     check_ready(shared)?;
     // While compaction is behind, the flush waits for this thread.
-    if !shared.flush.run_once_unless(|| shared.tables.is_behind()) {
+    if !shared.flush.run_once(|| shared.tables.is_behind()) {
         return Err("compaction has fallen behind".into());
     }
     check_ready(shared)?;

@@ -157,7 +157,7 @@ impl Reclaimer {
             return None;
         }
         if space.is_full() && space.take_flush() {
-            shared.flush.run_once();
+            shared.flush.run_once(|| !space.is_full());
         }
         let has_freed = self.thin(shared).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot reclaim disk space");

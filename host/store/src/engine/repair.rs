@@ -50,9 +50,7 @@ impl Engine {
             return Ok(None);
         };
         // A flush waits for merges that have fallen behind, and then one is due anyway.
-        if !shared.tables.is_behind() {
-            shared.flush.run_once();
-        }
+        shared.flush.run_once(|| shared.tables.is_behind());
         shared.catalog().rewrite_if_damaged()
     }
 
