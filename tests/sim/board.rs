@@ -20,6 +20,8 @@ pub(crate) struct Board {
     runtimes: BTreeMap<&'static str, Id>,
     /// Nodes that have left the cluster and exited.
     pub(crate) gone: Vec<&'static str>,
+    /// The nodes that have exited for a repair, and must be started again.
+    pub(crate) repairing: Vec<&'static str>,
     starts: BTreeMap<&'static str, u64>,
     /// For each node, the cluster id and epoch of its latest cluster map. The entry is cleared when
     /// the node restarts.
@@ -69,6 +71,13 @@ impl Board {
         self.note(node, "has left");
         self.live.remove(node);
         self.gone.push(node);
+    }
+
+    /// Records that a node has exited to repair its disk.
+    pub(crate) fn repairs(&mut self, node: &'static str) {
+        self.note(node, "restarts for a repair");
+        self.live.remove(node);
+        self.repairing.push(node);
     }
 
     /// The node that runs on the given tokio runtime.

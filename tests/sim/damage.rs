@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tests::checkers::Verdict;
 use tests::dice::Dice;
-use tests::nemesis::Fault;
+use tests::nemesis::{Limits, Schedule};
 use tests::workload::vaults::{Calls, VaultClient};
 use vnode_config::Consistency;
 
@@ -16,30 +16,49 @@ use crate::node::{NODES, Served};
 use crate::world::World;
 use crate::{number, strong};
 
-/// How often a node is restarted before its repair counts as stuck.
-const RESTARTS_MAX: usize = 20;
+/// How long other faults accompany the damage, in milliseconds.
+const STORM_MS: u64 = 4_000;
 
 fn seeds() -> std::ops::Range<u64> {
     let first = number("SIM_FROM", 1);
     first..first + number("SIM_SEEDS", 1)
 }
 
-/// Damages the disks of `nodes` at once. Each serves for a while, and is then restarted until it
-/// has repaired itself.
-fn damage_and_repair(world: &mut World, nodes: &[u32], dice: &mut Dice) {
+/// Damages the disks of `nodes` at once, and waits until the nodes have repaired them.
+fn damage_and_repair(world: &mut World, nodes: &[u32]) {
     for node in nodes {
         world.damage_disk(*node);
         assert!(world.is_damaged(*node));
     }
-    for &node in nodes.iter().cycle().take(RESTARTS_MAX) {
-        if world.is_damaged(node) {
-            world.run_for(Duration::from_millis(dice.within(&(0..=300))));
-            world.inject(Fault::Kill { node }, dice.percent(50));
-            world.inject(Fault::Restart { node }, false);
-            world.run_for(Duration::from_millis(dice.within(&(100..=1000))));
+    await_repairs(world);
+}
+
+/// Damages one disk at a random step of a schedule of kills, pauses, cuts and clock jumps.
+fn damage_in_a_storm(world: &mut World, dice: &mut Dice) {
+    let limits = Limits {
+        length_ms: STORM_MS,
+        gap_ms: 200..=800,
+        lasts_ms: 300..=2_000,
+        down_max: 1,
+        ..Limits::new(3)
+    };
+    let (schedule, begun) = (Schedule::new(world.seed, &limits), world.sim.elapsed());
+    let damage_at = dice.index(schedule.steps.len());
+    for (nth, step) in schedule.steps.iter().enumerate() {
+        let at = begun + Duration::from_millis(step.at_ms);
+        world.run_for(at.saturating_sub(world.sim.elapsed()));
+        if nth == damage_at {
+            world.damage_disk(1 + dice.index(3) as u32);
         }
+        world.inject(step.fault, dice.percent(50));
     }
-    assert!(!nodes.iter().any(|node| world.is_damaged(*node)));
+    await_repairs(world);
+}
+
+fn await_repairs(world: &mut World) {
+    world.until("the repairs", strong::RECOVER_WITHIN, |world| {
+        !(1..=3).any(|node| world.is_damaged(node))
+    });
 }
 
 #[test]
@@ -49,14 +68,14 @@ fn a_damaged_disk_loses_no_causal_write() {
         let (mut world, mut dice) = (World::formed(seed, &served, &NODES[..3]), Dice::new(seed));
         world.start_clients(&lossless_plans());
         world.run_for(Duration::from_secs(1));
-        damage_and_repair(&mut world, &[1 + dice.index(3) as u32], &mut dice);
+        damage_and_repair(&mut world, &[1 + dice.index(3) as u32]);
         let healed = world.sim.elapsed();
         end(world, healed);
     }
 }
 
 #[test]
-fn a_strong_service_stays_linearizable_while_two_of_three_disks_are_damaged() {
+fn a_strong_service_stays_linearizable_with_two_damaged_disks_and_with_one_in_a_storm() {
     let mut served = strong::served(&["vault"]);
     served.consistency = Some(Consistency::Strong);
     for seed in seeds() {
@@ -70,10 +89,13 @@ fn a_strong_service_stays_linearizable_while_two_of_three_disks_are_damaged() {
                 strong::work(client, targets, Rc::clone(&calls), Rc::clone(&stop)),
             );
         }
-        for nodes in [[1, 2], [3, 1]] {
+        for is_stormy in [false, true] {
             strong::await_answers(&mut world, &calls);
             world.until("three copies", strong::RECOVER_WITHIN, has_three_copies);
-            damage_and_repair(&mut world, &nodes, &mut dice);
+            match is_stormy {
+                true => damage_in_a_storm(&mut world, &mut dice),
+                false => damage_and_repair(&mut world, &[1, 2]),
+            }
         }
         strong::await_answers(&mut world, &calls);
         stop.set(true);

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use vnode_store::damage::Partitions;
 use vnode_store::{
     Ahead, Batch, Commit, Dot, Durable, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
@@ -60,6 +61,8 @@ pub(crate) struct Disk {
     pub(crate) is_stalled: bool,
     /// The number of row changes lost in crashes.
     pub(crate) lost: usize,
+    /// Tells the node that rows have become unreadable.
+    pub(crate) alarm: Arc<Notify>,
 }
 
 pub(crate) type Shared = Arc<Mutex<Disk>>;
@@ -83,6 +86,7 @@ impl Disk {
             halted: None,
             is_stalled: false,
             lost: 0,
+            alarm: Arc::default(),
         }))
     }
 
@@ -106,21 +110,26 @@ impl Disk {
             let hit = rows.rows.keys().filter(|_| self.rng.random_ratio(1, 3));
             rows.damaged.extend(hit.cloned());
         }
+        self.alarm.notify_one();
     }
 
     /// The partitions that have unreadable rows.
-    pub(crate) fn damaged(&self) -> BTreeSet<Place> {
+    pub(crate) fn damaged(&self) -> Partitions {
         let damaged = self
             .places
             .iter()
             .filter(|(_, rows)| !rows.damaged.is_empty());
-        damaged.map(|(place, _)| place.clone()).collect()
+        let hashes = |rows: &Rows| rows.damaged.iter().map(|key| (key.0, key.0)).collect();
+        damaged
+            .map(|(place, rows)| (place.clone(), hashes(rows)))
+            .collect()
     }
 
-    /// Durably removes the unreadable rows.
-    pub(crate) fn salvage(&mut self) {
+    /// Durably removes the unreadable rows of these partitions.
+    pub(crate) fn salvage(&mut self, given_up: &Partitions) {
         self.sync();
-        for rows in self.places.values_mut() {
+        for place in given_up.keys() {
+            let rows = self.places.get_mut(place).unwrap();
             for key in std::mem::take(&mut rows.damaged) {
                 let object = rows.set(key.clone(), None).unwrap();
                 rows.live -= u64::from(vnode_replica::salvage::is_live(&key.1, &object));

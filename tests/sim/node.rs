@@ -161,7 +161,7 @@ fn config(name: &str, served: &Served) -> Config {
     config
 }
 
-/// Runs the node until it has left its cluster.
+/// Runs the node until it has left its cluster, or stops for a repair.
 pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let runtime = Handle::current().id();
     let count = setup.board.lock().unwrap().starts(setup.name, runtime);
@@ -205,11 +205,20 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
         .iter()
         .map(|(guest, _)| Arc::clone(guest));
     let deployable = deployable.chain(setup.served.fetched.iter().cloned());
-    let damaged = setup.disk.lock().unwrap().damaged();
-    let salvage = || setup.disk.lock().unwrap().salvage();
-    simulated::run_damaged(parts, deployable.collect(), (damaged, salvage), ready).await?;
-    setup.board.lock().unwrap().leaves(setup.name);
+    match simulated::run_damaged(parts, deployable.collect(), faults(&setup.disk), ready).await? {
+        true => setup.board.lock().unwrap().repairs(setup.name),
+        false => setup.board.lock().unwrap().leaves(setup.name),
+    }
     Ok(())
+}
+
+fn faults(disk: &disk::Shared) -> simulated::FaultyDisk {
+    let (scrubs, salvages) = (Arc::clone(disk), Arc::clone(disk));
+    simulated::FaultyDisk {
+        alarm: Arc::clone(&disk.lock().unwrap().alarm),
+        scrub: Box::new(move || scrubs.lock().unwrap().damaged()),
+        salvage: Box::new(move |given_up| salvages.lock().unwrap().salvage(given_up)),
+    }
 }
 
 /// Adapts a simulated disk to the node's storage interface.

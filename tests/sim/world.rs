@@ -311,9 +311,14 @@ impl World {
         board.check_maps();
         board.assert_single_owner();
         let gone = std::mem::take(&mut board.gone);
+        let repairing = std::mem::take(&mut board.repairing);
         drop(board);
         for node in gone {
             self.crash(node, false);
+        }
+        for node in repairing {
+            self.crash(node, false);
+            self.start(node);
         }
     }
 

@@ -25,7 +25,7 @@ const REBUILT: &str = "rebuilt";
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// Whether a failed read shows that the file is damaged. A lack of permissions, memory or file
-/// descriptors says nothing about the file.
+/// descriptors, or a wrong path, says nothing about the file.
 pub fn is_unreadable(error: &io::Error) -> bool {
     // `ENFILE` and `EMFILE`, which have no `ErrorKind`.
     const TOO_MANY_FILES: [Option<i32>; 2] = [Some(23), Some(24)];
@@ -34,6 +34,7 @@ pub fn is_unreadable(error: &io::Error) -> bool {
         && !matches!(
             error.kind(),
             Kind::PermissionDenied
+                | Kind::NotADirectory
                 | Kind::OutOfMemory
                 | Kind::StorageFull
                 | Kind::QuotaExceeded

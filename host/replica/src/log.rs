@@ -134,12 +134,13 @@ pub(crate) fn stored_position(
     cluster: u64,
 ) -> Result<Option<Option<Position>>, StoreError> {
     let stored = store.get_internal(store.position_row())?;
-    let position = |bytes| {
-        strong::decode::<(u64, Option<Position>)>(bytes)
-            .filter(|(of, _)| *of == cluster)?
-            .1
-    };
-    Ok(stored.map(position))
+    Ok(stored.map(|bytes| decode_position(bytes, cluster)))
+}
+
+/// The position in the value of a position row, if it was stored in `cluster`.
+pub(crate) fn decode_position(bytes: &[u8], cluster: u64) -> Option<Position> {
+    let (of, position) = strong::decode::<(u64, Option<Position>)>(bytes)?;
+    position.filter(|_| of == cluster)
 }
 
 /// Stages a log position, which is committed atomically with the staged rows.

@@ -1,8 +1,8 @@
-//! What the repair of a damaged store needs to know about rows, before any vnode runs.
+//! What the repair of a damaged store needs to know about rows.
 
 use vnode_ring::strong::Position;
-use vnode_ring::{PartitionId, RingSize};
-use vnode_store::{Store, StoreError};
+use vnode_ring::{Merged, ObjectRef, PartitionId, RingSize, merge_encoded};
+use vnode_store::{Batch, Engine, Liveness, RowKey, Store, StoreError};
 
 use crate::rows::RowStore;
 use crate::{internal, log};
@@ -14,12 +14,39 @@ pub fn is_live(key: &[u8], object: &[u8]) -> bool {
 
 /// The log position that a strong copy has stored in `cluster`.
 pub fn position(
-    store: Box<dyn Store>,
+    (engine, service): (&Engine, &str),
     (size, partition): (RingSize, PartitionId),
     cluster: u64,
 ) -> Result<Option<Position>, StoreError> {
-    let mut rows = RowStore::new(size, partition, 1, store)?;
-    Ok(log::stored_position(&mut rows, cluster)?.flatten())
+    let row = internal::position_row(size, partition);
+    let object = engine.read_row((service, partition.id()), row)?;
+    let value = (object.as_deref()).and_then(|object| internal::version(row.key, object)?.value);
+    Ok(value.and_then(|bytes| log::decode_position(bytes, cluster)))
+}
+
+/// Stores an object that a causal row has had on this node, unless `store` has a later one.
+pub fn keep_latest(
+    store: &mut dyn Store,
+    row: RowKey<'_>,
+    object: &[u8],
+) -> Result<(), StoreError> {
+    let old = store.get(row)?;
+    let is_later = match (old.map(ObjectRef::parse), ObjectRef::parse(object)) {
+        (Some(Ok(old)), Ok(new)) => match merge_encoded(&old, &new, &mut Vec::new()) {
+            Merged::Ours => false,
+            Merged::Theirs => true,
+            // The row was removed between the two, so their merge could revive a deleted value.
+            Merged::Both => new.hlc() > old.hlc(),
+        },
+        (_, new) => new.is_ok(),
+    };
+    if !is_later {
+        return Ok(());
+    }
+    let before = old.is_some_and(|old| is_live(row.key, old));
+    let (after, mut batch) = (is_live(row.key, object), Batch::new());
+    batch.put(row, object, Liveness { before, after })?;
+    store.apply(&batch).map(drop)
 }
 
 /// Records that a strong copy has no log position, so that it is overwritten by catch-up.

@@ -1,14 +1,18 @@
 //! Finds, reports and repairs damage in the data directory; see `docs/internals/damage.md`.
 //!
-//! - [`scrub`] verifies the files of a running node, and restarts the node for a repair.
+//! - [`scrub`] verifies the files of a running node, and [`restart`] stops the node for a repair.
 //! - [`copies`] asks the members for their whole copies, and [`verdict`] decides from the answers
 //!   whether damaged rows may be given up.
-//! - [`repair`] gives them up, before the node's vnodes start.
+//! - [`repair`] gives them up, before the node's vnodes start, and [`reports`] remembers that.
 //! - [`Findings`] holds what was found, and describes it for operators.
 
 pub(crate) mod copies;
 pub(crate) mod repair;
+pub(crate) mod reports;
+pub(crate) mod restart;
 pub(crate) mod scrub;
+#[cfg(feature = "sim")]
+pub(crate) mod simulated;
 pub(crate) mod verdict;
 
 use std::error::Error;
@@ -43,21 +47,23 @@ struct State {
     damage: Option<(Damage, Verdict)>,
     /// Why the last scrub could not verify or rewrite some files.
     failures: Vec<String>,
-    /// The damage that was repaired since the last daily or requested scrub began.
+    /// The damage that was repaired since the last requested scrub began.
     repaired: Vec<String>,
     /// The directory with the stores that were set aside, while it exists.
     set_aside: Option<PathBuf>,
     /// Why the node does not restart, although the other members can replace its rows.
     obstacle: Option<&'static str>,
     can_restart: bool,
+    /// The published claim of the node's [`restart::Turn`].
+    claims_turn: bool,
     is_restarting: bool,
 }
 
 impl State {
     /// Whether the node is about to restart for a repair.
     fn will_restart(&self) -> bool {
-        let verdict = self.damage.as_ref().map(|(_, verdict)| verdict.outcome);
-        self.can_restart && self.obstacle.is_none() && verdict == Some(Outcome::Repair)
+        let can_repair = self.damage.as_ref().is_some_and(|(_, one)| one.can_repair);
+        can_repair && self.can_restart && self.obstacle.is_none()
     }
 
     fn problems(&self) -> Vec<Problem> {
@@ -112,7 +118,10 @@ impl Findings {
             cause,
             "repaired damage in the data directory; check the disk"
         );
-        self.state.lock().repaired.push(cause);
+        let repaired = &mut self.state.lock().repaired;
+        if !repaired.contains(&cause) {
+            repaired.push(cause);
+        }
     }
 
     /// Records that the node has started with damage, so that no member relies on its copies.

@@ -16,12 +16,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::holes::{Hashes, Holes};
 use super::{Dot, StoreError, random, sealed};
 
 /// The number of sequence numbers that are reserved at a time. It is large because each reservation
 /// syncs a file on the writer's thread.
 const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
+/// The format while there are holes. Releases that would take lost rows for absent ones refuse it.
+const FORMAT_WITH_HOLES: u32 = 2;
+/// The extension of the file with a second copy of the services' names, one on each line.
+const NAMES: &str = "names";
 
 /// Identifies a partition by service number and partition number. Keys sort in the same order as
 /// the rows on disk.
@@ -60,6 +65,7 @@ pub(super) struct Catalog {
     path: PathBuf,
     services: Vec<String>,
     partitions: BTreeMap<PartitionKey, Incarnation>,
+    holes: Holes,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +102,9 @@ struct Line {
     partition: u16,
     actor: String,
     leased: String,
+    /// The first and last hash of each hole, cast to signed numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    holes: Vec<[i64; 2]>,
 }
 
 impl Catalog {
@@ -106,22 +115,47 @@ impl Catalog {
                 path,
                 services: Vec::new(),
                 partitions: BTreeMap::new(),
+                holes: Holes::new(),
             });
         };
         let file = parse(&path, &text)?;
-        let mut partitions = BTreeMap::new();
+        let (mut partitions, mut holes) = (BTreeMap::new(), Holes::new());
         for line in &file.partitions {
             let place = PartitionKey {
                 service: line.service,
                 partition: line.partition,
             };
             partitions.insert(place, Incarnation::new()?);
+            if !line.holes.is_empty() {
+                let unsigned = |hole: &[i64; 2]| (hole[0].cast_unsigned(), hole[1].cast_unsigned());
+                holes.insert(place, line.holes.iter().map(unsigned).collect());
+            }
         }
         Ok(Self {
             path,
             services: file.services,
             partitions,
+            holes,
         })
+    }
+
+    /// The names of the services by number, even if the catalog at `path` is damaged.
+    pub(super) fn read_names(path: &Path) -> Option<Vec<String>> {
+        if let Ok(Some(text)) = sealed::read(path) {
+            return Some(parse(path, &text).ok()?.services);
+        }
+        let names = sealed::read(&path.with_extension(NAMES)).ok()??;
+        Some(names.lines().map(str::to_owned).collect())
+    }
+
+    pub(super) fn holes(&self) -> &Holes {
+        &self.holes
+    }
+
+    /// Replaces the holes. They take effect when the store is opened again.
+    pub(super) fn set_holes(&mut self, holes: Holes) -> Result<(), StoreError> {
+        let before = std::mem::replace(&mut self.holes, holes);
+        self.write().inspect_err(|_| self.holes = before)
     }
 
     /// Writes the catalog file for the first time.
@@ -275,9 +309,15 @@ impl Catalog {
             partition: place.partition,
             actor: format!("{:016x}", incarnation.actor),
             leased: format!("{:016x}", incarnation.leased),
+            holes: (self.holes.get(place).into_iter().flat_map(Hashes::ranges))
+                .map(|(first, last)| [first.cast_signed(), last.cast_signed()])
+                .collect(),
         });
         let file = File {
-            format: FORMAT,
+            format: match self.holes.is_empty() {
+                true => FORMAT,
+                false => FORMAT_WITH_HOLES,
+            },
             closed: false,
             services: self.services.clone(),
             partitions: lines.collect(),
@@ -286,7 +326,14 @@ impl Catalog {
             path: self.path.clone(),
             what: error.to_string(),
         })?;
-        sealed::write(&self.path, &text)
+        sealed::write(&self.path, &text)?;
+        let names = String::from_iter(self.services.iter().map(|name| format!("{name}\n")));
+        let copy = self.path.with_extension(NAMES);
+        if sealed::read(&copy).ok().flatten().unwrap_or_default() != names {
+            // Names are only appended, so an outdated copy is still right about those that it has.
+            drop(sealed::write(&copy, &names));
+        }
+        Ok(())
     }
 }
 
@@ -300,11 +347,11 @@ fn parse(path: &Path, text: &str) -> Result<File, StoreError> {
         what: error.message().to_owned(),
     };
     let Format { format } = toml::from_str(text).map_err(damaged)?;
-    if format > FORMAT {
+    if format > FORMAT_WITH_HOLES {
         return Err(StoreError::Newer {
             path: path.to_path_buf(),
             found: format,
-            known: FORMAT,
+            known: FORMAT_WITH_HOLES,
         });
     }
     toml::from_str(text).map_err(damaged)

@@ -1,16 +1,19 @@
 //! Describes the damage in a store's files. `engine/repair.rs` finds and removes it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use tokio::sync::watch;
+use vnode_cluster::damage::is_unreadable;
 
 use crate::StoreError;
 use crate::catalog::Catalog;
 use crate::tables::Defects;
 
-/// Partitions, each as the storage name of its service and its id.
-pub type Partitions = BTreeSet<(String, u16)>;
+pub use crate::holes::Hashes;
+
+/// The hashes at which rows are lost, by the storage name of the service and the partition's id.
+pub type Partitions = BTreeMap<(String, u16), Hashes>;
 
 /// Is told the size of each block that a scrub has read. It may sleep, or cancel the scrub.
 pub type Pace<'p> = dyn FnMut(u64) -> ControlFlow<()> + 'p;
@@ -38,38 +41,49 @@ impl Damage {
 
     /// The damage that keeps a store from opening. Any other error is passed on.
     pub(crate) fn of_error(error: StoreError) -> Result<Damage, StoreError> {
-        let cause = match &error {
-            StoreError::Corrupt { path, what } => format!("{} is damaged: {what}", path.display()),
-            StoreError::Io { path, source, .. } if error.is_damage() => {
-                format!("{} is unreadable: {source}", path.display())
-            }
-            _ => return Err(error),
+        let StoreError::Corrupt { path, what } = error else {
+            return Err(error);
         };
-        Ok(Damage::total(cause))
+        Ok(Damage::total(format!(
+            "{} is damaged: {what}",
+            path.display()
+        )))
     }
 
-    /// The damage of unreadable blocks, if there are any.
+    /// The damage of unreadable blocks and of the catalog's holes, if there are any.
     pub(crate) fn of_defects(defects: Defects, catalog: &Catalog) -> Option<Damage> {
-        let first = defects.values().next()?.path.display();
-        let cause = match defects.len() {
-            1 => format!("{first} is damaged"),
-            count => format!("{count} tables are damaged, among them {first}"),
+        let partitions = Partitions::from_iter(catalog.places().filter_map(|place| {
+            let holes = catalog.holes().get(&place).map_or(&[][..], Hashes::ranges);
+            let blocks = defects.values().flat_map(|defect| defect.hashes(place));
+            let lost = Hashes::from_iter(blocks.chain(holes.iter().copied()));
+            let service = catalog.name(place).filter(|_| !lost.ranges().is_empty())?;
+            Some(((service.to_owned(), place.partition), lost))
+        }));
+        let first = defects.values().next().map(|first| first.path.display());
+        let cause = match (first, defects.len()) {
+            (None, _) if partitions.is_empty() => return None,
+            (None, _) => "damaged blocks were removed from the store's tables".into(),
+            (Some(first), 1) => format!("{first} is damaged"),
+            (Some(first), count) => format!("{count} tables are damaged, among them {first}"),
         };
-        let places = catalog.places();
-        let partitions = places
-            .filter(|place| defects.values().any(|defect| defect.affects(*place)))
-            .filter_map(|place| Some((catalog.name(place)?.to_owned(), place.partition)));
         Some(Damage {
             cause,
-            partitions: Some(partitions.collect()),
+            partitions: Some(partitions),
             defects,
         })
     }
 
-    /// Whether a partition may have lost rows.
-    pub fn affects(&self, service: &str, partition: u16) -> bool {
-        let lost = self.partitions.as_ref();
-        lost.is_none_or(|lost| lost.contains(&(service.to_owned(), partition)))
+    /// Whether all files are intact again, and only holes remain.
+    pub fn is_contained(&self) -> bool {
+        self.partitions.is_some() && self.defects.is_empty()
+    }
+
+    /// Whether a partition may have lost rows within an inclusive range of hashes.
+    pub fn affects(&self, service: &str, partition: u16, hashes: (u64, u64)) -> bool {
+        self.partitions.as_ref().is_none_or(|all| {
+            let lost = all.get(&(service.to_owned(), partition));
+            lost.is_some_and(|lost| lost.first_in(hashes).is_some())
+        })
     }
 }
 
@@ -84,7 +98,9 @@ impl Alarm {
 
     #[cold]
     pub(crate) fn note(&self, error: &StoreError) {
-        if error.is_damage() {
+        // A merge does not say whether a read or a write has failed.
+        let is_suspect = matches!(error, StoreError::Io { source, .. } if is_unreadable(source));
+        if is_suspect || error.is_damage() {
             self.raise();
         }
     }

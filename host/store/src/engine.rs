@@ -23,7 +23,6 @@ use super::journal::Journal;
 use super::memory::MemoryStore;
 use super::overlay::Overlay;
 use super::purge::Purges;
-use super::recovery::Recovered;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
 use super::tables::Tables;
@@ -157,9 +156,7 @@ impl Engine {
     ///
     /// Fails with [`StoreError::Corrupt`] if any file is damaged; nothing is changed then.
     pub fn disk(path: &Path, settings: DiskSettings) -> Result<Self, StoreError> {
-        let disk = Disk::open(path, settings, |catalog, tables, journal| {
-            repair::require_whole(path, catalog, tables, journal)
-        })?;
+        let disk = Disk::open(path, settings, Purpose::Serve)?;
         Ok(Self {
             backend: Backend::Disk(disk),
         })
@@ -382,13 +379,16 @@ impl Engine {
     }
 }
 
+/// What a store is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Serve,
+    /// Lost rows and commits cause no errors.
+    Repair,
+}
+
 impl Disk {
-    /// Opens the store, unless `check` rejects what was read.
-    fn open(
-        path: &Path,
-        settings: DiskSettings,
-        check: impl FnOnce(&Catalog, &Tables, &Recovered) -> Result<(), StoreError>,
-    ) -> Result<Self, StoreError> {
+    fn open(path: &Path, settings: DiskSettings, purpose: Purpose) -> Result<Self, StoreError> {
         let tables_path = path.join("tables");
         let journal_path = path.join("journal");
         let (catalog, parts) = Parts::open(path)?;
@@ -404,12 +404,20 @@ impl Disk {
             catalog.create()?;
         }
         let settings = space::fit_to_disk(settings, path);
-        let tables = Tables::open(&tables_path, &settings)?;
+        let mut tables = Tables::open(&tables_path, &settings)?;
+        if purpose == Purpose::Serve {
+            tables.set_holes(catalog.holes());
+        }
         let mut slots = Slots::new();
         let recovered = recovery::recover(&journal_path, &mut |place, commit, changes| {
             replay(&tables, &mut slots, &journal_path, place, commit, changes)
         })?;
-        check(&catalog, &tables, &recovered)?;
+        if purpose == Purpose::Serve
+            && let Some(what) = repair::find_gap(&catalog, &tables, &recovered)?
+        {
+            let path = path.to_path_buf();
+            return Err(StoreError::Corrupt { path, what });
+        }
         let dirty = slots
             .values()
             .map(|slot| slot.lock().active.footprint() as u64)

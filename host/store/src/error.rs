@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use vnode_cluster::damage::is_unreadable;
+
 /// A failure of the store. Unless a variant says otherwise, nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -129,17 +131,26 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether a file is missing, has wrong bytes or cannot be read.
-    pub(crate) fn is_damage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, StoreError::Corrupt { .. })
+    }
+
+    /// Interprets the error of a read, where an I/O error usually shows that the file is damaged.
+    pub(crate) fn of_read(self) -> StoreError {
         match self {
-            StoreError::Corrupt { .. } => true,
-            StoreError::Io { action, source, .. } => {
-                let reads =
-                    action.starts_with("read") || ["open", "list", "merge"].contains(action);
-                reads && vnode_cluster::damage::is_unreadable(source)
-            }
-            _ => false,
+            StoreError::Io { path, source, .. } if is_unreadable(&source) => StoreError::Corrupt {
+                path,
+                what: format!("it cannot be read ({source})"),
+            },
+            other => other,
         }
     }
+}
+
+/// Like [`io_error`], for reading a file or listing a directory.
+pub(crate) fn read_error(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+    move |source| io_error("read", path)(source).of_read()
 }
 
 /// Wraps an I/O error with its operation and path, for `map_err`.

@@ -25,6 +25,7 @@ mod engine;
 mod error;
 mod flush;
 mod histogram;
+mod holes;
 mod journal;
 mod layers;
 mod manifest;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use lsm_tree::TableId;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::error::io_error;
+use super::error::read_error;
 use super::{StoreError, sealed};
 
 /// The contents of the file `version`. A newer format would need a newer data directory.
@@ -61,7 +61,7 @@ pub(super) fn check_lists(tables: &Path) -> Result<(), StoreError> {
 /// Fails if fjall cannot safely read the table of contents of a table.
 pub(super) fn check_table(table: &Path) -> Result<(), StoreError> {
     check_contents(table)
-        .map_err(io_error("read", table))?
+        .map_err(read_error(table))?
         .or_damaged(table)
 }
 
@@ -96,7 +96,7 @@ fn check_current(directory: &Path) -> Result<(), StoreError> {
             let tables = list(&directory.join("tables"))?;
             return Intact(tables.is_empty()).or_damaged(&path);
         }
-        Err(error) => return Err(io_error("read", &path)(error)),
+        Err(error) => return Err(read_error(&path)(error)),
     };
     let Some((id, sum)) = parse_current(&bytes) else {
         return Intact(false).or_damaged(&path);
@@ -105,7 +105,7 @@ fn check_current(directory: &Path) -> Result<(), StoreError> {
     match fs::read(&version) {
         Ok(bytes) => Intact(xxh3_128(&bytes) == sum).or_damaged(&version),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Intact(false).or_damaged(&version),
-        Err(error) => Err(io_error("read", &version)(error)),
+        Err(error) => Err(read_error(&version)(error)),
     }
 }
 
@@ -120,12 +120,12 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
 pub(super) fn remove_tables(directory: &Path, ids: &BTreeSet<TableId>) -> Result<(), StoreError> {
     check_current(directory)?;
     let current = directory.join("current");
-    let bytes = fs::read(&current).map_err(io_error("read", &current))?;
+    let bytes = fs::read(&current).map_err(read_error(&current))?;
     let Some((id, _)) = parse_current(&bytes) else {
         return Intact(false).or_damaged(&current);
     };
     let old = directory.join(format!("v{id}"));
-    let list = list_without(&old, ids).map_err(io_error("read", &old))?;
+    let list = list_without(&old, ids).map_err(read_error(&old))?;
     let id = id + 1;
     sealed::replace(&directory.join(format!("v{id}")), &list)?;
     let pointer = [&id.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[0]].concat();
@@ -221,8 +221,8 @@ pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(io_error("list", directory)(error)),
+        Err(error) => return Err(read_error(directory)(error)),
     };
     let paths: io::Result<Vec<_>> = entries.map(|entry| Ok(entry?.path())).collect();
-    paths.map_err(io_error("list", directory))
+    paths.map_err(read_error(directory))
 }

@@ -8,7 +8,6 @@
 pub mod fuzz;
 
 use std::fs::{self, OpenOptions};
-use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +17,7 @@ use vnode_cluster::watermark::Watermark;
 use super::StoreError;
 use super::batch::Changes;
 use super::catalog::PartitionKey;
-use super::error::io_error;
+use super::error::{io_error, read_error};
 use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head, segment_path};
 use super::sealed::sync_directory;
 
@@ -60,7 +59,7 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
     let follows = segments.len() > 1;
     if let Some((number, path)) = segments.last()
         && (follows || *number == 1)
-        && !has_header(path, *number).map_err(io_error("read the journal", path))?
+        && !has_header(path, *number).map_err(read_error(path))?
     {
         segments.pop();
     }
@@ -72,7 +71,7 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
     }
     for (index, (number, path)) in segments.into_iter().enumerate() {
         let last = index + 1 == count;
-        let bytes = fs::read(&path).map_err(io_error("read the journal", &path))?;
+        let bytes = fs::read(&path).map_err(read_error(&path))?;
         if recovered.last_segment != 0 && number != recovered.last_segment + 1 {
             return Err(damaged(
                 &path,
@@ -100,6 +99,15 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         expected = Some(commit + 1);
     }
     Ok(recovered)
+}
+
+/// Replays every intact record of a damaged segment, skipping what lies between them.
+pub(super) fn replay_remains(segment: &Path, replay: &mut Replay<'_>) -> Result<(), StoreError> {
+    let bytes = fs::read(segment).map_err(read_error(segment))?;
+    // The records' checksums show whether the salt is right.
+    let salt = head_fields(&bytes).map_or(0, |(_, salt)| salt);
+    let mut commits = later_records(&bytes, salt).filter(|(head, _)| head.place != MARKER_KEY);
+    commits.try_for_each(|(head, rows)| replay(head.place, head.commit, Changes::new(rows)))
 }
 
 /// Fails if the journal, which ends with this segment and commit, had been synced further.
@@ -208,14 +216,7 @@ impl Segment<'_> {
                 format!("commit {next} at byte {at} cannot be read"),
             ));
         }
-        let safe = later_heads(rest, salt, |head| {
-            if head.durable >= next {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        });
-        if safe.is_break() {
+        if later_records(rest, salt).any(|(head, _)| head.durable >= next) {
             return Err(damaged(
                 self.path,
                 format!(
@@ -247,40 +248,36 @@ fn has_header(path: &Path, number: u64) -> std::io::Result<bool> {
     Ok(long || first_commit(&fs::read(path)?, number).is_some())
 }
 
-/// Visits every readable record after the unreadable one at the start of `bytes`.
-fn later_heads(
-    mut bytes: &[u8],
-    salt: u64,
-    mut visit: impl FnMut(&Head) -> ControlFlow<()>,
-) -> ControlFlow<()> {
-    while let Some(at) = bytes
-        .windows(MARK.len())
-        .skip(1)
-        .position(|window| window == MARK)
-    {
-        bytes = bytes.get(at + 1..).unwrap_or_default();
-        if let Some((head, _, _)) = Head::decode(bytes, salt) {
-            visit(&head)?;
-        }
-    }
-    ControlFlow::Continue(())
+/// The readable records after the start of `bytes`, each with its rows.
+fn later_records(bytes: &[u8], salt: u64) -> impl Iterator<Item = (Head, &[u8])> {
+    let starts = bytes.windows(MARK.len()).enumerate().skip(1);
+    starts
+        .filter(|(_, window)| *window == MARK)
+        .filter_map(move |(at, _)| Head::decode(bytes.get(at..)?, salt))
+        .map(|(head, rows, _)| (head, rows))
 }
 
 /// Returns the first commit number and the salt from a segment's header, or `None` if the header is
 /// invalid.
 fn first_commit(bytes: &[u8], segment: u64) -> Option<(u64, u64)> {
-    let head = bytes.get(..SEGMENT_HEAD)?;
-    let (first, rest) = head.get(16..)?.split_first_chunk()?;
-    let (salt, _) = rest.split_first_chunk()?;
-    let (first, salt) = (u64::from_be_bytes(*first), u64::from_be_bytes(*salt));
+    let (head, (first, salt)) = (bytes.get(..SEGMENT_HEAD)?, head_fields(bytes)?);
     (head == segment_head(segment, first, salt)).then_some((first, salt))
+}
+
+/// Like [`first_commit`], without verifying the header.
+fn head_fields(bytes: &[u8]) -> Option<(u64, u64)> {
+    let (first, rest) = bytes.get(16..)?.split_first_chunk()?;
+    Some((
+        u64::from_be_bytes(*first),
+        u64::from_be_bytes(*rest.first_chunk()?),
+    ))
 }
 
 fn list(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
     let mut segments = Vec::new();
-    let entries = fs::read_dir(directory).map_err(io_error("list", directory))?;
+    let entries = fs::read_dir(directory).map_err(read_error(directory))?;
     for entry in entries {
-        let path = entry.map_err(io_error("list", directory))?.path();
+        let path = entry.map_err(read_error(directory))?.path();
         let number = path
             .file_name()
             .and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::error::{StoreError, io_error};
+use super::error::{StoreError, io_error, read_error};
 
 const SEAL: &str = "# checksum: ";
 /// The maximum file size, far above that of any valid file. The limit keeps an unrelated file from
@@ -48,9 +48,9 @@ pub fn read(path: &Path) -> Result<Option<String>, StoreError> {
         }
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error("read", path)(error)),
+        Err(error) => return Err(read_error(path)(error)),
     }
-    let bytes = fs::read(path).map_err(io_error("read", path))?;
+    let bytes = fs::read(path).map_err(read_error(path))?;
     let sealed = String::from_utf8(bytes).map_err(|_| damaged("the file is not UTF-8 text"))?;
     let (text, sum) = sealed
         .rfind(SEAL)

@@ -9,6 +9,7 @@ mod blocks;
 mod cancel;
 mod fold;
 mod keys;
+mod remains;
 mod salvage;
 mod sample;
 mod snapshot;
@@ -35,11 +36,13 @@ use self::snapshot::{Snapshot, Span};
 use super::catalog::PartitionKey;
 use super::damage::Alarm;
 use super::engine::DiskSettings;
+use super::holes::Holes;
 use super::rows::Rows;
 use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
 pub(super) use self::keys::{Totals, decode_key};
+pub(super) use self::remains::read_remains;
 pub(super) use self::sample::Sample;
 pub(super) use self::thin::Walk;
 pub(super) use self::verify::Defects;
@@ -90,6 +93,7 @@ pub(super) struct Tables {
     bytes: AtomicU64,
     cancellation: Cancellation,
     pub(super) alarm: Alarm,
+    holes: Holes,
 }
 
 struct Open {
@@ -139,6 +143,7 @@ impl Open {
                 rows,
             })
         })
+        .map_err(StoreError::of_read)
     }
 
     fn snapshot(&self) -> Arc<Snapshot> {
@@ -218,7 +223,28 @@ impl Tables {
             compacting: AtomicBool::new(false),
             cancellation,
             alarm: Alarm::default(),
+            holes: Holes::new(),
         })
+    }
+
+    /// Makes reads fail where rows are lost. The alarm is raised now, and not by those reads.
+    pub(super) fn set_holes(&mut self, holes: &Holes) {
+        self.holes.clone_from(holes);
+        if !holes.is_empty() {
+            self.alarm.raise();
+        }
+    }
+
+    /// The first hash in an inclusive range at which the partition has lost rows.
+    fn hole(&self, place: PartitionKey, hashes: (u64, u64)) -> Option<u64> {
+        self.holes.get(&place)?.first_in(hashes)
+    }
+
+    fn rows_are_lost(&self) -> StoreError {
+        StoreError::Corrupt {
+            path: self.path.clone(),
+            what: "the rows of a damaged block have not been replaced".into(),
+        }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Option<Open>> {
@@ -277,15 +303,26 @@ impl Tables {
         io: Io,
     ) -> Result<Option<Slice>, StoreError> {
         encode_key(place, row, scratch);
-        self.call("read a row from", |open| {
-            Ok(open.snapshot().get(scratch, io)?)
-        })
+        self.find((place, row.hash), scratch, io)
+    }
+
+    fn find(
+        &self,
+        (place, hash): (PartitionKey, u64),
+        key: &[u8],
+        io: Io,
+    ) -> Result<Option<Slice>, StoreError> {
+        match self.call("read a row from", |open| {
+            Ok(open.snapshot().get(key, io)?)
+        }) {
+            Ok(None) if self.hole(place, (hash, hash)).is_some() => Err(self.rows_are_lost()),
+            found => found.map_err(StoreError::of_read),
+        }
     }
 
     /// A partition's row count and size as of its last flush.
     pub(super) fn totals(&self, place: PartitionKey) -> Result<Totals, StoreError> {
-        let read = |open: &Open| Ok(open.snapshot().get(&prefix(place), Io::Blocking)?);
-        let Some(bytes) = self.call("read a partition from", read)? else {
+        let Some(bytes) = self.find((place, 0), &prefix(place), Io::Blocking)? else {
             return Ok(Totals::default());
         };
         decode_totals(&bytes).ok_or_else(|| StoreError::Corrupt {
@@ -322,7 +359,14 @@ impl Tables {
         (from, to_hash): (Bound<RowKey<'_>>, u64),
         io: Io,
     ) -> Cursor<'_> {
-        self.cursor(&keys::span(place, from, to_hash), io)
+        let from_hash = match from {
+            Bound::Included(row) | Bound::Excluded(row) => row.hash,
+            Bound::Unbounded => 0,
+        };
+        Cursor {
+            hole: self.hole(place, (from_hash, to_hash)),
+            ..self.cursor(&keys::span(place, from, to_hash), io)
+        }
     }
 
     /// The rows of a partition that have the same hash as `before` and a lower key, in descending
@@ -330,6 +374,7 @@ impl Tables {
     pub(super) fn range_back(&self, place: PartitionKey, before: RowKey<'_>, io: Io) -> Cursor<'_> {
         Cursor {
             is_reversed: true,
+            hole: self.hole(place, (before.hash, before.hash)),
             ..self.cursor(&keys::span_before(place, before), io)
         }
     }
@@ -340,6 +385,7 @@ impl Tables {
             tables: self,
             entries: open.as_ref().map(|open| open.snapshot().range(span, io)),
             is_reversed: false,
+            hole: None,
             _open: open,
         }
     }
@@ -566,6 +612,8 @@ pub(super) struct Cursor<'t> {
     tables: &'t Tables,
     entries: Option<BoxedIterator<'static>>,
     is_reversed: bool,
+    /// The hash at which the scan fails, because rows are lost there.
+    hole: Option<u64>,
     /// Keeps the tables open while they are read.
     _open: RwLockReadGuard<'t, Option<Open>>,
 }
@@ -576,14 +624,22 @@ impl Cursor<'_> {
         let Some(entries) = &mut self.entries else {
             return Err(self.tables.not_open());
         };
-        catch_panics("read rows from", &self.tables.path, || {
+        let next = catch_panics("read rows from", &self.tables.path, || {
             let entry = match self.is_reversed {
                 true => entries.next_back(),
                 false => entries.next(),
             };
             Ok(entry.transpose()?.map(|one| (one.key.user_key, one.value)))
         })
-        .inspect_err(|error| self.tables.alarm.note(error))
+        .map_err(StoreError::of_read)
+        .inspect_err(|error| self.tables.alarm.note(error))?;
+        let row = || decode_key(&next.as_ref()?.0);
+        match self.hole {
+            Some(hole) if row().is_none_or(|row| row.hash >= hole) => {
+                Err(self.tables.rows_are_lost())
+            }
+            _ => Ok(next),
+        }
     }
 }
 

@@ -2,14 +2,22 @@
 
 use std::fs;
 
-use tests::{Cluster, eventually};
+use tests::resp::Reply;
+use tests::{Cluster, arg, eventually};
 
-use super::{Harm, KEYS, await_all_keys, await_status, largest_table, raft_log, write};
+use super::{
+    Harm, KEYS, await_all_keys, await_status, largest_table, misses, raft_log, value, write,
+};
 
 /// A cluster whose keys are all in tables.
 fn filled(count: usize) -> Cluster {
+    filled_after(count, |_| {})
+}
+
+fn filled_after(count: usize, prepare: impl FnOnce(&Cluster)) -> Cluster {
     let cluster = Cluster::of_redis(count, "sharded", &["--vnode", "kv", "--ring-size", "8"]);
     cluster.seated();
+    prepare(&cluster);
     write(cluster.node(1), 0..KEYS);
     cluster.node(1).must(&["cluster", "wait"]);
     cluster.node(1).must(&["scrub", "--wait"]);
@@ -86,4 +94,68 @@ fn a_member_keeps_its_damaged_store_until_another_confirms_a_whole_copy() {
     });
     cluster.node_mut(2).await_ready();
     await_all_keys(cluster.node(2));
+}
+
+#[test]
+fn writes_that_no_other_member_has_survive_a_store_that_is_set_aside() {
+    let mut cluster = Cluster::of(2, &["--ring-size", "8"]);
+    cluster.node(1).must(&["cluster", "wait"]);
+    cluster.stop(1);
+    let await_replies = |cluster: &Cluster, command: &str, expected: Reply| {
+        let mut client = cluster.node(2).client();
+        for n in 0..20 {
+            let command = command.replace('#', &n.to_string());
+            eventually(&command, || {
+                (client.run(&command) == expected).then_some(())
+            });
+        }
+    };
+    await_replies(&cluster, "kv.SET k# alone", Reply::ok());
+    cluster.stop(2);
+    Harm::Missing.apply(&cluster.node(2).data.join("store/catalog.toml"));
+    (1..=2).for_each(|number| cluster.restart(number));
+    await_replies(&cluster, "kv.GET k#", "alone".into());
+    cluster.stop(2);
+    cluster.restart(2);
+    await_status(cluster.node(2), "may be lost");
+}
+
+#[test]
+fn a_range_without_another_copy_holds_up_no_other_repair() {
+    let mut cluster = filled_after(2, |cluster| {
+        cluster.node(1).must(&["service", "set", "kv", "--n", "1"]);
+        cluster.node(1).must(&["cluster", "wait"]);
+    });
+    cluster.stop(2);
+    let data = cluster.node(2).data.clone();
+    let (table, mut bytes) = (
+        largest_table(&data),
+        fs::read(largest_table(&data)).unwrap(),
+    );
+    let tenth = bytes.len() / 10;
+    (1..9).for_each(|nth| bytes[nth * tenth] ^= 4);
+    fs::write(table, bytes).unwrap();
+    cluster.restart(2);
+    await_status(cluster.node(2), "has repaired damage");
+    await_status(cluster.node(2), "no other whole copy");
+    let mut client = cluster.node(1).client();
+    for n in 0..KEYS {
+        let (command, expected) = (format!("redis.GET k{n}"), Reply::from(value(n).as_str()));
+        eventually(&command, || {
+            (client.run(&command) == expected).then_some(())
+        });
+    }
+    eventually("retryable errors for the lost keys", || {
+        let lost = misses(cluster.node(1), 0..KEYS);
+        (!lost.is_empty() && lost.iter().all(|reply| reply.is_error("TRYAGAIN"))).then_some(())
+    });
+    cluster.stop(2);
+    assert!(
+        tests::run(&["scrub", "--accept-loss", arg(&data)])
+            .status
+            .success()
+    );
+    cluster.restart(2);
+    await_status(cluster.node(2), "are lost");
+    write(cluster.node(1), 0..KEYS);
 }

@@ -45,6 +45,7 @@ fn try_start(data: &Path) -> Result<Node, String> {
 fn is_dispensable(file: &str) -> bool {
     let always = [
         ".synced",
+        ".names",
         "0.jnl",
         "lock",
         "version",

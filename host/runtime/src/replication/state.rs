@@ -143,7 +143,7 @@ impl ReplicaState {
         this
     }
 
-    /// Records on disk that the replicas in these partitions are incomplete. Call this before the
+    /// Records on disk that the replicas with lost rows are incomplete. Call this before the
     /// node's runtime exists.
     #[doc(hidden)]
     pub fn record_incomplete(engine: &Engine, lost: &Partitions) -> Result<(), StoreError> {
@@ -151,10 +151,10 @@ impl ReplicaState {
             return Ok(());
         };
         let mut record = file.read().ok().flatten().unwrap_or_default();
-        for (service, id) in lost {
+        for ((service, id), hashes) in lost {
             record
                 .complete
-                .clear_partition(service, PartitionId::from_id(*id));
+                .remove_damaged(service, PartitionId::from_id(*id), hashes);
         }
         file.write(&record)
     }

@@ -1,137 +1,161 @@
 //! Asks the other members which ranges they have whole copies of, and answers that question.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vnode::service::Service;
 use vnode::strong::coordination::Identity;
 use vnode_cluster::Cluster;
+use vnode_replica::salvage;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::extension::Extension;
 use vnode_runtime::peer::rpc::from_bytes;
 use vnode_runtime::scheduler::vnodes::with_vnode;
+use vnode_store::Engine;
 use vnode_store::damage::Damage;
 
-use super::verdict::{Confirmed, Outcome, Ranges, Verdict};
+use super::verdict::{Evidence, Verdict, Whole};
 use crate::health::{HealthReport, readiness};
 
 /// The pause before a damaged node asks again.
-pub(super) const ASK_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// A member's answer to [`Extension::WholeCopies`]. The order of the fields is wire format.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Copies {
-    whole: Ranges,
+    whole: Whole,
     is_ready: bool,
-    /// Whether the member is about to restart for a repair of its own.
-    will_restart: bool,
-    /// See [`Confirmed::is_restored`].
-    is_restored: bool,
+    /// Whether the member wants to restart for a repair of its own, or is doing so.
+    claims_turn: bool,
+    /// Whether Raft cannot count on the member, because it is stopping or was restored.
+    abstains: bool,
 }
 
-/// What the other members have said about a repair.
-pub(super) struct Survey {
-    pub(super) verdict: Verdict,
-    /// Whether another member restarts for a repair first. The lower name goes first.
-    pub(super) must_yield: bool,
+/// The state of the other members.
+#[derive(Default)]
+pub(crate) struct Members {
+    /// The lowest name of those that claim the turn to restart.
+    pub(super) rival: Option<NodeName>,
+    /// Those that have answered and take part in Raft.
+    pub(super) present: BTreeSet<NodeName>,
+    pub(super) are_all_present: bool,
     pub(super) are_all_ready: bool,
-    /// Whether the members that are ready form a majority without this node.
-    pub(super) can_spare: bool,
 }
 
-/// Asks the other members whether they can replace the damaged rows of the node of `view`.
-pub(super) async fn survey(cluster: &Cluster, view: &View, damage: &Damage) -> Survey {
+/// Asks the other members whether they can replace the damaged rows of the node of `view`. `engine`
+/// is its store, if that opens.
+pub(crate) async fn survey(
+    (cluster, view): (&Cluster, &View),
+    engine: Option<&Engine>,
+    damage: &Damage,
+) -> (Verdict, Members) {
     let answers = cluster.ask_members(&Extension::WholeCopies.encode()).await;
-    let (mut map, mut members) = (view.map(), Vec::<(&NodeName, Copies)>::new());
+    let (mut map, mut members) = (view.map(), Members::default());
+    let (mut others, mut ready) = (BTreeMap::new(), 0);
     for (node, theirs, answer) in &answers {
         map = std::cmp::max_by_key(map, theirs, |map| map.epoch());
         // An older release answers with an error.
-        if let Ok(Ok(copies)) = from_bytes::<Result<Copies, String>>(answer) {
-            members.push((node, copies));
+        let copies = from_bytes::<Result<Copies, String>>(answer).ok();
+        let copies = copies.and_then(Result::ok).unwrap_or_default();
+        if copies.claims_turn && members.rival.as_ref().is_none_or(|rival| node < rival) {
+            members.rival = Some(node.clone());
         }
-    }
-    let whole = Vec::from_iter(members.iter().map(|(node, copies)| Confirmed {
-        node,
-        ranges: &copies.whole,
-        is_restored: copies.is_restored,
-    }));
-    let ready = members.iter().filter(|(_, copies)| copies.is_ready).count();
-    Survey {
-        verdict: Verdict::new(damage, (map, view.me()), &whole),
-        must_yield: (members.iter())
-            .any(|(node, copies)| copies.will_restart && (*node < view.me() || !copies.is_ready)),
-        are_all_ready: ready + 1 >= map.members().len(),
-        can_spare: ready > map.members().len() / 2,
-    }
-}
-
-/// Asks until the verdict is not to wait, or `keeps_waiting` returns false.
-pub(crate) async fn await_verdict(
-    (cluster, view): (&Cluster, &View),
-    damage: &Damage,
-    mut keeps_waiting: impl FnMut(&Verdict) -> bool,
-) -> Verdict {
-    loop {
-        let verdict = survey(cluster, view, damage).await.verdict;
-        if verdict.outcome != Outcome::Wait || !keeps_waiting(&verdict) {
-            return verdict;
+        if !copies.abstains {
+            members.present.insert(node.clone());
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        ready += usize::from(copies.is_ready);
+        others.insert(node.clone(), copies.whole);
     }
+    members.are_all_present = members.present.len() + 1 >= map.members().len();
+    members.are_all_ready = ready + 1 >= map.members().len();
+    let has_position = |service: &str, range| match engine {
+        Some(engine) => {
+            let (place, cluster) = ((map.ring().size(), range), Identity::cluster_of(map));
+            matches!(
+                salvage::position((engine, service), place, cluster),
+                Ok(Some(_))
+            )
+        }
+        // The store opens again once its damaged blocks are removed.
+        None => damage.partitions.is_some(),
+    };
+    (
+        Verdict::new(damage, (map, view.me()), &others, has_position),
+        members,
+    )
 }
 
 /// This node's answer.
 pub(crate) async fn here(health: &HealthReport) -> Copies {
     let (runtime, view) = (&health.runtime, health.runtime.view());
-    let (damage, is_suspect, will_restart) = {
+    let (damage, is_suspect, claims_turn) = {
         let state = health.damage.state.lock();
         let damage = state.damage.as_ref().map(|(damage, _)| damage.clone());
-        (damage, state.is_suspect, state.will_restart())
+        (damage, state.is_suspect, state.claims_turn)
     };
     let mut copies = Copies {
-        whole: Ranges::new(),
+        whole: Whole::new(),
         is_ready: readiness::is_ready(runtime),
-        will_restart,
-        is_restored: runtime.cluster.rows_are_restored(),
+        claims_turn,
+        abstains: runtime.router.is_draining() || runtime.cluster.awaits_voters(),
     };
     if is_suspect || runtime.replica_state.is_quarantined() {
         return copies;
     }
     for service in runtime.services() {
-        let name = service.storage_name();
-        let whole = copies.whole.entry(name.to_owned()).or_default();
-        for partition in view.ring().size().partitions() {
-            if !damage
-                .as_ref()
-                .is_some_and(|damage| damage.affects(name, partition.id()))
-            {
-                whole.extend(whole_ranges(runtime, &view, service, partition).await);
-            }
+        let whole = copies
+            .whole
+            .entry(service.storage_name().into())
+            .or_default();
+        for range in view.ring().size().partitions() {
+            let evidence = match service.is_strong() {
+                true => strong_copy(runtime, (service, range), damage.as_ref()).await,
+                false => causal_copy(&view, (service, range), damage.as_ref()),
+            };
+            whole.extend(evidence.map(|evidence| (range, evidence)));
         }
     }
     copies
 }
 
-/// The ranges that a local vnode has whole. A strong copy needs only a position here: the node that
-/// asks checks the in-sync set, in the newest map that it can get.
-async fn whole_ranges(
+/// The node that asks checks the in-sync set, in the newest map that it can get.
+async fn strong_copy(
     runtime: &Runtime,
-    view: &View,
-    service: &Service,
-    partition: PartitionId,
-) -> Vec<PartitionId> {
-    if service.is_strong() {
-        let cell = runtime.scheduler.cell(service.index.into(), partition);
-        let cluster = Identity::cluster_of(view.map());
-        let position = with_vnode(runtime, cell, |vnode| vnode.position(cluster)).await;
-        return Vec::from_iter(matches!(position, Ok(Ok(Some(_)))).then_some(partition));
+    (service, range): (&Service, PartitionId),
+    damage: Option<&Damage>,
+) -> Option<Evidence> {
+    if damage.is_some_and(|one| one.affects(service.storage_name(), range.id(), (0, u64::MAX))) {
+        return None;
     }
-    let ranges = (0..service.n()).map(|steps| view.ring().size().before(partition, steps));
-    let is_complete = |range: &PartitionId| !service.gaps.contains(partition, *range);
-    ranges
-        .filter(|range| view.owns(partition) && is_complete(range))
-        .collect()
+    let cell = runtime.scheduler.cell(service.index.into(), range);
+    let cluster = Identity::cluster_of(runtime.view().map());
+    let status = with_vnode(runtime, cell, |vnode| {
+        vnode.position(cluster).ok()?.and(vnode.strong_status())
+    });
+    Some(match status.await.ok()??.is_in_sync {
+        true => Evidence::Current,
+        false if runtime.cluster.rows_are_restored() => Evidence::Restored,
+        false => Evidence::Restarted,
+    })
+}
+
+/// All local replicas of the range must be undamaged, because one may be an alias of another.
+fn causal_copy(
+    view: &View,
+    (service, range): (&Service, PartitionId),
+    damage: Option<&Damage>,
+) -> Option<Evidence> {
+    let (size, name) = (view.ring().size(), service.storage_name());
+    let replicas = (0..service.n()).map(|steps| size.after(range, steps));
+    let mut own = replicas.filter(|partition| view.owns(*partition));
+    let is_damaged = |partition: PartitionId| {
+        damage.is_some_and(|one| one.affects(name, partition.id(), size.hash_range(range)))
+    };
+    let is_whole =
+        !own.clone().any(is_damaged) && own.any(|one| !service.gaps.contains(one, range));
+    is_whole.then_some(Evidence::Current)
 }
 
 #[cfg(test)]
@@ -144,12 +168,16 @@ mod tests {
     #[test]
     fn answers_about_damage_have_a_stable_encoding() {
         let copies = Copies {
-            whole: [("kv".into(), [PartitionId::from_id(7)].into())].into(),
+            whole: [(
+                "kv".into(),
+                [(PartitionId::from_id(7), Evidence::Restored)].into(),
+            )]
+            .into(),
             is_ready: true,
-            will_restart: false,
-            is_restored: true,
+            claims_turn: false,
+            abstains: true,
         };
-        assert_eq!(to_bytes(&copies), b"\x01\x02kv\x01\x07\x01\x00\x01");
+        assert_eq!(to_bytes(&copies), b"\x01\x02kv\x01\x07\x02\x01\x00\x01");
         let scrub = NodeScrub {
             node: "n".into(),
             state: ScrubState::Clean,

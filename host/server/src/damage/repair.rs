@@ -1,5 +1,7 @@
 //! Gives up the damaged rows of a closed store, so that replication replaces them.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -13,8 +15,13 @@ use vnode_store::damage::{Damage, Partitions};
 use vnode_store::data_dir::DataDir;
 use vnode_store::{DiskSettings, Engine, StoreError};
 
+use super::verdict::{Verdict, is_strong};
+use super::{reports, with_causes};
+
 /// The subdirectory of the data directory that keeps the stores which could not be opened.
 pub(super) const SET_ASIDE: &str = "damaged";
+/// The subdirectory in which the successor of such a store is built.
+const RESCUED: &str = "store.new";
 
 /// An empty file in the data directory, which tells something to the next start.
 #[derive(Clone, Copy)]
@@ -58,20 +65,77 @@ pub(crate) fn has_room(engine: &Engine) -> bool {
     !engine.is_exhausted()
 }
 
-/// Removes the damaged rows. A store of which no row can be trusted is set aside.
+/// Removes the damaged rows. A store of which no row is known to be current is set aside.
 pub(crate) fn give_up(
-    damage: &Damage,
+    (damage, verdict): (&Damage, &Verdict),
     (data_dir, settings): (&DataDir, DiskSettings),
     map: &ClusterMap,
 ) -> Result<(), StoreError> {
-    let store = data_dir.store_path();
-    match &damage.partitions {
-        Some(lost) => {
-            let mark = |engine: &Engine| mark_incomplete(engine, lost, map);
-            Engine::salvage((&store, settings), damage, salvage::is_live, mark)
-        }
-        None => set_aside(data_dir).map_err(failed("set aside", store)),
+    let (data, store, lost) = (data_dir.path(), data_dir.store_path(), &verdict.given_up);
+    Flag::NeedsRepair.set(data, true)?;
+    if verdict.repairs_all() || !lost.is_empty() {
+        reports::add(data, &verdict.report(damage))?;
     }
+    if damage.partitions.is_some() {
+        let mark = |engine: &Engine| mark_incomplete(engine, lost, map);
+        return Engine::salvage((&store, settings), (damage, lost), salvage::is_live, mark);
+    }
+    let successor = data.join(RESCUED);
+    let empty = || make_empty(&successor).map_err(failed("empty", successor.clone()));
+    empty()?;
+    if let Err(error) = rescue(&store, (&successor, settings), verdict, map) {
+        empty()?;
+        let why = with_causes(&error);
+        reports::add(
+            data,
+            &format!("no rows of the damaged store were kept: {why}"),
+        )?;
+    }
+    set_aside(data_dir, &successor).map_err(failed("set aside", store))
+}
+
+/// Copies the readable causal rows, hints included, because other members may lack some. The new
+/// store has no lineage, so the members treat it as an older copy: they purge it of deleted keys,
+/// and refill it. Ranges without another copy are left out, since nothing would correct them.
+fn rescue(
+    damaged: &Path,
+    (path, settings): (&Path, DiskSettings),
+    verdict: &Verdict,
+    map: &ClusterMap,
+) -> Result<(), StoreError> {
+    let (engine, size) = (Engine::disk(path, settings)?, map.ring().size());
+    let mut stores = BTreeMap::new();
+    Engine::read_remains(damaged, |(service, id), row, object| {
+        let entry = map.services().stored_as(service);
+        if entry.is_none_or(|entry| entry.settings.mode == Mode::Strong)
+            || !size.contains(PartitionId::from_id(id))
+            || verdict.lacks(service, size.range_of(row.hash))
+        {
+            return Ok(());
+        }
+        let store = match stores.entry((service.to_owned(), id)) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(closed) => closed.insert(engine.open(service, id)?),
+        };
+        salvage::keep_latest(store.as_mut(), row, object)
+    })?;
+    if !stores.is_empty() {
+        // Rows without a record of complete replicas could pass for a whole store of release 0.1.0.
+        ReplicaState::record_incomplete(&engine, &Partitions::new())?;
+    }
+    engine.close()
+}
+
+/// Replaces a missing store by the successor that a crash has left. Returns whether it did.
+pub(crate) fn adopt_successor(data_dir: &DataDir) -> bool {
+    fs::rename(data_dir.path().join(RESCUED), data_dir.store_path()).is_ok()
+}
+
+fn make_empty(path: &Path) -> io::Result<()> {
+    if path.exists() {
+        fs::remove_dir_all(path)?;
+    }
+    directory::create(path)
 }
 
 /// Records that the copies in these partitions lack rows: causal replicas become incomplete, and
@@ -84,9 +148,9 @@ pub(crate) fn mark_incomplete(
     ReplicaState::record_incomplete(engine, lost)?;
     let resized = map.resize().into_iter().flat_map(|one| [one.from, one.to]);
     let sizes = Vec::from_iter(resized.chain([map.ring().size()]));
-    for (service, id) in lost {
-        let (entry, partition) = (map.services().stored_as(service), PartitionId::from_id(*id));
-        if entry.is_some_and(|entry| entry.settings.mode == Mode::Strong)
+    for (service, id) in lost.keys() {
+        let partition = PartitionId::from_id(*id);
+        if is_strong(map, service)
             && let Some(size) = sizes.iter().find(|size| size.contains(partition))
         {
             let store = engine.open(service, *id)?;
@@ -96,7 +160,7 @@ pub(crate) fn mark_incomplete(
     Ok(())
 }
 
-fn set_aside(data_dir: &DataDir) -> io::Result<()> {
+fn set_aside(data_dir: &DataDir, successor: &Path) -> io::Result<()> {
     let parent = data_dir.path().join(SET_ASIDE);
     directory::create(&parent)?;
     let mut names = (1..u32::MAX).map(|number| parent.join(format!("store-{number}")));
@@ -106,6 +170,7 @@ fn set_aside(data_dir: &DataDir) -> io::Result<()> {
         unused.ok_or(io::ErrorKind::AlreadyExists)?,
     )?;
     directory::sync(&parent)?;
+    fs::rename(successor, data_dir.store_path())?;
     directory::sync(data_dir.path())
 }
 

@@ -1,4 +1,4 @@
-//! The task that verifies a running node's files, and restarts the node once it can be repaired.
+//! The task that verifies a running node's files.
 
 use std::error::Error;
 use std::ops::ControlFlow;
@@ -14,8 +14,10 @@ use vnode_store::StoreError;
 use vnode_store::damage::Damage;
 use vnode_store::data_dir::DataDir;
 
-use super::copies::{self, ASK_EVERY};
+use super::copies::ASK_EVERY;
 use super::repair::{Flag, SET_ASIDE, has_room};
+use super::reports;
+use super::restart::{Turn, act_on};
 use crate::shared::Shared;
 
 /// When the first scrub begins, and the time from the end of one to the next.
@@ -28,11 +30,6 @@ const BACKGROUND_PAUSE: Duration = Duration::from_millis(125);
 const REQUESTED_PAUSE: Duration = Duration::from_millis(10);
 /// How long failed reads start no scrub after a false alarm. It doubles with each one.
 const QUIET_MIN: Duration = Duration::from_secs(5);
-/// How long a node waits for a member that has restarted for a repair before it.
-const YIELD_FOR: Duration = Duration::from_secs(60);
-
-const NEEDS_DISK: &str = "make the disk writable or free some space, and the node repairs itself";
-const NEEDS_MEMBERS: &str = "the node repairs itself once the other members are up and ready";
 
 /// Why a scrub runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,17 +64,18 @@ impl Scrubber {
         let (findings, alarm) = (&self.node.health().damage, self.node.engine.alarm());
         let mut next = (Instant::now() + FIRST_AFTER, Reason::Started);
         let (mut quiet_for, mut quiet_until) = (QUIET_MIN, Instant::now());
-        let (mut damage, mut yields_until) = (None, Instant::now());
+        let (mut damage, mut turn) = (None::<Damage>, Turn::default());
         while !self.node.runtime().router.is_draining() && !findings.is_restarting() {
             let alarmed = async {
                 sleep_until(quiet_until).await;
                 alarm.raised().await;
             };
             let polls = self.check_set_aside() || damage.is_some();
+            let are_files_intact = damage.as_ref().is_none_or(Damage::is_contained);
             let reason = tokio::select! {
                 biased;
                 () = findings.requested.notified() => Some(Reason::Requested),
-                () = alarmed, if damage.is_none() => Some(Reason::Alarm),
+                () = alarmed, if are_files_intact => Some(Reason::Alarm),
                 () = sleep_until(next.0) => Some(next.1),
                 () = sleep(ASK_EVERY), if polls => None,
             };
@@ -87,16 +85,15 @@ impl Scrubber {
                     damage = found;
                 }
                 next = (Instant::now() + EVERY, Reason::Daily);
-                if reason != Reason::Alarm && damage.is_some() {
-                    // From now on, the alarm shows whether anything but a scrub meets the damage.
-                    alarm.reset();
-                }
-                if reason == Reason::Alarm && damage.is_none() {
+                if reason == Reason::Alarm && damage.as_ref().is_none_or(Damage::is_contained) {
                     quiet_until = Instant::now() + quiet_for;
                     quiet_for = EVERY.min(quiet_for * 2);
                 }
             }
-            self.act_on(damage.as_ref(), &mut yields_until).await;
+            // The flag also keeps a restart from hiding damage that cannot be repaired yet.
+            let is_flagged = Flag::NeedsRepair.set(&self.path, damage.is_some()).is_ok();
+            let can_write = is_flagged && has_room(&self.node.engine);
+            act_on(&self.node, damage.as_ref(), can_write, &mut turn).await;
         }
     }
 
@@ -120,7 +117,13 @@ impl Scrubber {
             (state.is_scrubbing, state.verified_bytes) = (true, 0);
             state.is_requested &= reason != Reason::Requested;
             if is_full {
-                (state.repaired, state.failures) = Default::default();
+                state.failures.clear();
+            }
+        }
+        if reason == Reason::Requested {
+            match reports::clear(&self.path) {
+                Ok(()) => state.lock().repaired.clear(),
+                Err(error) => self.fail(&error),
             }
         }
         if self.node.engine.alarm().reset() {
@@ -224,47 +227,5 @@ impl Scrubber {
             }
         }
         Ok(())
-    }
-
-    /// Publishes the result of the last scrub. If the other members can replace the damaged rows,
-    /// drains the node for a repair.
-    async fn act_on(&self, damage: Option<&Damage>, yields_until: &mut Instant) {
-        let (node, view) = (&self.node, self.node.runtime().view());
-        let (mut judged, mut may_restart, mut obstacle) = (None, false, None);
-        // The flag also keeps a restart from hiding damage that cannot be repaired yet.
-        let is_flagged = Flag::NeedsRepair.set(&self.path, damage.is_some()).is_ok();
-        if let Some(damage) = damage {
-            let survey = copies::survey(&node.cluster, &view, damage).await;
-            if survey.must_yield {
-                *yields_until = Instant::now() + YIELD_FOR;
-            }
-            let has_turn =
-                !survey.must_yield && (survey.are_all_ready || *yields_until <= Instant::now());
-            // Damage that no read meets is not worth the loss of the majority.
-            let is_worthwhile =
-                survey.are_all_ready || survey.can_spare || node.engine.alarm().is_raised();
-            obstacle = match () {
-                () if !is_flagged || !has_room(&node.engine) => Some(NEEDS_DISK),
-                () if has_turn && !is_worthwhile => Some(NEEDS_MEMBERS),
-                () => None,
-            };
-            may_restart = has_turn;
-            judged = Some((damage.clone(), survey.verdict));
-        }
-        let hands_over = judged
-            .as_ref()
-            .is_some_and(|(_, verdict)| verdict.has_stand_in);
-        control::set_damaged(node.runtime(), hands_over);
-        let mut state = node.health().damage.state.lock();
-        if let (None, Some((damage, verdict))) = (&state.damage, &judged) {
-            let what = verdict.describe(damage);
-            tracing::error!(what, "the store is damaged; see `host status`");
-        }
-        state.has_scrubbed |= std::mem::take(&mut state.is_scrubbing);
-        (state.damage, state.is_suspect, state.obstacle) = (judged, false, obstacle);
-        if may_restart && state.will_restart() {
-            state.is_restarting = true;
-            node.drain.notify_one();
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Opens the store and the cluster state of a starting node. Damage is repaired if other members
 //! can replace what is lost. Otherwise the node refuses to start, and says what is lost.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,10 +20,10 @@ use super::frontends::Frontends;
 use super::membership::{self, LocalNode, Membership};
 use super::storage::{open_store, settings_on_disk};
 use super::{NodeError, joining, system};
-use crate::damage::copies::await_verdict;
+use crate::damage::copies::{ASK_EVERY, survey};
 use crate::damage::repair::{self, Flag};
 use crate::damage::verdict::{Outcome, Verdict};
-use crate::damage::with_causes;
+use crate::damage::{reports, with_causes};
 
 const CLUSTER_REMEDY: &str = "in a cluster, start the other members and then this node, which \
     repairs itself, or start it with --join on an empty directory; on a single node, put an intact \
@@ -60,8 +61,7 @@ pub(super) async fn open(
     let has_served = data_dir.identity().format > FeatureLevel::V1.get().into()
         || !matches!(&found, Found::Whole(engine) if engine.partitions().is_empty());
     let (membership, rebuilt) = open_cluster(config, (local, guests), has_served).await?;
-    let was_damaged = matches!(found, Found::Damaged(..));
-    let (engine, salvaged) = settle(found, (config, data_dir), &membership, frontends).await?;
+    let (engine, is_damaged) = settle(found, (config, data_dir), &membership, frontends).await?;
     if let Some(service) = ahead_of_map(&engine, size, membership.first_view().map()) {
         let log = data_dir.cluster_path();
         return Err(cluster_refusal(&format!(
@@ -72,13 +72,12 @@ pub(super) async fn open(
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }
-    let is_damaged = was_damaged && salvaged.is_none();
     Flag::NeedsRepair.set(data, is_damaged)?;
     Flag::AcceptsLoss.set(data, false)?;
     Ok(Opened {
         engine,
         membership,
-        repaired: rebuilt.into_iter().chain(salvaged).collect(),
+        repaired: rebuilt.into_iter().chain(reports::read(data)).collect(),
         is_damaged,
     })
 }
@@ -97,7 +96,10 @@ fn inspect(
     frontends: &Frontends,
 ) -> Result<Found, StoreError> {
     let (data, store) = (data_dir.path(), data_dir.store_path());
-    if config.storage == StorageKind::Disk && is_gone(data, &store) {
+    if config.storage == StorageKind::Disk
+        && is_gone(data, &store)
+        && !repair::adopt_successor(data_dir)
+    {
         return Ok(Found::Gone);
     }
     // A read error counts as damage only if it occurs twice.
@@ -125,62 +127,70 @@ fn is_gone(data: &Path, store: &Path) -> bool {
     }
 }
 
-/// Repairs the store if it needs that and may be repaired. Also returns what was repaired.
+/// Repairs the store if it needs that and may be repaired. Also returns whether damage remains.
 async fn settle(
     found: Found,
     (config, data_dir): (&Config, &DataDir),
     membership: &Membership,
     frontends: &Frontends,
-) -> Result<(Engine, Option<String>), NodeError> {
+) -> Result<(Engine, bool), NodeError> {
     let (view, accepts_loss) = (
         membership.first_view(),
         Flag::AcceptsLoss.is_set(data_dir.path()),
     );
     let (damage, engine) = match found {
-        Found::Whole(engine) => return Ok((engine, None)),
+        Found::Whole(engine) => return Ok((engine, false)),
         Found::Damaged(damage, engine) => (damage, engine),
         // Nothing is left to give up, so a member starts at once, with incomplete replicas.
         Found::Gone => {
             let damage = Damage::total(format!("{} is missing", data_dir.store_path().display()));
-            let verdict = Verdict::new(&damage, (view.map(), view.me()), &[]);
+            let verdict = Verdict::new(
+                &damage,
+                (view.map(), view.me()),
+                &BTreeMap::new(),
+                |_, _| false,
+            );
             if verdict.outcome == Outcome::OnlyCopy && !accepts_loss {
                 return Err(refusal(&verdict.describe(&damage), verdict.remedy()));
             }
-            return Ok((open_store(config, data_dir)?, Some(damage.cause)));
+            let report = format!(
+                "{}; any write that no other member had is lost",
+                damage.cause
+            );
+            reports::add(data_dir.path(), &report)?;
+            return Ok((open_store(config, data_dir)?, false));
         }
     };
-    let keeps_waiting = |verdict: &Verdict| {
-        let waits = engine.is_none() && !accepts_loss;
-        let (reason, obstacle) = (
-            verdict.describe(&damage),
-            ("storage_damaged", verdict.remedy()),
-        );
-        if waits
-            && frontends
-                .answer_loading_for(obstacle)
-                .send_replace(reason.clone())
-                != reason
-        {
+    let verdict = loop {
+        let (mut verdict, _) =
+            survey((membership.cluster(), &view), engine.as_ref(), &damage).await;
+        if accepts_loss {
+            verdict.accept_loss(&damage);
+        }
+        // A store that has only holes fails to open if its repair was interrupted.
+        verdict.can_repair |= engine.is_none() && damage.is_contained();
+        if verdict.can_repair || verdict.outcome != Outcome::Wait || engine.is_some() {
+            break verdict;
+        }
+        let reason = verdict.describe(&damage);
+        let shown = frontends.answer_loading_for(("storage_damaged", verdict.remedy()));
+        if shown.send_replace(reason.clone()) != reason {
             tracing::error!(
                 reason,
                 "the store is damaged; waiting for the other members"
             );
         }
-        waits
+        tokio::time::sleep(ASK_EVERY).await;
     };
-    let verdict = await_verdict((membership.cluster(), &view), &damage, keeps_waiting).await;
-    let what = verdict.describe(&damage);
-    let is_allowed = verdict.outcome == Outcome::Repair || accepts_loss;
-    if !is_allowed || !engine.as_ref().is_none_or(repair::has_room) {
+    if !verdict.can_repair || !engine.as_ref().is_none_or(repair::has_room) {
         // A store that opens serves its intact rows, which other damaged members may need.
-        return Ok((
-            engine.ok_or_else(|| refusal(&what, verdict.remedy()))?,
-            None,
-        ));
+        let refuse = || refusal(&verdict.describe(&damage), verdict.remedy());
+        return Ok((engine.ok_or_else(refuse)?, true));
     }
     drop(engine);
-    repair::give_up(&damage, (data_dir, settings_on_disk(config)), view.map())?;
-    Ok((open_store(config, data_dir)?, Some(what)))
+    let store = (data_dir, settings_on_disk(config));
+    repair::give_up((&damage, &verdict), store, view.map())?;
+    Ok((open_store(config, data_dir)?, !verdict.repairs_all()))
 }
 
 /// Opens the cluster state, and rebuilds it with another member's help if it is damaged. Also
@@ -212,20 +222,15 @@ async fn open_cluster(
 /// Finds a service whose strong rows were written in a term that the map of a single node has not
 /// reached. That shows a shortened Raft log even if the log has no watermark.
 fn ahead_of_map(engine: &Engine, size: RingSize, map: &ClusterMap) -> Option<String> {
-    let mut stored = engine.partitions();
-    stored.retain(|(_, id)| size.contains(PartitionId::from_id(*id)));
-    if map.members().len() > 1 || stored.is_empty() {
+    if map.members().len() > 1 {
         return None;
     }
-    let wanted = Vec::from_iter(stored.iter().map(|(service, id)| (service.as_str(), *id)));
-    let (stores, cluster) = (engine.open_all(&wanted).ok()?, Identity::cluster_of(map));
-    stored
-        .into_iter()
-        .zip(stores)
-        .find_map(|((service, id), store)| {
-            let position = salvage::position(store, (size, PartitionId::from_id(id)), cluster);
-            (position.ok()??.term > map.epoch()).then_some(service)
-        })
+    let cluster = Identity::cluster_of(map);
+    engine.partitions().into_iter().find_map(|(service, id)| {
+        let range = Some(PartitionId::from_id(id)).filter(|range| size.contains(*range))?;
+        let position = salvage::position((engine, &service), (size, range), cluster);
+        (position.ok()??.term > map.epoch()).then_some(service)
+    })
 }
 
 fn cluster_refusal(cause: &str) -> NodeError {

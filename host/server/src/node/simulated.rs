@@ -17,16 +17,16 @@ use vnode_runtime::peer::net::TcpListener;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
 use vnode_runtime::scheduler::executor::Executor;
 use vnode_runtime::scheduler::vnodes;
-use vnode_store::damage::{Damage, Partitions};
 use vnode_store::{Engine, Simulated};
 use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
 
 use super::listener::accept;
-use super::membership::{self, LocalNode, Membership};
+use super::membership::{self, LocalNode};
 use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, tasks, threads};
-use crate::damage::verdict::Outcome;
-use crate::damage::{copies, repair};
+
+#[doc(hidden)]
+pub use crate::damage::simulated::FaultyDisk;
 
 /// The injected dependencies of a simulated node.
 pub struct Setup {
@@ -65,11 +65,12 @@ pub async fn run_with(
     deployable: Vec<Arc<Guest>>,
     ready: impl FnOnce(&Arc<Shared>),
 ) -> Result<(), NodeError> {
-    run_damaged(setup, deployable, (Partitions::new(), || {}), ready).await
+    run_damaged(setup, deployable, FaultyDisk::intact(), ready).await?;
+    Ok(())
 }
 
-/// Like [`run_with`], on a disk that has unreadable rows in the partitions `lost`. The node calls
-/// `salvage` to remove those rows durably, if other members can replace them.
+/// Like [`run_with`], on a disk that can be damaged. Returns whether the node has stopped for a
+/// repair, and must be started again.
 #[doc(hidden)]
 #[allow(
     clippy::disallowed_methods,
@@ -78,9 +79,9 @@ pub async fn run_with(
 pub async fn run_damaged(
     setup: Setup,
     deployable: Vec<Arc<Guest>>,
-    (lost, salvage): (Partitions, impl FnOnce()),
+    disk: FaultyDisk,
     ready: impl FnOnce(&Arc<Shared>),
-) -> Result<(), NodeError> {
+) -> Result<bool, NodeError> {
     let Setup {
         mut config,
         guests,
@@ -113,15 +114,9 @@ pub async fn run_damaged(
     let opening = SmallRng::from_rng(&mut rng);
     let membership = membership::open(&config, local, &guests, opening).await?;
     let engine = Arc::new(Engine::simulated_in(storage, path));
-    if !lost.is_empty() && mark_if_replaceable(&membership, &engine, lost).await? {
-        salvage();
-    }
-    let services = services::at_start(
-        &config,
-        &membership.first_view(),
-        &guests,
-        (&components, &engine),
-    );
+    let view = membership.first_view();
+    let is_damaged = disk.repair((membership.cluster(), &view), &engine).await?;
+    let services = services::at_start(&config, &view, &guests, (&components, &engine));
     let acknowledge = engine.acknowledge();
     let parts = Parts {
         config,
@@ -148,6 +143,9 @@ pub async fn run_damaged(
             store,
         )?;
         coordinator.runtime.scheduler.cells().place(cell, vnode);
+    }
+    if is_damaged {
+        shared.health().damage.note_unrepaired();
     }
     ready(&shared);
     let peer = listen(addresses.peer)
@@ -178,24 +176,11 @@ pub async fn run_damaged(
         greeter,
     ));
     tasks::start_adoption(&shared).await;
-    shared.drain.notified().await;
-    Ok(())
-}
-
-/// Marks the partitions as incomplete if other members have whole copies. Returns whether they do.
-async fn mark_if_replaceable(
-    membership: &Membership,
-    engine: &Engine,
-    lost: Partitions,
-) -> Result<bool, NodeError> {
-    let (view, mut damage) = (membership.first_view(), Damage::total(String::new()));
-    damage.partitions = Some(lost.clone());
-    let verdict = copies::await_verdict((membership.cluster(), &view), &damage, |_| false).await;
-    let is_replaceable = verdict.outcome == Outcome::Repair;
-    if is_replaceable {
-        repair::mark_incomplete(engine, &lost, view.map())?;
+    tokio::select! {
+        biased;
+        () = shared.drain.notified() => Ok(false),
+        () = disk.watch(&shared, is_damaged) => Ok(true),
     }
-    Ok(is_replaceable)
 }
 
 /// Binds the wildcard address, because the simulator does not allow binding a host's own IP.

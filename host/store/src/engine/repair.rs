@@ -1,23 +1,19 @@
 //! Finds the damage in a store, and removes the rows that it has made unreadable.
 //!
-//! The caller decides whether those rows may be given up. While a repair is under way, the file
-//! `repair` lists its partitions and keeps the store from opening, because their missing rows no
-//! longer cause errors.
+//! The caller decides which of those rows are given up. The others become [holes](crate::holes), as
+//! all of them are while a repair is under way.
 
-use std::fs;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
-use super::{Backend, Disk, DiskSettings, Engine, Parts};
+use super::{Backend, Disk, DiskSettings, Engine, Parts, Purpose};
 use crate::catalog::{Catalog, PartitionKey};
 use crate::damage::{Alarm, Damage, Pace, Partitions};
-use crate::error::io_error;
+use crate::holes::Holes;
 use crate::recovery::{self, Recovered};
 use crate::rows::Rows;
-use crate::tables::{Io, Tables, Totals, decode_key};
-use crate::{StoreError, sealed};
-
-const UNFINISHED: &str = "repair";
+use crate::tables::{Io, Tables, Totals, decode_key, read_remains};
+use crate::{RowKey, StoreError, manifest};
 
 /// Whether a row, given as its key and object, counts in [`Stats::live`](crate::Stats::live).
 type IsLive = fn(&[u8], &[u8]) -> bool;
@@ -61,45 +57,107 @@ impl Engine {
         let partial = || {
             let (catalog, _) = Parts::open(path)?;
             let journal = recovery::recover(&path.join("journal"), &mut |_, _, _| Ok(()))?;
-            let tables = Tables::open(&path.join("tables"), &DiskSettings::default())?;
+            let mut tables = Tables::open(&path.join("tables"), &DiskSettings::default())?;
+            tables.set_holes(catalog.holes());
             let defects = tables.verify(&mut |_| ControlFlow::Continue(()))?;
-            let mut damage = Damage::of_defects(defects, &catalog).unwrap_or(total);
-            if let Some(earlier) = read_unfinished(path)? {
-                damage.partitions.get_or_insert_default().extend(earlier);
-            } else if let Ok(Some(gap)) = find_gap(&catalog, &tables, &journal) {
-                damage = Damage::total(format!("{} is damaged: {gap}", path.display()));
-            }
-            Ok(damage)
+            Ok(match find_gap(&catalog, &tables, &journal) {
+                Ok(Some(gap)) => Damage::total(format!("{} is damaged: {gap}", path.display())),
+                _ => Damage::of_defects(defects, &catalog).unwrap_or(total),
+            })
         };
         partial().or_else(Damage::of_error)
     }
 
-    /// Removes the unreadable rows of a closed store, and keeps the others. `mark` must record that
-    /// the partitions lack rows; the store does not open again before its writes are durable.
+    /// Removes the damaged blocks of a closed store. Reads of the lost rows keep failing, except in
+    /// the partitions of `given_up`. `mark` must record that those lack rows.
     pub fn salvage(
         (path, settings): (&Path, DiskSettings),
-        damage: &Damage,
+        (damage, given_up): (&Damage, &Partitions),
         is_live: IsLive,
         mark: impl FnOnce(&Engine) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let (unfinished, lost) = (path.join(UNFINISHED), damage.partitions.iter().flatten());
-        let lines = lost.map(|(service, partition)| format!("{partition} {service}\n"));
-        sealed::write(&unfinished, &String::from_iter(lines))?;
+        let (mut catalog, _) = Parts::open(path)?;
+        let (mut all, mut kept) = (Holes::new(), Holes::new());
+        for (partition @ (service, id), hashes) in damage.partitions.iter().flatten() {
+            let hole = catalog
+                .find(service, *id)
+                .map(|place| (place, hashes.clone()));
+            all.extend(hole.clone());
+            kept.extend(hole.filter(|_| !given_up.contains_key(partition)));
+        }
+        catalog.set_holes(all)?;
         Tables::open(&path.join("tables"), &settings)?.salvage(&damage.defects)?;
-        let backend = Backend::Disk(Disk::open(path, settings, |_, _, _| Ok(()))?);
+        let backend = Backend::Disk(Disk::open(path, settings, Purpose::Repair)?);
         let engine = Engine { backend };
         mark(&engine)?;
         if let Backend::Disk(disk) = &engine.backend {
-            disk.close_and_recount(damage, is_live)?;
+            disk.close_and_recount(&kept, is_live)?;
+            disk.shared.catalog().set_holes(kept)?;
         }
-        fs::remove_file(&unfinished).map_err(io_error("remove", &unfinished))?;
-        sealed::sync_directory(path)
+        Ok(())
+    }
+
+    /// Visits every intact row in the files of a store that cannot be opened, with its service and
+    /// partition. That includes replaced and removed rows, in no particular order.
+    pub fn read_remains(
+        path: &Path,
+        mut visit: impl FnMut((&str, u16), RowKey<'_>, &[u8]) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let catalog = path.join("catalog.toml");
+        let names = Catalog::read_names(&catalog).ok_or_else(|| StoreError::Corrupt {
+            path: catalog,
+            what: "the services of the rows are unknown".into(),
+        })?;
+        let mut visit = |place: PartitionKey, row: RowKey<'_>, object: &[u8]| {
+            let service = names.get(usize::from(place.service));
+            service.map_or(Ok(()), |name| visit((name, place.partition), row, object))
+        };
+        for segment in unless_damaged(manifest::list(&path.join("journal")))? {
+            unless_damaged(recovery::replay_remains(
+                &segment,
+                &mut |place, _, changes| {
+                    let mut rows = changes.filter_map(|one| Some((one.row, one.object?)));
+                    rows.try_for_each(|(row, object)| visit(place, row, object))
+                },
+            ))?;
+        }
+        for table in unless_damaged(manifest::list(&path.join("tables/keyspaces/1/tables")))? {
+            unless_damaged(read_remains(&table, &mut visit))?;
+        }
+        Ok(())
+    }
+
+    /// Reads one row, whether or not its partition is open. Blocks.
+    pub fn read_row(
+        &self,
+        (service, partition): (&str, u16),
+        row: RowKey<'_>,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let Backend::Disk(disk) = &self.backend else {
+            return Ok(self.open(service, partition)?.get(row)?.map(<[u8]>::to_vec));
+        };
+        let Some(place) = disk.shared.catalog().find(service, partition) else {
+            return Ok(None);
+        };
+        if let Some(recent) = disk.slot(place)?.lock().get(row) {
+            return Ok(recent.map(<[u8]>::to_vec));
+        }
+        let flushed = (disk.shared.tables).get((place, row), &mut Vec::new(), Io::Blocking)?;
+        Ok(flushed.map(|object| object.to_vec()))
+    }
+}
+
+/// Treats a damaged file or directory as an empty one.
+fn unless_damaged<T: Default>(read: Result<T, StoreError>) -> Result<T, StoreError> {
+    match read {
+        Err(error) if error.is_damage() => Ok(T::default()),
+        read => read,
     }
 }
 
 impl Disk {
-    /// Flushes all rows, and then stores new totals for the damaged partitions.
-    fn close_and_recount(&self, damage: &Damage, is_live: IsLive) -> Result<(), StoreError> {
+    /// Flushes all rows, and then stores new totals for the partitions that have holes.
+    fn close_and_recount(&self, kept: &Holes, is_live: IsLive) -> Result<(), StoreError> {
         self.close()?;
         let shared = &self.shared;
         if (shared.slots().iter()).any(|(_, slot)| slot.lock().active.len() > 0) {
@@ -108,11 +166,12 @@ impl Disk {
         let (commit, no_rows) = (shared.journal.lock().last, Rows::default());
         let (catalog, mut all) = (shared.catalog(), Vec::new());
         for place in catalog.places() {
-            let service = catalog.name(place).unwrap_or_default();
-            let totals = match damage.affects(service, place.partition) {
+            let mut totals = match catalog.holes().contains_key(&place) {
                 true => count(&shared.tables, place, is_live)?,
                 false => shared.tables.totals(place)?,
             };
+            // A partition that looks empty would be handed off or dropped without being read.
+            totals.bytes += u64::from(kept.contains_key(&place));
             // All totals get the last commit, whose only record may have been in a lost block.
             all.push((place, Totals { commit, ..totals }, &no_rows));
         }
@@ -131,32 +190,8 @@ fn count(tables: &Tables, place: PartitionKey, is_live: IsLive) -> Result<Totals
     Ok(totals)
 }
 
-fn read_unfinished(store: &Path) -> Result<Option<Partitions>, StoreError> {
-    let parse = |line: &str| {
-        let (partition, service) = line.split_once(' ')?;
-        Some((service.to_owned(), partition.parse().ok()?))
-    };
-    let text = sealed::read(&store.join(UNFINISHED))?;
-    Ok(text.map(|text| text.lines().filter_map(parse).collect()))
-}
-
-/// Fails if a repair is unfinished, or if some commit is neither in the tables nor in the journal.
-pub(super) fn require_whole(
-    store: &Path,
-    catalog: &Catalog,
-    tables: &Tables,
-    journal: &Recovered,
-) -> Result<(), StoreError> {
-    let what = match read_unfinished(store)? {
-        Some(_) => Some("a repair was interrupted".into()),
-        None => find_gap(catalog, tables, journal)?,
-    };
-    let path = store.to_path_buf();
-    what.map_or(Ok(()), |what| Err(StoreError::Corrupt { path, what }))
-}
-
 /// Describes the gap between the tables and the journal, if there is one.
-fn find_gap(
+pub(super) fn find_gap(
     catalog: &Catalog,
     tables: &Tables,
     journal: &Recovered,

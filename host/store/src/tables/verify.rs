@@ -1,4 +1,4 @@
-//! Reads every block of the tables, bypassing fjall's caches, to find the damaged ones.
+//! Reads every block of the tables, bypassing all caches, to find the damaged ones.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,6 +16,7 @@ use super::snapshot::{Span, is_partitioned, key_after};
 use super::{Tables, catch_panics, keys};
 use crate::catalog::PartitionKey;
 use crate::damage::Pace;
+use crate::error::read_error;
 use crate::{StoreError, manifest};
 
 /// The tables that have damaged blocks.
@@ -30,11 +31,18 @@ pub(crate) struct Defect {
 }
 
 impl Defect {
-    /// Whether the partition may have had entries in the damaged blocks.
-    pub(crate) fn affects(&self, place: PartitionKey) -> bool {
+    /// The hashes at which the partition may have had rows in the damaged blocks. Its totals count
+    /// as hash 0.
+    pub(crate) fn hashes(&self, place: PartitionKey) -> impl Iterator<Item = (u64, u64)> {
         let (first, end) = (keys::prefix(place), keys::after(place));
-        let mut spans = self.spans.iter();
-        spans.any(|span| *span.start < end[..] && first[..] < *span.end)
+        let hash = move |key: &[u8]| match keys::decode_key(key) {
+            _ if *key >= end[..] => u64::MAX,
+            Some(row) if *key >= first[..] => row.hash,
+            _ => 0,
+        };
+        (self.spans.iter())
+            .filter(move |span| *span.start < end[..] && first[..] < *span.end)
+            .map(move |span| (hash(&span.start), hash(&span.end)))
     }
 }
 
@@ -47,6 +55,8 @@ pub(super) struct TableFile {
 impl TableFile {
     /// Verifies the parts without which fjall cannot open the table.
     pub(super) fn open(path: &Path) -> Result<TableFile, StoreError> {
+        let file = File::open(path).map_err(read_error(path))?;
+        evict(&file);
         manifest::check_table(path)?;
         catch_panics("read", path, || {
             let (sum, no_cache) = (
@@ -55,9 +65,10 @@ impl TableFile {
             );
             Ok(TableFile {
                 table: Table::recover(path.to_owned(), sum, 0, 0, no_cache, None, false, false)?,
-                file: File::open(path)?,
+                file,
             })
         })
+        .map_err(StoreError::of_read)
     }
 
     /// Visits the data blocks in order. A damaged block is passed as the span of its keys.
@@ -126,12 +137,24 @@ impl TableFile {
                 Io::Blocking,
             )?)
         };
-        match catch_panics("read", &self.table.path, read) {
+        match catch_panics("read", &self.table.path, read).map_err(StoreError::of_read) {
             Err(error) if error.is_damage() => Ok(None),
             block => block.map(Some),
         }
     }
 }
+
+/// Drops a file from the page cache, where intact pages would hide damage on the disk. Reading the
+/// file brings it back.
+#[cfg(target_os = "linux")]
+fn evict(file: &File) {
+    if let Err(error) = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed) {
+        tracing::debug!(%error, "verifying a table through the page cache");
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn evict(_: &File) {}
 
 /// Verifies the tables in which fjall keeps its settings, and which only a start reads.
 fn verify_settings(directory: &Path) -> Result<(), StoreError> {

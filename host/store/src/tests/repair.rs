@@ -5,10 +5,11 @@ use std::path::Path;
 
 use super::damage::{copy_all, files};
 use super::*;
-use crate::damage::Damage;
+use crate::damage::{Damage, Partitions};
 
 const PARTITIONS: [u16; 3] = [1, 2, 3];
 const ROWS: u64 = 300;
+const ALL: (u64, u64) = (0, u64::MAX);
 
 fn open(path: &Path) -> Result<Engine, StoreError> {
     Engine::disk(path, DiskSettings::default())
@@ -62,7 +63,7 @@ fn find_damage(path: &Path) -> Option<Damage> {
 fn salvage(path: &Path, damage: &Damage, marked: Result<(), StoreError>) -> Result<(), StoreError> {
     Engine::salvage(
         (path, DiskSettings::default()),
-        damage,
+        (damage, damage.partitions.as_ref().unwrap()),
         |_, _| true,
         |_| marked,
     )
@@ -93,7 +94,10 @@ fn a_repair_keeps_the_readable_rows_and_revives_no_old_ones() {
                     .all(|(row, object)| model.get(row) == Some(object)),
                 "{bad:?}"
             );
-            assert!(damage.affects("kv", partition) || rows == model, "{bad:?}");
+            assert!(
+                damage.affects("kv", partition, ALL) || rows == model,
+                "{bad:?}"
+            );
             assert_eq!(store.stats().live, rows.len() as u64, "{bad:?}");
             lost += model.len() - rows.len();
         }
@@ -116,7 +120,7 @@ fn a_damaged_filter_loses_no_rows_and_a_damaged_index_revives_none() {
         bytes[usize::try_from(at).unwrap()] ^= 4;
         fs::write(&table, bytes).unwrap();
         let damage = find_damage(path).unwrap();
-        assert_eq!(damage.affects("kv", 2), !is_lossless);
+        assert_eq!(damage.affects("kv", 2, ALL), !is_lossless);
         salvage(path, &damage, Ok(())).unwrap();
         let engine = open(path).unwrap();
         let rows = read_all(&mut *engine.open("kv", 2).unwrap(), 50).unwrap();
@@ -133,21 +137,109 @@ fn a_damaged_filter_loses_no_rows_and_a_damaged_index_revives_none() {
 }
 
 #[test]
-fn an_interrupted_repair_keeps_the_store_closed_and_remembers_its_partitions() {
+fn an_interrupted_repair_leaves_holes_in_a_format_that_releases_refuse() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     two_tables(path);
     flip(&files(&path.join("tables/keyspaces/1/tables"))[0], 50);
     let damage = find_damage(path).unwrap();
     salvage(path, &damage, Err(StoreError::Closed)).unwrap_err();
-    assert_eq!(
-        sealed::read(&path.join("repair")).unwrap().unwrap(),
-        "2 kv\n"
-    );
-    let again = Engine::assess(path, open(path).unwrap_err()).unwrap();
+    let catalog = || fs::read_to_string(path.join("catalog.toml")).unwrap();
+    let (first, last) = damage.partitions.as_ref().unwrap()[&("kv".to_owned(), 2)].ranges()[0];
+    assert!(catalog().starts_with("format = 2\n"));
+    assert!(catalog().contains(&format!("\nholes = [[{first}, {last}]]\n")));
+    let again = find_damage(path).unwrap();
     assert_eq!(again.partitions, damage.partitions);
     salvage(path, &again, Ok(())).unwrap();
     assert!(find_damage(path).is_none());
+    assert!(catalog().starts_with("format = 1\n") && !catalog().contains("holes"));
+}
+
+#[test]
+fn lost_rows_that_are_not_given_up_stay_errors_in_a_repaired_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, model) = (directory.path(), two_tables(directory.path()));
+    // The first block has the totals of partition 1.
+    for percent in [0, 50] {
+        flip(&files(&path.join("tables/keyspaces/1/tables"))[1], percent);
+    }
+    let damage = find_damage(path).unwrap();
+    let lost = damage.partitions.clone().unwrap().into_iter();
+    let (kept, given_up): (Partitions, Partitions) = lost.partition(|((_, id), _)| *id == 1);
+    let store = (path, DiskSettings::default());
+    Engine::salvage(store, (&damage, &given_up), |_, _| true, |_| Ok(())).unwrap();
+    let left = find_damage(path).unwrap();
+    assert!(left.is_contained() && left.partitions == Some(kept));
+    let engine = open(path).unwrap();
+    assert!(
+        read_all(&mut *engine.open("kv", 2).unwrap(), 50)
+            .unwrap()
+            .len()
+            < model.len()
+    );
+    assert!(read_all(&mut *engine.open("kv", 1).unwrap(), 50).is_err());
+    let mut errors = 0;
+    for n in 0..ROWS {
+        match engine.read_row(("kv", 1), key(n, b"k")) {
+            Ok(found) => assert_eq!(found.as_ref(), model.get(&(n, b"k".to_vec()))),
+            Err(_) => errors += 1,
+        }
+    }
+    assert!((1..ROWS / 2).contains(&errors), "{errors}");
+}
+
+#[test]
+fn intact_rows_are_read_without_the_catalog_the_list_or_the_end_of_a_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let [good, bad] = ["good", "bad"].map(|name| directory.path().join(name));
+    two_tables(&good);
+    let engine = open(&good).unwrap();
+    let mut store = engine.open("late", 7).unwrap();
+    wait_durable(&engine, put(&mut *store, 1, b"k", &[2]));
+    copy_all(&good, &bad);
+    for file in ["catalog.toml", "tables/keyspaces/1/current"] {
+        fs::remove_file(bad.join(file)).unwrap();
+    }
+    flip(files(&bad.join("journal")).last().unwrap(), 0);
+    let table = files(&bad.join("tables/keyspaces/1/tables")).remove(0);
+    let bytes = fs::read(&table).unwrap();
+    fs::write(&table, &bytes[..bytes.len() / 2]).unwrap();
+    let mut counts = BTreeMap::<_, u64>::new();
+    let read = Engine::read_remains(&bad, |(service, partition), _, object| {
+        *counts
+            .entry(format!("{service} {partition} {}", object[0]))
+            .or_default() += 1;
+        Ok(())
+    });
+    read.unwrap();
+    let found = ["kv 1 0", "kv 3 0", "kv 3 1", "late 7 2"].map(|rows| counts.get(rows).copied());
+    assert_eq!(found, [Some(ROWS), None, Some(ROWS / 3), Some(1)]);
+}
+
+#[test]
+fn a_purge_is_repeated_if_its_record_is_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, file) = (directory.path(), directory.path().join("purged"));
+    let harms: [fn(&Path); 4] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, "7\n").unwrap(),
+        |file| flip(file, 0),
+        |file| {
+            fs::remove_file(file).unwrap();
+            std::os::unix::fs::symlink(file, file).unwrap();
+        },
+    ];
+    two_tables(path);
+    sealed::write(&file, "7\n").unwrap();
+    for harm in harms {
+        harm(&file);
+        let engine = open(path).unwrap();
+        let purges = engine.purges().unwrap();
+        assert_eq!(purges.served(), None);
+        purges.request(7);
+        eventually("the purge", || purges.served() == Some(7));
+        assert_eq!(Purges::open(path).served(), Some(7));
+    }
 }
 
 #[test]

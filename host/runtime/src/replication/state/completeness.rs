@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use vnode_config::N_MAX;
 use vnode_replica::{ReplicaId, position};
 use vnode_ring::{PartitionId, RingSize, Split, View};
+use vnode_store::damage::Hashes;
 
 /// A bit set of the `n` ranges that one partition replicates. Bit `i` stands for the range whose
 /// preference list has the partition at position `i`.
@@ -120,13 +121,17 @@ impl Completeness {
         }
     }
 
-    /// Marks the replicas of a partition as incomplete. For a partition of another ring, which
+    /// Marks the replicas that have lost rows as incomplete. For a partition of another ring, which
     /// would inherit from this record, marks all replicas of the service.
-    pub(crate) fn clear_partition(&mut self, service: &str, partition: PartitionId) {
-        let is_of_other_ring = partition.generation() != self.ring.1;
-        for (number, complete) in (0..).zip(self.services.get_mut(service).into_iter().flatten()) {
-            if is_of_other_ring || number == partition.number() {
-                *complete = Positions::default();
+    pub(crate) fn remove_damaged(&mut self, service: &str, partition: PartitionId, lost: &Hashes) {
+        let size = RingSize::of_generation(self.ring.0.into(), self.ring.1).ok();
+        let Some(size) = size.filter(|size| size.contains(partition)) else {
+            self.services.remove(service);
+            return;
+        };
+        for range in size.partitions() {
+            if lost.first_in(size.hash_range(range)).is_some() {
+                self.remove(service, size, ReplicaId { partition, range });
             }
         }
     }
