@@ -185,9 +185,10 @@ impl From<ReplicaError> for Failure {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Failure {
-        Failure::Refused {
-            code: refusal.code().to_owned(),
-            message: refusal.to_string(),
+        let (code, message) = (refusal.code().to_owned(), refusal.to_string());
+        match refusal {
+            Refusal::Store(error) if error.is_damage() => Failure::of_damage(message),
+            _ => Failure::Refused { code, message },
         }
     }
 }
@@ -214,15 +215,24 @@ impl Failure {
     }
 
     /// Converts the error with which a guest has refused a command. If the guest has only passed on
-    /// that a channel is congested, the failure is the host's, so that the command is tried again.
+    /// that a channel is congested or a file damaged, the failure is the host's, so that the
+    /// command is tried again.
     pub(crate) fn of_refusal((code, message): (String, String), state: &VnodeState) -> Failure {
         match code == "BUSY" && state.has_met_congestion() {
             true => Failure::Full {
                 partition: state.partition(),
                 why: message,
             },
+            false if state.has_met_damage() => Failure::of_damage(message),
             false => Failure::Refused { code, message },
         }
+    }
+
+    /// A command has met a damaged file. A retry reaches another copy, so this is not a refusal,
+    /// which would be stored as the command's reply or count against its task.
+    fn of_damage(message: String) -> Failure {
+        let code = "TRYAGAIN".into();
+        Failure::Elsewhere { code, message }
     }
 
     /// Parses the error in another vnode's reply.
@@ -237,6 +247,7 @@ impl Failure {
     pub fn of_store(error: &StoreError, partition: PartitionId) -> Failure {
         let why = error.to_string();
         match error {
+            _ if error.is_damage() => Failure::of_damage(why),
             StoreError::Busy { .. } => Failure::Full { partition, why },
             StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. } => Failure::Refused {
                 code: "OOM".into(),

@@ -81,10 +81,13 @@ impl VnodeState {
         self.count_call()
             .map_err(|refusal| wasmtime::Error::msg(refusal.to_string()))?;
         let answer = request(self);
-        if let Err(refusal) = &answer
-            && (refusal.is_overrun() || self.replica_mut().count_misses() > 0)
-        {
-            return Err(Trap::Interrupt.into());
+        if let Err(refusal) = &answer {
+            if refusal.is_overrun() || self.replica_mut().count_misses() > 0 {
+                return Err(Trap::Interrupt.into());
+            }
+            if matches!(refusal, Refusal::Store(error) if error.is_damage()) {
+                self.note_damage();
+            }
         }
         Ok(answer.map_err(Error::from))
     }

@@ -180,6 +180,7 @@ impl Refusal {
             Refusal::Effect(EffectError::TooBig(..)) => "TOOBIG",
             Refusal::Effect(EffectError::Backlog) => "BUSY",
             Refusal::Store(StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. }) => "OOM",
+            Refusal::Store(error) if error.is_damage() => "TRYAGAIN",
             _ => "ERR",
         }
     }

@@ -101,6 +101,8 @@ enum Interference {
     Congestion,
     /// A workflow ran out of time, and continues in a later command.
     Pause,
+    /// A read has met a damaged file.
+    Damage,
 }
 
 impl Deferrals {
@@ -273,6 +275,17 @@ impl VnodeState {
         self.deferrals
             .interference
             .get_or_insert(Interference::Pause);
+    }
+
+    /// Records that the running command has met a damaged file.
+    pub(crate) fn note_damage(&mut self) {
+        self.deferrals.interference = Some(Interference::Damage);
+    }
+
+    /// Whether the last command has met a damaged file.
+    #[doc(hidden)]
+    pub fn has_met_damage(&self) -> bool {
+        self.deferrals.interference == Some(Interference::Damage)
     }
 
     /// Begins a command or a transaction that the node's load has not affected yet.

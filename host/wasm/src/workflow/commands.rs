@@ -69,7 +69,11 @@ impl Workflows {
             now_ms: command.scope.now_ms,
             budget,
         };
-        prepared(serving.run(command, out))
+        let result = serving.run(command, out);
+        if matches!(result, Err(Stop::Refused("TRYAGAIN", _))) {
+            serving.state.note_damage();
+        }
+        prepared(result)
     }
 
     /// Runs one page of a listing.
