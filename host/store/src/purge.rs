@@ -6,7 +6,7 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -17,8 +17,6 @@ const FILE: &str = "purged";
 /// The pause after a purge, as a multiple of its duration. Requests that arrive meanwhile share the
 /// next one.
 const PAUSE_FACTOR: u32 = 9;
-/// A purge that has taken less than this is followed by no pause.
-const BRIEF: Duration = Duration::from_secs(1);
 
 /// The requests for purges, which the merge thread serves.
 #[derive(Debug)]
@@ -60,27 +58,35 @@ impl Purges {
         self.0.lock().obstacle.clone()
     }
 
-    fn due(&self) -> Option<u64> {
+    fn due(&self, now: Instant) -> Option<u64> {
         let state = self.0.lock();
-        let is_due = state.requested != state.served && state.not_before <= Instant::now();
+        let is_due = state.requested != state.served && state.not_before <= now;
         state.requested.filter(|_| is_due)
+    }
+
+    /// Records the outcome of a purge, and returns whether it has succeeded.
+    fn conclude(&self, number: u64, outcome: Result<(), String>, not_before: Instant) -> bool {
+        let mut state = self.0.lock();
+        (state.obstacle, state.not_before) = (outcome.err(), not_before);
+        if state.obstacle.is_none() {
+            state.served = Some(number);
+        }
+        state.obstacle.is_none()
     }
 }
 
 /// Purges the files if that is due. Only the merge thread may call this.
 pub(super) fn serve(shared: &Shared) {
-    let Some(number) = shared.purges.due() else {
+    let Some(number) = shared.purges.due(Instant::now()) else {
         return;
     };
     let start = Instant::now();
     let purged = purge(shared, number);
-    let (mut state, took) = (shared.purges.0.lock(), start.elapsed());
-    if took >= BRIEF {
-        state.not_before = Instant::now() + took * PAUSE_FACTOR;
-    }
-    state.obstacle = purged.err();
-    if state.obstacle.is_none() {
-        state.served = Some(number);
+    let took = start.elapsed();
+    if shared
+        .purges
+        .conclude(number, purged, Instant::now() + took * PAUSE_FACTOR)
+    {
         tracing::info!(?took, "the store's files no longer hold erased data");
     }
 }
@@ -112,4 +118,23 @@ fn check_ready(shared: &Shared) -> Result<(), String> {
         ));
     }
     shared.flush.failure().map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn requests_during_a_purge_and_its_pause_share_the_next_one() {
+        let purges = Purges::open(tempfile::tempdir().unwrap().path());
+        let now = Instant::now();
+        let later = now + Duration::from_secs(9);
+        (1..=100).for_each(|number| purges.request(number));
+        purges.conclude(1, Ok(()), later);
+        assert_eq!([purges.due(now), purges.due(later)], [None, Some(100)]);
+        purges.conclude(100, Ok(()), later);
+        assert_eq!(purges.due(later), None);
+    }
 }
