@@ -6,7 +6,7 @@
 //! saw the log reach that position.
 //!
 //! Below feature level 4, the row's key ends with a digest of the arguments, and its value is the
-//! reply. From then on the row is a *slot*, whose value has the digest, so that encryption hides it:
+//! reply. From then on the row is a *slot*, whose value has the digest, where encryption hides it:
 //!
 //! ```text
 //! slot  kind:u8  digest of the arguments:u64  reply        big-endian

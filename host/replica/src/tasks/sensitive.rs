@@ -25,7 +25,7 @@ impl Invocation {
             .unwrap_or(&self.command)
     }
 
-    /// Converts all arguments but the key, or none if one fails. `cipher` gets a context and a value.
+    /// Converts all arguments but the key, or none if one fails. `cipher` also gets a context.
     fn convert(&mut self, cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>) -> Option<()> {
         let (key, rest) = self.args.split_first()?;
         let context = encode(&(self.name(), key));
