@@ -77,6 +77,10 @@ impl CommandLine {
             Err(error) if error.kind() == ErrorKind::DisplayHelp => {
                 help::lay_out(Self::command()).try_get_matches_from(words)
             }
+            Err(error) if error.kind() == ErrorKind::UnknownArgument => {
+                let tree = require_service(Self::command());
+                tree.try_get_matches_from(words).or(Err(error))
+            }
             other => other,
         }?;
         let line = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut tree))?;
@@ -98,6 +102,19 @@ impl CommandLine {
             .filter(|file| !file.is_empty())
             .map(Path::new)
     }
+}
+
+/// Makes the service mandatory in `[SERVICE] FILE`. Otherwise clap takes an argument before a flag
+/// for the file, and so rejects `SERVICE --flag FILE`.
+fn require_service(command: clap::Command) -> clap::Command {
+    if !command.is_allow_missing_positional_set() {
+        return command.mut_subcommands(require_service);
+    }
+    let command = command.allow_missing_positional(false);
+    command.mut_args(|arg| match arg.is_positional() {
+        true => arg.required(true),
+        false => arg,
+    })
 }
 
 /// All commands, in the order of `host --help`. `help::TASKS` names the first one of each group.

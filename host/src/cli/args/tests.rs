@@ -73,10 +73,12 @@ upgrade s kv
   guest upgrade kv --service s
   guest upgrade --service s kv
   guest upgrade s kv --wait
+  guest upgrade s --static site kv
 
 plan s kv
   guest plan kv --service s --static site
   guest upgrade s kv --dry-run
+  guest upgrade s --dry-run kv
 
 _ kv stop=false
   guest shadow kv
@@ -85,6 +87,7 @@ _ kv stop=false
 s kv stop=false
   guest shadow kv --service s
   guest shadow s kv
+  guest shadow s --for 1s kv
 
 _ _ stop=false
   guest shadow
@@ -121,6 +124,7 @@ s x
   ring preflist x --service s
   history replay s x
   import s x
+  import s --replace x
   ring preflist s x
 
 _ x
@@ -171,6 +175,8 @@ fn contradictory_arguments_are_rejected() {
     for line in [
         "guest upgrade a kv --service b",
         "guest upgrade kv.wasm kv",
+        "guest upgrade a --service b kv",
+        "guest upgrade s --wait kv extra",
         "guest upgrade kv --static site --no-static",
         "guest shadow kv --stop --for 1s",
         "guest shadow --stop --report",
