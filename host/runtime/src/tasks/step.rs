@@ -113,11 +113,24 @@ async fn call(
     let reply = invoke(runtime, (own, receiver, target), &run, to, sent_at).await?;
     let result = result_of(&reply)?;
     // The step waits for room in its own service, where a compensation would be refused too.
-    if receiver.index == own.index && result.starts_with(b"-OOM ") {
+    if receiver.index == own.index && lacks_room(result) {
         trouble::note_attempt(own, &taken.stored, true);
         return Err(Failure::of_answer(result).into());
     }
     Ok(result.to_vec())
+}
+
+/// Whether the host has refused a call for lack of storage. A guest may use the code `OOM` for its
+/// own errors, and a receipt does not record who has refused, so the message decides.
+fn lacks_room(result: &[u8]) -> bool {
+    let refusals = [
+        "-OOM the service has reached its storage quota",
+        "-OOM the service has no room for a workflow",
+        "-OOM the memory store is full",
+    ];
+    refusals
+        .iter()
+        .any(|one| result.starts_with(one.as_bytes()))
 }
 
 /// Checks a call of `receiver`, whose `command` may not exist. The inner error is the call's
@@ -198,4 +211,22 @@ async fn send(
     write::int(&mut result, response.status.into());
     write::bulk(&mut result, &response.body);
     Ok((result, 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use vnode_store::StoreError;
+
+    use super::*;
+
+    #[test]
+    fn a_step_waits_for_storage_but_fails_with_a_guests_own_oom() {
+        for full in [
+            StoreError::OverQuota { max: 1 },
+            StoreError::OutOfMemory { used: 2, max: 1 },
+        ] {
+            assert!(lacks_room(&error("OOM", &full.to_string())), "{full}");
+        }
+        assert!(!lacks_room(&error("OOM", "the inbox is full")));
+    }
 }
