@@ -40,16 +40,22 @@ fn indexes_work_after_restores_to_a_time_without_them_and_an_import_mixes_no_tab
     let import = ["import", arg(&file), "--replace"];
     std::fs::write(&file, &export).unwrap();
     node.must(&import);
-    add(node, "parity", 0, 0);
     let partial = export.lines().filter(|line| !line.contains(r#"t699\""#));
     std::fs::write(&file, Vec::from_iter(partial).join("\n")).unwrap();
     node.refuses(
         &import,
         &[r#"699 records of the table "books" of "shelf:s""#],
     );
-    std::fs::write(&file, &export).unwrap();
-    node.must(&import);
-    assert!(node.cli(&["export", "parity"]).stdout == export.as_bytes());
+    let exported = || String::from_utf8(node.cli(&["export", "parity"]).stdout).unwrap();
+    for contents in [&without_indexes(&export), &export] {
+        std::fs::write(&file, contents).unwrap();
+        node.must(&import);
+        assert_eq!(exported().lines().count(), contents.lines().count());
+    }
+    add(node, "parity", 0, 0);
+    let grown = exported();
+    node.refuses(&import, &[r#"lacks the record "0""#, "host entity erase"]);
+    assert!(exported() == grown);
 
     host(node, "entity erase parity shelf:s --yes");
     host(node, "service set parity --history 1h");

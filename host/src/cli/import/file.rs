@@ -111,27 +111,18 @@ fn write(
             |rows| send(rows, true).context("nothing was imported"),
         )?;
     }
-    let (source, mut surplus) = ((path, &counts.tables), 0);
-    let checked = for_each_surplus(remote, target, source, |rows| {
-        surplus += rows.len();
-        let accepted = lease.map_or(Ok(()), |_| send(rows, true));
-        accepted.context("cannot delete rows of a table, which needs a node of 0.1.3 or later")
-    });
-    checked.context("nothing was imported")?;
+    let stale = stale_entries(remote, target, &counts.tables).context("nothing was imported")?;
+    if let Some(rows) = stale.first().filter(|_| lease.is_some()) {
+        let why =
+            "nothing was imported; correcting a table's indexes needs a node of 0.1.3 or later";
+        send(rows, true).context(why)?;
+    }
     // A node of an older release lacks the route.
     let secrets = remote.fetch(routes::list_secrets(service));
     if secrets.is_ok_and(|Secrets { names }| names.iter().any(|name| name == TOKEN_KEY)) {
         warn(&format!(
             "an import can replace accounts, so the users of {service} must sign in again"
         ));
-    }
-    if surplus > 0 {
-        let rows = count(surplus, "row");
-        warn(&format!(
-            "tables are replaced whole: deleting {rows} that the file lacks"
-        ));
-        for_each_surplus(remote, target, source, |rows| Ok(send(rows, false)?))
-            .context("the import stopped; run it again")?;
     }
     let mut store = |rows: &Batch| {
         send(rows, false).with_context(|| {
@@ -147,7 +138,9 @@ fn write(
     if counts.private > 0 {
         for_each_batch(path, is_private, &mut store)?;
     }
-    for_each_batch(path, |key| !is_private(key), store)
+    for_each_batch(path, |key| !is_private(key), store)?;
+    let deleted = stale.iter().try_for_each(|rows| send(rows, false));
+    deleted.context("stale index entries are left; run the import again with --replace")
 }
 
 /// Reads the rows whose key satisfies `wanted`, and passes them to `visit` in batches. Each batch
@@ -240,37 +233,29 @@ fn check_empty(remote: &Remote, target: &CatalogEntry) -> anyhow::Result<()> {
     }
 }
 
-/// Passes batches of tombstones to `visit`, for the rows of the file's tables that only the service
-/// has. Both list private rows in key order. If the file was reordered, some of its own rows are
-/// included too, and the import writes them again.
-fn for_each_surplus(
+/// Batches of tombstones for the index entries that the file's tables make stale.
+fn stale_entries(
     remote: &Remote,
     target: &CatalogEntry,
-    (path, tables): (&Path, &Tables),
-    mut visit: impl FnMut(&Batch) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+    tables: &Tables,
+) -> anyhow::Result<Vec<Batch>> {
+    let (mut batches, mut rows, tombstone) = (Vec::new(), Batch::new(), tombstone());
     if tables.is_empty() {
-        return Ok(());
+        return Ok(batches);
     }
-    let (mut lines, mut rows, tombstone) = (Lines::open(path)?, Batch::new(), tombstone());
-    let mut in_file = lines.next_private_key()?;
     export::for_each_line(remote, target, |line| {
         if let Ok(Line::Row(key, _)) = decode_line(line.as_bytes())
-            && is_private(&key)
+            && tables.is_stale(&key)?
         {
-            while in_file.as_ref().is_some_and(|next| *next < key) {
-                in_file = lines.next_private_key()?;
-            }
-            if in_file.as_ref() != Some(&key) && tables.displace(&key)? {
-                rows.pass_on(RowKey { hash: 0, key: &key }, &tombstone);
-            }
+            rows.pass_on(RowKey { hash: 0, key: &key }, &tombstone);
         }
         if rows.as_bytes().len() >= REQUEST_BYTES {
-            visit(&std::mem::take(&mut rows))?;
+            batches.push(std::mem::take(&mut rows));
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    visit(&rows)
+    batches.extend((!rows.is_empty()).then_some(rows));
+    Ok(batches)
 }
 
 /// An object without a value. The node assigns its own dot and timestamp.
@@ -332,16 +317,6 @@ impl<'a> Lines<'a> {
                 }
                 line => Ok(Some(line)),
             };
-        }
-    }
-
-    fn next_private_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
-        loop {
-            match self.next()? {
-                Some(Line::Row(key, _)) if is_private(&key) => return Ok(Some(key)),
-                Some(_) => {}
-                None => return Ok(None),
-            }
         }
     }
 

@@ -1,7 +1,10 @@
-//! Finds the rows that an import must delete, so that each table of its file replaces the service's
-//! as a whole. A mixture would have a wrong count and wrong indexes.
+//! Keeps an import from mixing two states of a table.
+//!
+//! Index entries that the file lacks are deleted. A record that it lacks stops the import: the file
+//! would take the guest's id counters back, and a later insert could overwrite that record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use vnode_backup::tables::{Header, TableKey, text};
 
@@ -9,13 +12,15 @@ use crate::cli::report::Failure;
 
 /// The tables of a file, by entity and name.
 #[derive(Default)]
-pub(super) struct Tables(BTreeMap<(Vec<u8>, String), Records>);
+pub(super) struct Tables(BTreeMap<(Vec<u8>, String), Table>);
 
 #[derive(Default)]
-struct Records {
+struct Table {
     /// The count in the table's header; `None` if the file lacks the header.
     declared: Option<u64>,
     found: u64,
+    /// The digests of the keys of all its rows.
+    keys: BTreeSet<u64>,
 }
 
 impl Tables {
@@ -29,35 +34,48 @@ impl Tables {
             return;
         };
         let is_record = row.primary().is_some();
-        let records = self.0.entry((row.entity, row.table)).or_default();
-        records.found += u64::from(is_record);
+        let table = self.0.entry((row.entity, row.table)).or_default();
+        table.found += u64::from(table.keys.insert(digest(key)) && is_record);
         if let Some(header) = Header::in_row(key, object) {
-            records.declared = Some(header.count);
+            table.declared = Some(header.count);
         }
     }
 
-    /// Whether to delete a row that the file lacks. Fails if the file has only a part of its table.
-    pub(super) fn displace(&self, key: &[u8]) -> Result<bool, Failure> {
-        let table =
-            TableKey::of(key).and_then(|row| self.0.get_key_value(&(row.entity, row.table)));
-        let Some((
-            (entity, name),
-            Records {
-                declared: Some(declared),
-                found,
-            },
-        )) = table
-        else {
+    /// Whether a row of the service is an index entry that the import makes stale. Fails if its
+    /// table would be wrong afterwards.
+    pub(super) fn is_stale(&self, key: &[u8]) -> Result<bool, Failure> {
+        let Some(row) = TableKey::of(key) else {
             return Ok(false);
         };
-        if declared == found {
-            return Ok(true);
+        let (primary, id) = (row.primary(), (row.entity, row.table));
+        let table = self
+            .0
+            .get(&id)
+            .filter(|one| !one.keys.contains(&digest(key)));
+        let Some((declared, found)) = table.and_then(|one| Some((one.declared?, one.found))) else {
+            return Ok(false);
+        };
+        let table = format!("the table {:?} of {:?}", id.1, text(&id.0));
+        if declared != found {
+            let why =
+                format!("the file has {found} records of {table}, whose header counts {declared}");
+            let next = "export the service again while that table takes no writes";
+            return Err(Failure::refused(why).next(next));
         }
-        let entity = text(entity);
+        let Some(primary) = primary else {
+            return Ok(true);
+        };
         let why = format!(
-            "the file has {found} records of the table {name:?} of {entity:?}, whose header \
-             counts {declared}"
+            "the file lacks the record {primary:?} of {table}, whose count, indexes and next ids \
+             would be wrong"
         );
-        Err(Failure::refused(why).next("export the service again while that table takes no writes"))
+        Err(Failure::refused(why).next(
+            "delete the newer records with the guest's commands, or the whole entity with `host \
+             entity erase`; to keep them, import into another cluster",
+        ))
     }
+}
+
+fn digest(key: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }

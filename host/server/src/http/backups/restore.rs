@@ -15,6 +15,7 @@ use vnode_api::backup::{
 };
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 use vnode_backup::format::decode_rows;
+use vnode_backup::tables::TableKey;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::leases::Switch;
 use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
@@ -255,8 +256,10 @@ fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> 
     if !is_private(key) && key.len() > limits.key_bytes_max {
         return Err("has a key longer than key_bytes_max".into());
     }
-    // The CLI deletes the rows of a table that the file lacks.
-    if is_private(key) && object.is_some_and(|object| object.is_deleted()) {
+    // The CLI deletes stale index entries. An import never deletes a record.
+    if object.is_some_and(|object| object.is_deleted())
+        && TableKey::of(key).is_some_and(|row| row.primary().is_none())
+    {
         return Ok(());
     }
     for version in object.ok_or("has no value")?.versions() {
