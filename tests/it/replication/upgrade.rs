@@ -334,7 +334,7 @@ fn release_0_1_1_refuses_to_restore_a_backup_of_a_later_feature_level() {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn an_import_during_an_upgrade_works_and_signs_users_out_on_every_node() {
+fn an_import_during_an_upgrade_is_refused_until_the_operator_removes_the_token_key() {
     let mut cluster = released_cluster(&Release::third(), 2);
     crate::strong::deploy(cluster.node(1), "desk", &[]);
     stop(&mut cluster, 1);
@@ -351,6 +351,10 @@ fn an_import_during_an_upgrade_works_and_signs_users_out_on_every_node() {
     };
     assert_eq!((level(node), statuses()), (3, [200; 2]));
     std::fs::write(&file, r#"{"key":"a","value":"1"}"#).unwrap();
-    node.must(&["import", arg(&file), "--service", "desk"]);
+    let import = ["import", arg(&file), "--service", "desk"];
+    node.refuses(&import, &["feature level 4"]);
+    assert_eq!(statuses(), [200; 2]);
+    node.must(&["secret", "remove", "desk", "VNODE_TOKEN_KEY"]);
+    node.must(&import);
     assert_eq!(statuses(), [401; 2]);
 }

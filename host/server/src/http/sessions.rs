@@ -1,9 +1,10 @@
 //! Refuses the tokens of end users whose accounts an operation may have undone.
 
+use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::sessions::Rewind;
-use vnode_ring::map::web::{TOKEN_KEY, WebEvent};
+use vnode_ring::map::web::TOKEN_KEY;
 
 use super::deploys::refused;
 use super::problem::Problem;
@@ -29,6 +30,7 @@ pub(super) async fn rewinding<T>(
     (service, to_ms): (&Service, u64),
     work: impl Future<Output = T>,
 ) -> Result<T, Problem> {
+    require_revocable(node, service.name())?;
     refuse_tokens_since(node, service, to_ms).await?;
     let outcome = work.await;
     refuse_tokens_since(node, service, to_ms).await?;
@@ -75,7 +77,7 @@ fn has_eras(node: &Shared, service: &Service) -> bool {
 
 async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Result<(), Problem> {
     if !has_eras(node, service) {
-        return remove_token_key(node, service.name()).await;
+        return Ok(());
     }
     let event = AppEvent::Rewound(rewind_to(node, to_ms));
     node.rollouts()
@@ -84,20 +86,17 @@ async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Re
         .map_err(refused)
 }
 
-/// Signs all users out below feature level 4, whose hosts check only a token's key.
-pub(super) async fn remove_token_key(node: &Shared, service: &str) -> Result<(), Problem> {
-    if !has_token_key(node, service) {
+/// Fails if a service has tokens below feature level 4, whose hosts check only a token's key. Only
+/// the operator may give that key up: it may be their own, and it identifies retried procedures.
+pub(super) fn require_revocable(node: &Shared, name: &str) -> Result<(), Problem> {
+    if node.rollouts().is_at_level_4() || !has_token_key(node, name) {
         return Ok(());
     }
-    tracing::warn!(
-        service,
-        "removing {TOKEN_KEY} because rows go back in time; users must sign in again"
-    );
-    let event = WebEvent::SecretSet(TOKEN_KEY.into(), None);
-    node.rollouts()
-        .change_web(service, event)
-        .await
-        .map_err(refused)
+    let detail = format!("old tokens of {name} could open other accounts if its rows went back");
+    Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+        "finish the upgrade to feature level 4; or stop its clients and run `host secret remove \
+         {name} {TOKEN_KEY}`, which signs all users out and lets retried procedures run again"
+    )))
 }
 
 fn has_token_key(node: &Shared, service: &str) -> bool {

@@ -124,6 +124,7 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
                        its rows",
             ));
         }
+        sessions::require_revocable(node, name)?;
         names.insert(name);
     }
     let vnodes = names.len() * view.ring().partitions_of(view.me()).count();
@@ -176,11 +177,11 @@ pub(in crate::http) async fn finish_restore(
         }
         return Ok(DONE);
     }
+    for service in &request.services {
+        sessions::require_revocable(&node, &service.name)?;
+    }
     let switched = node.rollouts().switch(switch_of(&request, &query));
     switched.await.map_err(refused)?;
-    for service in &request.services {
-        sessions::remove_token_key(&node, &service.name).await?;
-    }
     Ok(DONE)
 }
 
@@ -216,6 +217,7 @@ pub(in crate::http) async fn import_rows(
         })?;
     }
     if query.dry_run {
+        sessions::require_revocable(&node, service.name())?;
         check_not_swapped(&node, &service).await?;
     } else if !rows.is_empty() {
         let imported = backup::import(node.runtime(), &service, &rows);
