@@ -56,6 +56,7 @@ pub struct Verified {
     pub expires_ms: u64,
     stamp: Option<Stamp>,
     issued_seconds: Option<u64>,
+    has_host_header: bool,
 }
 
 impl Verified {
@@ -68,7 +69,7 @@ impl Verified {
             Some(stamp) => sessions.accepts(stamp),
             None => self
                 .issued_seconds
-                .is_none_or(|seconds| sessions.accepts_unstamped(seconds)),
+                .is_none_or(|seconds| sessions.accepts_unstamped(seconds, self.has_host_header)),
         };
         is_valid.then_some(()).ok_or(TokenError::Undone)
     }
@@ -249,15 +250,11 @@ fn verify(
     if !(starts - CLOCK_SKEW_SECONDS..ends).contains(&(expected.now_ms as f64 / 1000.0)) {
         return Err(TokenError::Expired);
     }
-    let issued_seconds = claims.get("iat").and_then(Value::as_u64);
-    let stamp = match token.starts_with(UNSTAMPED_HEADER) {
-        true => issued_seconds.map(Stamp::of_older_host),
-        false => decoded.header.kid.as_deref().and_then(Stamp::parse),
-    };
     Ok(Verified {
         subject: subject.to_owned(),
-        stamp,
-        issued_seconds,
+        stamp: decoded.header.kid.as_deref().and_then(Stamp::parse),
+        issued_seconds: claims.get("iat").and_then(Value::as_u64),
+        has_host_header: token.starts_with(UNSTAMPED_HEADER),
         #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
         expires_ms: (ends * 1000.0).ceil() as u64,
         claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
@@ -345,6 +342,7 @@ mod tests {
     #[test]
     fn a_restore_refuses_the_later_tokens_of_an_older_cluster_that_still_runs() {
         let mut sessions = Sessions::default();
+        sessions.note_older_source();
         sessions.rewind(vnode_ring::map::sessions::Rewind {
             era: 1,
             at_ms: 9000,

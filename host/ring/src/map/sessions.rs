@@ -24,13 +24,6 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp that stands in for the `iat` claim of a host below feature level 4.
-    #[must_use]
-    pub fn of_older_host(seconds: u64) -> Stamp {
-        let at_ms = seconds.saturating_mul(1000).saturating_add(999);
-        Stamp { era: 0, at_ms }
-    }
-
     /// The inverse of `to_string`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Stamp> {
@@ -68,6 +61,8 @@ pub struct Sessions {
     ended: Vec<(u64, u64)>,
     /// The time of the last restore.
     restored_ms: u64,
+    /// Whether the rows come from another cluster below feature level 4, which may still sign.
+    has_older_source: bool,
 }
 
 impl Sessions {
@@ -84,11 +79,20 @@ impl Sessions {
         era != IMPORTING && (era == self.era || self.ended.iter().any(covers))
     }
 
-    /// Whether a token from another program that has the key is valid, given its `iat` claim.
+    /// Whether a token without a stamp is valid, given its `iat` claim. One from after the last
+    /// restore comes from another program that has the key, or from an older source.
     #[must_use]
-    pub fn accepts_unstamped(&self, seconds: u64) -> bool {
-        seconds.saturating_mul(1000) >= self.restored_ms
-            || self.accepts(Stamp::of_older_host(seconds))
+    pub fn accepts_unstamped(&self, seconds: u64, has_host_header: bool) -> bool {
+        let earliest_ms = seconds.saturating_mul(1000);
+        let at_ms = earliest_ms.saturating_add(999);
+        let may_be_from_source = self.has_older_source && has_host_header;
+        (earliest_ms >= self.restored_ms && !may_be_from_source)
+            || self.accepts(Stamp { era: 0, at_ms })
+    }
+
+    /// Records that the rows come from another cluster below feature level 4.
+    pub fn note_older_source(&mut self) {
+        self.has_older_source = true;
     }
 
     /// Whether an import has begun to write, and still has its lease.
@@ -171,7 +175,7 @@ mod tests {
     #[test]
     fn a_token_without_a_stamp_is_refused_if_any_part_of_its_second_was_undone() {
         let sessions = after(&[(4500, 2500)]);
-        let valid = [1, 2, 4, 5].map(|seconds| sessions.accepts_unstamped(seconds));
+        let valid = [1, 2, 4, 5].map(|seconds| sessions.accepts_unstamped(seconds, true));
         assert_eq!(valid, [true, false, false, true]);
     }
 }

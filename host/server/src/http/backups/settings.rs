@@ -110,6 +110,9 @@ impl Plan<'_> {
                 "the backup may have entities of {name} that were erased since; erase them again"
             ));
         }
+        if !self.is_in_place(name) && !self.request.settings.services.contains_key(name) {
+            settings.app.sessions.note_older_source();
+        }
         let valid_until_ms = self.choose_token_key(name, &mut settings);
         settings
             .app
