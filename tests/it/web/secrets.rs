@@ -166,6 +166,8 @@ fn sensitive_arguments_and_replies_need_the_key_after_a_restore() {
     retry(keyed, &format!("courier.TELL a desk UNLOCK a {SECRET}"));
     keyed.must(&create);
     keyless.must(&restore);
+    eventually("an early report", || problem(keyless, "old_key_needed"));
+    assert!(problem(keyed, "old_key_needed").is_none());
     for node in [keyed, keyless] {
         host(node, "effects resume courier");
     }

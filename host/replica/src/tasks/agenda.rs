@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vnode_ring::PartitionId;
+use vnode_ring::map::secrets_key::KeyId;
 
 use super::census::Tally;
 use super::{Backlog, Census, Chains, Kind};
@@ -133,6 +134,13 @@ impl Agenda {
             dead,
             calls: calls.unwrap_or_default(),
         }
+    }
+
+    /// Counts a range's pending tasks that are encrypted with another key than `key`.
+    #[doc(hidden)]
+    pub fn with_other_key(&self, range: PartitionId, key: Option<KeyId>) -> u64 {
+        let tallies = self.tallies.lock();
+        tallies.get(&range).map_or(0, |one| one.with_other_key(key))
     }
 
     pub(super) fn set_tally(&self, range: PartitionId, tally: Tally) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
+use vnode_ring::map::secrets_key::KeyId;
 
 use super::Action;
 
@@ -63,35 +64,47 @@ impl std::iter::Sum for Census {
     }
 }
 
-/// The number of pending tasks in one range, for each command that they will run. The task index
-/// updates the counts, and the timer schedule (`Agenda`) reads them.
+/// What a task needs in order to run: its command, and the secrets key of its arguments.
+pub(super) type Needs = (Call, Option<KeyId>);
+
+/// The number of pending tasks in one range, by what they need. The task index updates the counts,
+/// and the timer schedule (`Agenda`) reads them.
 #[derive(Clone, Default)]
-pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Call>, u64>>>);
+pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Needs>, u64>>>);
 
 impl Tally {
-    /// Counts a task that will run `call`. Returns an interned `Call`, shared by all tasks that run
-    /// the same command.
-    pub(super) fn add(&self, call: Call) -> Arc<Call> {
+    /// Counts a task. Returns an interned copy of its needs.
+    pub(super) fn add(&self, needs: Needs) -> Arc<Needs> {
         let mut counts = self.0.lock();
         let known = counts
-            .get_key_value(&call)
-            .map(|(call, _)| Arc::clone(call));
-        let call = known.unwrap_or_else(|| Arc::new(call));
-        *counts.entry(Arc::clone(&call)).or_default() += 1;
-        call
+            .get_key_value(&needs)
+            .map(|(needs, _)| Arc::clone(needs));
+        let needs = known.unwrap_or_else(|| Arc::new(needs));
+        *counts.entry(Arc::clone(&needs)).or_default() += 1;
+        needs
     }
 
-    pub(super) fn remove(&self, call: &Call) {
+    pub(super) fn remove(&self, needs: &Needs) {
         let mut counts = self.0.lock();
-        match counts.get_mut(call) {
+        match counts.get_mut(needs) {
             Some(count @ 2..) => *count -= 1,
-            _ => drop(counts.remove(call)),
+            _ => drop(counts.remove(needs)),
         }
     }
 
     pub(super) fn counts(&self) -> BTreeMap<Call, u64> {
+        let (counts, mut calls) = (self.0.lock(), BTreeMap::new());
+        for (needs, count) in &*counts {
+            *calls.entry(needs.0.clone()).or_default() += count;
+        }
+        calls
+    }
+
+    pub(super) fn with_other_key(&self, key: Option<KeyId>) -> u64 {
         let counts = self.0.lock();
-        let owned = counts.iter().map(|(call, n)| (Call::clone(call), *n));
-        owned.collect()
+        let others = counts
+            .iter()
+            .filter(|(needs, _)| needs.1.is_some() && needs.1 != key);
+        others.map(|(_, count)| count).sum()
     }
 }

@@ -62,8 +62,10 @@ fn state_of(key: &[u8], object: Option<&[u8]>) -> TaskState {
     let Some((Row { task, .. }, since_ms)) = object.and_then(|object| read(key, object)) else {
         return TaskState::Gone;
     };
+    let secrets_key = task.action.secrets_key();
+    let needs = Call::of(task.action).map(|call| (call, secrets_key));
     match task.due_ms {
-        Some(at_ms) => TaskState::At(Due { at_ms, since_ms }, Call::of(task.action)),
+        Some(at_ms) => TaskState::At(Due { at_ms, since_ms }, needs),
         None => TaskState::Dead,
     }
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::census::Tally;
+use super::census::{Needs, Tally};
 use super::heads::Heads;
 use super::task::SKEW_MAX_MS;
-use super::{Call, Census, Kind, Outboxes, TaskId};
+use super::{Census, Kind, Outboxes, TaskId};
 
 /// How many pending tasks, and how many dead letters, one page of [`Outboxes`] covers.
 const OUTBOX_PAGE_TASKS: usize = 16_384;
@@ -16,7 +16,7 @@ const OUTBOX_PAGE_TASKS: usize = 16_384;
 /// A task's scheduling state, according to its row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TaskState {
-    At(Due, Option<Call>),
+    At(Due, Option<Needs>),
     Dead,
     Gone,
 }
@@ -68,7 +68,7 @@ impl std::iter::Sum for Backlog {
 
 #[derive(Default)]
 pub(super) struct Queues {
-    pending: BTreeMap<TaskId, (Due, Option<Arc<Call>>)>,
+    pending: BTreeMap<TaskId, (Due, Option<Arc<Needs>>)>,
     /// The first task of each queue, by [`Kind`]. Only these tasks may run.
     heads: [Heads; 3],
     dead: BTreeSet<TaskId>,
@@ -86,18 +86,18 @@ impl Queues {
         };
         let is_pending = matches!(state, TaskState::At(..));
         let before = self.in_queue(id, |queues| match state {
-            TaskState::At(due, call) => {
+            TaskState::At(due, needs) => {
                 queues.latest_ms = queues.latest_ms.max(due.since_ms);
-                let call = call.map(|call| queues.tally.add(call));
-                queues.pending.insert(id, (due, call))
+                let needs = needs.map(|needs| queues.tally.add(needs));
+                queues.pending.insert(id, (due, needs))
             }
             TaskState::Dead | TaskState::Gone => queues.pending.remove(&id),
         });
         if let Some(count) = self.counts.get_mut(id.kind as usize) {
             *count = *count + u64::from(is_pending) - u64::from(before.is_some());
         }
-        if let Some((_, Some(call))) = before {
-            self.tally.remove(&call);
+        if let Some((_, Some(needs))) = before {
+            self.tally.remove(&needs);
         }
     }
 
@@ -232,12 +232,12 @@ mod tests {
             nonce: 7,
         });
         let at = |(at_ms, words)| {
-            let call = Call {
+            let call = crate::tasks::Call {
                 service: None,
                 command: "RUN".into(),
                 words,
             };
-            TaskState::At(Due { at_ms, since_ms: 0 }, Some(call))
+            TaskState::At(Due { at_ms, since_ms: 0 }, Some((call, None)))
         };
         let state = prop_oneof![
             (0..9_u64, 1..3_usize).prop_map(at),

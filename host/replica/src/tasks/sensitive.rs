@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use vnode_ring::map::secrets_key::KeyId;
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{VersionRef, encode_successor};
 use vnode_store::RowKey;
@@ -75,6 +76,16 @@ impl Action {
         {
             run.command.push_str(ENCRYPTED);
         }
+    }
+
+    /// The secrets key that the arguments need. Its id follows the first byte of a ciphertext.
+    pub(super) fn secrets_key(&self) -> Option<KeyId> {
+        let run = self
+            .invocation()
+            .filter(|run| run.command.ends_with(ENCRYPTED))?;
+        Some(KeyId::from_be_bytes(
+            *run.args.get(1)?.get(1..)?.first_chunk()?,
+        ))
     }
 
     /// The action as its guest has made it; `None` if `cipher` cannot decrypt it.

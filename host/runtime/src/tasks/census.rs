@@ -27,6 +27,16 @@ pub fn local(view: &View, service: &Service) -> Census {
     ranges.map(|range| service.agenda.census(range)).sum()
 }
 
+/// Counts those of the [`local`] tasks that need a secrets key which is no longer in use.
+pub fn with_old_key(view: &View, service: &Service) -> u64 {
+    let count = |range| {
+        service
+            .agenda
+            .with_other_key(range, view.map().secrets_key())
+    };
+    led_ranges(view, service).into_iter().map(count).sum()
+}
+
 /// Counts the tasks in the whole cluster. Also returns whether every range has responded.
 pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
     let view = runtime.view();

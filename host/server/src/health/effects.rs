@@ -18,6 +18,13 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         if !entry.is_some_and(|entry| entry.has_tasks) {
             continue;
         }
+        if let tasks @ 1.. = census::with_old_key(view, service) {
+            let tasks = count(tasks, "pending task");
+            let text = format!("an earlier secrets key is still needed for {tasks} of {name}");
+            let hint = "keep that key on a later line of every node's --secrets-key-file until \
+                        they have run, or the guest has set them again";
+            problems.push(Problem::new("old_key_needed", text, hint).about(name));
+        }
         let census = census::local(view, service);
         if view.map().services().is_removed(name) {
             problems.extend(halted(name, census.pending.iter().sum()));
