@@ -23,7 +23,7 @@ pub enum StoreError {
     },
     /// Data on disk differs from what was written. The damaged data is not served.
     #[error(
-        "{path} is damaged: {what}; its data is not served, see `host status`",
+        "{path} is damaged: {what}; `host status` says what is lost and what to do",
         path = path.display()
     )]
     Corrupt {

@@ -175,11 +175,12 @@ pub(crate) fn recover(
     match stopped {
         Stopped::Down(failure) => Ok(failure),
         Stopped::Cold => {
-            runner.rest();
-            if let Some(state) = runner.state() {
-                state.roll_back();
-            }
+            discard(runner);
             Err(Retry::Cold)
+        }
+        Stopped::Damaged(error) => {
+            discard(runner);
+            Ok(Failure::of_store(&error, runner.partition()))
         }
         Stopped::Guest(error) => {
             runner.drop_instance(&error, budget);
@@ -199,6 +200,14 @@ pub(crate) fn recover(
                 runner.budget(),
             ))
         }
+    }
+}
+
+/// Drops the instance and the uncommitted writes of a guest that is not at fault.
+fn discard(runner: &mut GuestRunner) {
+    runner.rest();
+    if let Some(state) = runner.state() {
+        state.roll_back();
     }
 }
 
@@ -253,6 +262,10 @@ pub(crate) fn cover(
         }
         Err(Stopped::Down(failure)) => Err(failure),
         Err(Stopped::Cold) => Err(Failure::of_store(&StoreError::WouldBlock, partition)),
+        Err(Stopped::Damaged(error)) => {
+            discard(runner);
+            Err(Failure::of_store(&error, partition))
+        }
         Err(Stopped::Guest(error)) => {
             runner.drop_instance(&error, budget);
             runner.serving().note_failure(number);

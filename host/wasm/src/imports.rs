@@ -51,15 +51,6 @@ pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::R
     contract::log::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
-        Error {
-            code: refusal.code().to_owned(),
-            message: super::one_line(&refusal.to_string()),
-        }
-    }
-}
-
 impl From<SiblingsTooBig> for Error {
     fn from(too_big: SiblingsTooBig) -> Error {
         Error {
@@ -81,15 +72,15 @@ impl VnodeState {
         self.count_call()
             .map_err(|refusal| wasmtime::Error::msg(refusal.to_string()))?;
         let answer = request(self);
-        if let Err(refusal) = &answer {
-            if refusal.is_overrun() || self.replica_mut().count_misses() > 0 {
-                return Err(Trap::Interrupt.into());
-            }
-            if matches!(refusal, Refusal::Store(error) if error.is_damage()) {
-                self.note_damage();
-            }
+        if let Err(refusal) = &answer
+            && (refusal.is_overrun() || self.replica_mut().count_misses() > 0)
+        {
+            return Err(Trap::Interrupt.into());
         }
-        Ok(answer.map_err(Error::from))
+        Ok(answer.map_err(|refusal| {
+            let (code, message) = self.refuse(refusal);
+            Error { code, message }
+        }))
     }
 
     /// Like [`answer`](Self::answer), for a call on one key. `request` gets the key of its row.

@@ -31,7 +31,7 @@ pub enum Done<T> {
         /// The error message.
         message: String,
     },
-    /// The store rejected the command's writes; nothing is stored.
+    /// The store rejected the command's writes, or a read has met damage; nothing is stored.
     Store(StoreError),
 }
 
@@ -302,6 +302,10 @@ impl Instance {
 
     /// Commits the writes of the command that was prepared last, unless the guest refused it.
     pub fn commit<T>(&mut self, prepared: Prepared<T>) -> Done<T> {
+        if let Some(error) = self.state().take_damage() {
+            self.state().roll_back();
+            return Done::Store(*error);
+        }
         let result = match prepared {
             Ok(result) => result,
             Err((code, message)) => return Done::Refused { code, message },

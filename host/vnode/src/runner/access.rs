@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_replica::Replica;
 use vnode_ring::PartitionId;
-use vnode_store::{Commit, RowKey};
+use vnode_store::{Commit, RowKey, StoreError};
 use vnode_wasm::{GuestError, Instance, Refusal, VnodeState};
 
 use super::{Guest, GuestRunner};
@@ -59,6 +59,9 @@ pub(crate) enum Stopped {
     /// The call was aborted without effect, because it needed a disk read and executor threads must
     /// not block.
     Cold,
+    /// A read has met a damaged file. The instance must be stopped, because it may have cached
+    /// what it concluded from that.
+    Damaged(Box<StoreError>),
 }
 
 impl From<Failure> for Stopped {
@@ -256,6 +259,9 @@ impl GuestRunner {
         // result is then invalid, regardless of how the guest handled that error.
         if defers && !instance.state().replica_mut().take_misses().is_empty() {
             return Err(Stopped::Cold);
+        }
+        if let Some(error) = instance.state().take_damage() {
+            return Err(Stopped::Damaged(error));
         }
         if let Some(begun) = begun {
             let stats = &self.service.guest_stats;

@@ -14,6 +14,7 @@ use vnode_wasm::{Engine, Guest, Limits, Values};
 
 use super::*;
 use crate::batch::Call;
+use crate::op::Transaction;
 use crate::request::{Replies, ReplyTo, Request, Work};
 use crate::service::ServiceSpec;
 use crate::strong::Event;
@@ -40,7 +41,8 @@ static WALLET: LazyLock<Arc<Guest>> = LazyLock::new(|| {
     Arc::new(Guest::load(&Engine::new(limits, 16).unwrap(), None, &bytes).unwrap())
 });
 
-/// A store that counts its commits, and has no room for the wallet `full`.
+/// A store that counts its commits, has no room for the wallet `full`, and cannot read the balance
+/// of the wallet `lost`.
 struct Disk {
     rows: Box<dyn Store>,
     commits: Arc<AtomicUsize>,
@@ -71,6 +73,10 @@ impl Store for Disk {
         self.rows.apply(batch)
     }
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
+        if row.key == b"{lost}balance" {
+            let (path, what) = ("table".into(), "wrong checksum".into());
+            return Err(StoreError::Corrupt { path, what });
+        }
         self.rows.get(row)
     }
     fn expect(&self, _: u64, _: Ahead) {}
@@ -287,6 +293,25 @@ async fn trap_among_commands_that_share_a_commit_fails_only_the_command_that_tra
     assert_eq!(fixture.run(&lines), 1);
     assert_eq!(fixture.answers()[7..], [":8", "-GUESTTRAP", "*2:8:0"]);
     assert_eq!(fixture.vnode.figures().traps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_fails_a_whole_transaction_but_no_other_command_of_a_group_commit() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    fixture.run(&["DEPOSIT a 1", "SAVE lost 1", "DEPOSIT a 1"]);
+    assert_eq!(fixture.answers(), [":1", "-TRYAGAIN", ":2"]);
+
+    let deposit = |wallet: &str| ("DEPOSIT".to_owned(), vec![wallet.into(), b"1".to_vec()]);
+    let transaction = Transaction {
+        watched: Vec::new(),
+        commands: vec![deposit("lost"), deposit("a")],
+    };
+    let mut request = fixture.request("DEPOSIT lost 1");
+    request.words = transaction.words(&request.words);
+    let Fixture { vnode, replies, .. } = &mut fixture;
+    assert!(vnode.run_one(request, replies, &[], BUDGET).is_none());
+    fixture.run(&["BALANCE a"]);
+    assert_eq!(fixture.answers(), ["-TRYAGAIN", "*2:2:0"]);
 }
 
 #[tokio::test(start_paused = true)]

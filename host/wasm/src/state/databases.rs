@@ -80,7 +80,7 @@ impl VnodeState {
     pub(crate) fn enter_database(&mut self) -> Result<(), (String, String)> {
         if self.is_reordered() {
             let stored = self.stored_database(self.databases.selected);
-            self.databases.current = stored.map_err(|why| ("ERR".into(), why.to_string()))?;
+            self.databases.current = stored.map_err(|why| self.refuse(why))?;
         }
         let why = "not run: the guest version that serves this key lacks the selected database";
         match self.has_database(self.databases.current) {

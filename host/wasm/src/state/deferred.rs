@@ -85,6 +85,8 @@ pub(super) struct Deferrals {
     cause: Option<Cause>,
     /// How the node's load has affected the result since [`VnodeState::forget_interference`].
     interference: Option<Interference>,
+    /// The error of a read that has met a damaged file since then.
+    damage: Option<Box<StoreError>>,
     /// Whether the workflow that was stored last is cancelled.
     pub(super) is_cancelling: bool,
     /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
@@ -101,8 +103,6 @@ enum Interference {
     Congestion,
     /// A workflow ran out of time, and continues in a later command.
     Pause,
-    /// A read has met a damaged file.
-    Damage,
 }
 
 impl Deferrals {
@@ -277,22 +277,37 @@ impl VnodeState {
             .get_or_insert(Interference::Pause);
     }
 
-    /// Records that the running command has met a damaged file.
-    pub(crate) fn note_damage(&mut self) {
-        self.deferrals.interference = Some(Interference::Damage);
+    /// Returns the code and message of a refusal, and remembers it if a file is damaged.
+    pub(crate) fn refuse(&mut self, refusal: Refusal) -> (String, String) {
+        let message = crate::one_line(&refusal.to_string());
+        let code = refusal.code().to_owned();
+        if let Refusal::Store(error) = refusal
+            && error.is_damage()
+        {
+            self.deferrals.damage = Some(Box::new(error));
+        }
+        (code, message)
+    }
+
+    /// The damage that the last command or transaction has met. Its result is then invalid, because
+    /// the guest may have taken a lost row for an absent one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_damage(&mut self) -> Option<Box<StoreError>> {
+        self.deferrals.damage.take()
     }
 
     /// Whether the last command has met a damaged file.
     #[doc(hidden)]
     pub fn has_met_damage(&self) -> bool {
-        self.deferrals.interference == Some(Interference::Damage)
+        self.deferrals.damage.is_some()
     }
 
     /// Begins a command or a transaction that the node's load has not affected yet.
     #[doc(hidden)]
     #[inline]
     pub fn forget_interference(&mut self) {
-        self.deferrals.interference = None;
+        (self.deferrals.interference, self.deferrals.damage) = (None, None);
     }
 
     /// Whether the last command was refused a publication.
@@ -305,7 +320,7 @@ impl VnodeState {
     /// with that of another guest version.
     #[doc(hidden)]
     pub fn is_comparable(&self) -> bool {
-        self.deferrals.interference.is_none()
+        self.deferrals.interference.is_none() && self.deferrals.damage.is_none()
     }
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {

@@ -23,13 +23,14 @@ const LISTED_LOG_BYTES_MAX: usize = 4 << 20;
 /// Why a command has no reply.
 enum Stop {
     Refused(&'static str, String),
+    Host(Refusal),
     /// It must run again on the blocking pool.
     Interrupted,
 }
 
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Stop {
-        Stop::Refused(refusal.code(), refusal.to_string())
+        Stop::Host(refusal)
     }
 }
 
@@ -39,10 +40,11 @@ impl From<vnode_workflow::Refusal> for Stop {
     }
 }
 
-fn prepared<T>(result: Result<T, Stop>) -> Result<Prepared<T>, GuestError> {
+fn prepared<T>(state: &mut VnodeState, result: Result<T, Stop>) -> Result<Prepared<T>, GuestError> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(Stop::Refused(code, message)) => Ok(Err((code.into(), message))),
+        Err(Stop::Host(refusal)) => Ok(Err(state.refuse(refusal))),
         Err(Stop::Interrupted) => Err(GuestError::Deadline),
     }
 }
@@ -70,10 +72,7 @@ impl Workflows {
             budget,
         };
         let result = serving.run(command, out);
-        if matches!(result, Err(Stop::Refused("TRYAGAIN", _))) {
-            serving.state.note_damage();
-        }
-        prepared(result)
+        prepared(serving.state, result)
     }
 
     /// Runs one page of a listing.
@@ -96,12 +95,13 @@ impl Workflows {
             count += 1;
             Ok(items.len() < PAGE_BYTES)
         });
-        prepared(next.map_err(Stop::from).map(|next| CoveragePage {
+        let page = next.map_err(Stop::from).map(|next| CoveragePage {
             items,
             count,
             next,
             version: state.guest().descriptor().version.clone(),
-        }))
+        });
+        prepared(state, page)
     }
 }
 
