@@ -1,4 +1,4 @@
-//! Limits failed logins by client address, with the generic cell rate algorithm.
+//! Limits failed logins by client address.
 //!
 //! One user's failures at one address lock out neither other users nor other addresses. A wider
 //! limit per address stops a client that tries one password on many users.
@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vnode_ring::rate::Debt;
 
 /// The limit for one user at one address: the number of failed logins allowed in a burst, and the
 /// time after which one failure is forgotten.
@@ -19,10 +20,9 @@ const ENTRIES_MAX: usize = 4096;
 /// A rate limit key: the client address, plus the user name if the limit is per user.
 type Key = (IpAddr, Option<String>);
 
-/// A rate limiter for failed logins. Maps each key to the time when its failure count will have
-/// decayed to zero.
+/// A rate limiter for failed logins.
 #[derive(Default)]
-pub(crate) struct Throttle(BTreeMap<Key, Instant>);
+pub(crate) struct Throttle(BTreeMap<Key, Debt<Instant>>);
 
 impl Throttle {
     /// How long this client has to wait before its next attempt, if at all.
@@ -31,7 +31,7 @@ impl Throttle {
             let debt = self
                 .0
                 .get(&key)
-                .map(|until| until.saturating_duration_since(now));
+                .map(|debt| debt.at(now));
             debt.unwrap_or_default()
                 .saturating_sub(interval * (burst - 1))
         });
@@ -41,13 +41,12 @@ impl Throttle {
     /// Counts a failure.
     pub(crate) fn fail(&mut self, address: IpAddr, user: &str, now: Instant) {
         for (key, (_, interval)) in limits(address, user) {
-            let until = self.0.entry(key).or_insert(now);
-            *until = now.max(*until) + interval;
+            self.0.entry(key).or_default().charge(interval, now);
         }
         while self.0.len() > ENTRIES_MAX
             && let Some(first) = self.0.values().min().copied()
         {
-            self.0.retain(|_, until| *until > first.max(now));
+            self.0.retain(|_, debt| debt.at(now) > first.at(now));
         }
     }
 }

@@ -39,6 +39,8 @@ pub mod object;
 pub mod preflist;
 mod private;
 pub mod quorum;
+#[doc(hidden)]
+pub mod rate;
 pub mod ring;
 pub mod rollout;
 pub mod service;

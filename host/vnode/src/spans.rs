@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use vnode_protocol::trace_context::TraceContext;
+use vnode_ring::rate::Debt;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// How many slow commands a node keeps the stages of, until their clients' nodes ask.
@@ -134,8 +135,7 @@ pub struct Tracer {
     export: OnceLock<Export>,
     /// The interval between the traces that this node starts; 0 if it starts none.
     interval_ns: AtomicU64,
-    /// The time by which the traces so far are within that rate.
-    due: Mutex<Option<Instant>>,
+    debt: Mutex<Debt<Instant>>,
     slow_ns: AtomicU64,
     slow: Mutex<VecDeque<(u64, Stages)>>,
 }
@@ -145,7 +145,7 @@ impl Default for Tracer {
         Tracer {
             export: OnceLock::new(),
             interval_ns: AtomicU64::new(0),
-            due: Mutex::default(),
+            debt: Mutex::default(),
             slow_ns: AtomicU64::new(u64::MAX),
             slow: Mutex::default(),
         }
@@ -171,7 +171,7 @@ impl Tracer {
     #[inline]
     pub fn wants_trace(&self, now: Instant) -> bool {
         self.interval_ns.load(Ordering::Relaxed) > 0
-            && self.due.lock().is_none_or(|due| due < now + BURST)
+            && self.debt.lock().at(now) < BURST
     }
 
     /// Counts a new trace against the rate, if the rate allows one.
@@ -179,8 +179,7 @@ impl Tracer {
         let is_wanted = self.wants_trace(now);
         if is_wanted {
             let interval = Duration::from_nanos(self.interval_ns.load(Ordering::Relaxed));
-            let mut due = self.due.lock();
-            *due = Some(due.map_or(now, |due| due.max(now)) + interval);
+            self.debt.lock().charge(interval, now);
         }
         is_wanted
     }

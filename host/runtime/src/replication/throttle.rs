@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vnode_ring::rate::Debt;
+
 /// The time constant of the moving average, in milliseconds.
 const TIME_CONSTANT_MS: f64 = 3_000.0;
 /// The token bucket's capacity: an idle sender may send this many milliseconds' worth of bytes at
@@ -55,9 +57,8 @@ fn decay(ms: u64) -> f64 {
 /// negative.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
-    /// The time, in milliseconds, at which the token bucket's balance stops being negative.
-    paid_ms: u64,
-    /// The rate limit for which `paid_ms` was computed.
+    debt: Debt<Duration>,
+    /// The rate limit for which `debt` was computed.
     per_second: u64,
 }
 
@@ -68,21 +69,22 @@ impl Throttle {
             // The rate limit has changed, so reset the token bucket. Any delay that is still owed
             // was computed for the old limit.
             *self = Throttle {
-                paid_ms: 0,
+                debt: Debt::default(),
                 per_second,
             };
         }
         if let Some(cost) = bytes.saturating_mul(1_000).checked_div(per_second) {
-            let paid = self.paid_ms.max(now.saturating_sub(BURST_MS));
-            self.paid_ms = paid.saturating_add(cost);
+            let since = Duration::from_millis(now.saturating_sub(BURST_MS));
+self.debt.charge(Duration::from_millis(cost), since);
         }
     }
 
     /// How many milliseconds to wait before sending more data. Returns 0 if `per_second` differs
     /// from the rate limit that was last used.
     pub fn owes(&self, per_second: u64, now: u64) -> u64 {
-        match per_second == self.per_second {
-            true => self.paid_ms.saturating_sub(now),
+        let debt = self.debt.at(Duration::from_millis(now));
+match per_second == self.per_second {
+true => debt.as_millis().try_into().unwrap_or(u64::MAX),
             false => 0,
         }
     }

@@ -1,7 +1,5 @@
 //! Measures a service's use of one node against its [`Quota`].
-//!
-//! CPU time and commands are paid for in time: each use moves a deadline into the future, by the
-//! time in which the quota would allow that use. This is the generic cell rate algorithm.
+
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use vnode_replica::StorageGate;
 use vnode_ring::map::quotas::Quota;
+use vnode_ring::rate::Debt;
 use vnode_wasm::thread_cpu_time;
 
 /// How far a service may be ahead of its quota for CPU time, and of that for commands.
@@ -24,8 +23,7 @@ const DEBT_MAX: Duration = Duration::from_secs(10);
 struct Rate {
     /// The allowed units per second; 0 if there is no limit.
     per_second: AtomicU64,
-    /// The time by which all earlier use is paid for.
-    paid_at: Mutex<Option<Instant>>,
+    debt: Mutex<Debt<Instant>>,
 }
 
 impl Rate {
@@ -36,25 +34,23 @@ impl Rate {
 
     fn set_limit(&self, per_second: u64) {
         if self.per_second.swap(per_second, Ordering::Relaxed) != per_second {
-            *self.paid_at.lock() = None;
+            *self.debt.lock() = Debt::default();
         }
     }
 
     /// How long it takes until the use so far is paid for.
     fn debt(&self, now: Instant) -> Duration {
-        let paid_at = *self.paid_at.lock();
-        paid_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
+        self.debt.lock().at(now)
     }
 
     /// Records the use of some units, and returns the new debt.
     fn add(&self, units: u64, now: Instant) -> Duration {
         let nanos = units.saturating_mul(1_000_000_000);
         let cost = Duration::from_nanos(self.limit().map_or(0, |limit| nanos / limit));
-        let mut paid_at = self.paid_at.lock();
-        let earlier = paid_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-        let debt = (earlier + cost).min(DEBT_MAX);
-        *paid_at = Some(now + debt);
-        debt
+        let mut debt = self.debt.lock();
+let room = DEBT_MAX.saturating_sub(debt.at(now));
+debt.charge(cost.min(room), now);
+debt.at(now)
     }
 }
 
