@@ -16,7 +16,7 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::service::{Mode, ServiceEvent};
 use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapEvent, PartitionId, Role, View};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc::{self, messages::HasApplied};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::state::Survey;
@@ -95,10 +95,9 @@ async fn check_ready(
     }
     // Check that every member has applied this cluster map, after which no node commits further
     // commands for the service. `survey` below then checks that no member still holds hints.
-    let request = Rpc::Applied(service.name().to_owned(), map.epoch());
+    let request = HasApplied { service: service.name().to_owned(), epoch: map.epoch() };
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
-        let applied: Option<Result<(), String>> =
-            rpc::call_optional(runtime, node, &request).await?;
+        let applied = rpc::if_supported(rpc::call(runtime, node, &request).await)?;
         applied.ok_or("a member's host version does not support conversion to strong mode")??;
     }
     let before = survey(handoff).await?;

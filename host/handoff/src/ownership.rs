@@ -22,7 +22,8 @@ use vnode::service::Service;
 use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
 use vnode_ring::{NodeName, PartitionId, Role, View};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
+use vnode_runtime::replication::state::Manifest;
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::row_pages::RowPages;
@@ -44,6 +45,11 @@ const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay before the list of complete replicas is resent to a partition's new owner that has not
 /// yet learned of the handoff.
 const MANIFEST_RETRY: Duration = Duration::from_millis(2);
+
+vnode_runtime::rpc! {
+    /// Tells the next owner of a partition which of its replicas are complete.
+    pub Expect { manifest: Manifest } -> bool, tag [13], within rpc::PATIENT
+}
 
 /// Progress of this node's outgoing ownership handoffs.
 #[derive(Debug, Default)]
@@ -335,12 +341,10 @@ impl HandoffManager {
 
     /// Sends the next owner the list of the partition's replicas that are complete.
     async fn send_manifest(&self, partition: PartitionId, to: &NodeName) -> Result<(), Failure> {
-        let request = Rpc::Manifest(self.runtime.replica_state.manifest(partition));
+        let request = Expect { manifest: self.runtime.replica_state.manifest(partition) };
         // Retry while the next owner rejects the list, because it may learn of the transfer
         // slightly later than this node.
-        while rpc::call_optional(&self.runtime, to, &request)
-            .await
-            .map_err(Failure::Unanswered)?
+        while rpc::if_supported(rpc::call(&self.runtime, to, &request).await)?
             == Some(false)
         {
             tokio::time::sleep(MANIFEST_RETRY).await;

@@ -5,12 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use vnode::service::Service;
 use vnode_replica::AliasState;
 use vnode_ring::{NodeName, PartitionId};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::transfer::Amount;
 use vnode_runtime::scheduler::cell::CellView;
 use vnode_runtime::{Runtime, join_all};
 
 use crate::ownership;
+
+vnode_runtime::rpc! {
+    /// Requests the size of each partition that the node owns.
+    pub GetSizes -> PartitionSizes, tag [3], within rpc::QUICK
+}
 
 /// The size of each partition that a node owns.
 pub type PartitionSizes = BTreeMap<PartitionId, Amount>;
@@ -34,7 +39,7 @@ async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<PartitionSizes> {
     if node == runtime.view().me() {
         return Some(local(runtime));
     }
-    rpc::query(runtime, node, &Rpc::Holdings).await
+    rpc::call(runtime, node, &GetSizes {}).await.ok()
 }
 
 /// The sizes of the partitions that this node owns.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use vnode::service::Service;
 use vnode_ring::{NodeName, PartitionId, Role, View};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::To;
 use vnode_runtime::replication::state::Location;
@@ -23,8 +23,12 @@ use crate::{HandoffManager, ownership};
 
 /// Interval between checks whether a waiting repair can continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout of the RPC that starts a repair on another node.
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+
+vnode_runtime::rpc! {
+    /// Makes the node refill a partition from its other replicas.
+    pub StartRepair { partition: PartitionId } -> Result<(), String>,
+    tag [2], within Duration::from_secs(2)
+}
 
 /// A vnode from which a repair reads the rows of one range.
 pub struct Source {
@@ -81,12 +85,8 @@ pub async fn start(
         start_here(handoff, partition)?;
         return Ok(owner);
     }
-    let deadline = tokio::time::Instant::now() + RPC_TIMEOUT;
-    let message = Rpc::Repair(partition);
-    match rpc::request(&handoff.runtime, &owner, &message, deadline).await {
-        Ok(answer) => answer.map(|()| owner),
-        Err(failure) => Err(failure.to_string()),
-    }
+    rpc::call(&handoff.runtime, &owner, &StartRepair { partition }).await??;
+Ok(owner)
 }
 
 /// Starts to repair a partition that this node owns, unless a repair is already running.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use vnode::service::Service;
 use vnode_ring::{ObjectRef, PartitionId};
 use vnode_runtime::peer::rpc::messages::Verify;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::scheduler::vnodes;
@@ -20,6 +20,11 @@ use crate::HandoffManager;
 use crate::rows::{discard, group_by_range, make_durable};
 use crate::sending::Stop;
 use crate::survey::survey;
+
+vnode_runtime::rpc! {
+    /// Asks which of these rows have an identical copy on the node.
+    pub VerifyRows { rows: Verify } -> Option<Vec<bool>>, tag [14], within rpc::PATIENT
+}
 
 /// Removes the outdated rows, including hints, of a store that was restored from an older copy.
 /// Then ends the store's quarantine.
@@ -115,15 +120,14 @@ impl Purge<'_> {
             let digest = parse(&change).map_or(0, |object| object.digest());
             (change.row.hash, change.row.key.to_vec(), digest)
         });
-        let request = Rpc::Verify(Verify {
+        let request = VerifyRows { rows: Verify {
             service: name.into(),
             partition,
             range,
             rows: digests.collect(),
-        });
-        let reply: Option<Option<Vec<bool>>> =
-            rpc::call_optional(&self.handoff.runtime, witness, &request).await?;
-        let held = reply.flatten();
+        }};
+let reply = rpc::call(&self.handoff.runtime, witness, &request).await;
+let held = rpc::if_supported(reply).map_err(String::from)?.flatten();
         let held = held
             .ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
         for (change, held) in rows.changes().zip(held) {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 #[doc(inline)]
-pub use vnode_cluster::worker::Stop;
+pub use vnode::failure::Failure;
+use vnode_cluster::worker::Stop;
 use vnode_cluster::{failpoint, worker};
 use vnode_ring::{NodeName, View};
 use vnode_runtime::peer::rpc::messages::Receive;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
@@ -22,12 +23,15 @@ use vnode_runtime::scheduler::vnodes;
 use crate::HandoffManager;
 use crate::transfers::Phase;
 
-/// Timeout for the receiver's reply.
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the sender renews the transfer slot that it has leased from the receiver.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a throttled transfer checks whether its limits have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+vnode_runtime::rpc! {
+    /// Acquires, renews or releases one of the node's transfer slots.
+    pub UpdateSlot { slot: Receive } -> Result<(), String>, tag [1], within Duration::from_secs(2)
+}
 
 /// An outgoing transfer that holds one of the limited slots for concurrent transfers.
 pub(crate) struct Sending<'a> {
@@ -155,17 +159,18 @@ impl HandoffManager {
         slot
     }
 
-    fn slot_rpc(&self, which: TransferKey, over: bool) -> Rpc {
+    fn slot_rpc(&self, which: TransferKey, over: bool) -> UpdateSlot {
         let service = which
             .service
             .and_then(|index| self.runtime.service_at(usize::from(index)));
-        Rpc::Receive(Receive {
+        let slot = Receive {
             from: self.runtime.cluster.me().name().clone(),
             kind: which.kind,
             partition: which.partition,
             service: service.map(|service| service.storage_name().to_owned()),
             over,
-        })
+};
+UpdateSlot { slot }
     }
 }
 
@@ -211,8 +216,8 @@ impl Sending<'_> {
 
     async fn renew_slot(&mut self) -> Result<(), Stop> {
         let message = self.handoff.slot_rpc(self.which, false);
-        let deadline = Instant::now() + RPC_TIMEOUT;
-        let answer = rpc::request(&self.handoff.runtime, &self.to, &message, deadline).await?;
+        let answer = rpc::call(&self.handoff.runtime, &self.to, &message).await;
+let answer = answer.map_err(Failure::from)?;
         answer.map_err(|why| Stop::Held(format!("{}: {why}", self.to)))?;
         self.renewed_at = Some(Instant::now());
         Ok(())
@@ -228,9 +233,8 @@ impl Drop for Sending<'_> {
             let runtime = Arc::clone(&self.handoff.runtime);
             let (to, release) = (self.to.clone(), self.handoff.slot_rpc(self.which, true));
             tasks.spawn(async move {
-                let deadline = Instant::now() + RPC_TIMEOUT;
                 // Ignore errors: if the release request is lost, the transfer slot expires anyway.
-                drop(rpc::request(&runtime, &to, &release, deadline).await);
+                drop(rpc::call(&runtime, &to, &release).await);
             });
         }
     }

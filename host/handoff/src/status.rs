@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId, Resize, ResizeStage, RingSize, View};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::{Runtime, join_all};
@@ -19,6 +19,11 @@ use crate::{HandoffManager, aliases, partition_sizes, trim};
 const HINT_IDS: u64 = 1 << 48;
 /// The first transfer id used for repairs.
 const REPAIR_IDS: u64 = 1 << 49;
+
+vnode_runtime::rpc! {
+    /// Requests the node's transfers in progress.
+    pub GetTransfers -> Vec<TransferStatus>, tag [8], within rpc::QUICK
+}
 
 /// All transfers in the cluster.
 #[derive(Debug)]
@@ -179,15 +184,15 @@ impl<'a> TransferReport<'a> {
         let others: Vec<&NodeName> = others.collect();
         let queries = others
             .iter()
-            .map(|node| rpc::query(self.runtime, node, &Rpc::Transfers));
-        let replies: Vec<Option<Vec<TransferStatus>>> = join_all(queries.collect()).await;
+            .map(|node| rpc::call(self.runtime, node, &GetTransfers {}));
+        let replies = join_all(queries.collect()).await;
         let mut reported = BTreeSet::from([view.me()]);
         let mut found = ClusterTransfers {
             all: self.transfers_here(),
             silent: Vec::new(),
         };
         for (node, reply) in others.into_iter().zip(replies) {
-            match reply {
+            match reply.ok() {
                 Some(transfers) => {
                     reported.insert(node);
                     found.all.extend(transfers);

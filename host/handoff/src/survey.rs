@@ -3,12 +3,17 @@
 use vnode_ring::NodeName;
 use vnode_ring::service::Mode;
 use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
 
 use crate::rows::may_have_rows;
 use crate::{HandoffManager, trim};
+
+vnode_runtime::rpc! {
+    /// Requests the node's [`report`].
+    pub GetReport -> Report, tag [11], within rpc::PATIENT
+}
 
 /// Requests a report from every member that is up. Fails if any of them does not reply.
 pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
@@ -39,7 +44,7 @@ pub(crate) async fn report_of(
 ) -> Result<Option<Report>, String> {
     match member == handoff.runtime.view().me() {
         true => Ok(Some(report(handoff))),
-        false => rpc::call_optional(&handoff.runtime, member, &Rpc::Report).await,
+        false => Ok(rpc::if_supported(rpc::call(&handoff.runtime, member, &GetReport {}).await)?),
     }
 }
 

@@ -13,8 +13,8 @@ use vnode_cluster::worker::{progress, unmonitored};
 use vnode_ring::{ClusterMap, NodeName, Release, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
-use vnode_runtime::peer::rpc::messages::ComponentRpc;
-use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_runtime::peer::rpc::messages::{ComponentRpc, GetComponent};
+use vnode_runtime::peer::rpc;
 use vnode_store::Engine;
 use vnode_wasm::component_store::{ComponentStore, ComponentStoreError};
 use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
@@ -24,8 +24,6 @@ use crate::obstacle::Obstacle;
 /// Number of component bytes sent in one RPC. Larger parts would delay liveness messages on the
 /// same link.
 const PART_BYTES: usize = 64 << 10;
-/// Timeout of the RPC that fetches one chunk of a guest component.
-const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long cleanup keeps an uploaded component whose deployment is not in the cluster map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
@@ -183,19 +181,11 @@ impl Components {
     async fn fetch_from(&self, node: &NodeName, release: &Release) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         loop {
-            let request = Rpc::Component(ComponentRpc {
+            let part = ComponentRpc {
                 digest: release.digest.clone(),
                 from: bytes.len() as u64,
-            });
-            let deadline = Instant::now() + PART_WITHIN;
-            let answer = self
-                .runtime
-                .cluster
-                .ask_vnodes(node, to_bytes(&request), deadline);
-            let answer = answer.await.map_err(|error| error.to_string())?;
-            let part: Result<(u64, Vec<u8>), String> =
-                from_bytes(&answer).map_err(|error| error.to_string())?;
-            let (size, part) = part?;
+            };
+let (size, part) = rpc::call(&self.runtime, node, &GetComponent { part }).await??;
             if size > self.files.bytes_max() as u64 {
                 return Err(format!(
                     "the component has {size} bytes, which exceeds component_bytes_max"

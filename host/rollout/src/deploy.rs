@@ -13,7 +13,7 @@ use vnode_config::VALUE_COPIES;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
 use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, RolloutOptions, View};
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc::{self, CallError, messages::HasApplied};
 use vnode_runtime::strong::health::{self, RangeCounts};
 use vnode_runtime::{join_all, registry};
 use vnode_wasm::Guest;
@@ -28,6 +28,11 @@ const PREPARE_RETRY: Duration = Duration::from_millis(200);
 const APPLY_WITHIN: Duration = Duration::from_secs(45);
 /// How often the nodes are asked whether they have applied a change.
 const APPLY_POLL: Duration = Duration::from_millis(10);
+
+vnode_runtime::rpc! {
+    /// Makes the node fetch and compile a component that is about to be deployed.
+    pub Prepare { release: Release } -> Result<(), String>, tag [15], within PREPARE_WITHIN
+}
 
 /// Why an operator's request failed, or was not applied on every node.
 #[derive(Debug, thiserror::Error)]
@@ -370,15 +375,12 @@ impl RolloutManager {
     }
 
     async fn prepare_on(&self, node: &NodeName, release: &Release) -> Result<(), DeployError> {
-        let (request, deadline) = (
-            Rpc::Prepare(release.clone()),
-            Instant::now() + PREPARE_WITHIN,
-        );
-        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-            let answer = rpc::call_optional_within(&self.runtime, node, &request, left);
-            match answer.await {
-                Ok(None | Some(Ok::<(), String>(()))) => return Ok(()),
-                Ok(Some(Err(why))) => {
+        let request = Prepare { release: release.clone() };
+let deadline = Instant::now() + PREPARE_WITHIN;
+while Instant::now() <= deadline {
+match rpc::call_until(&self.runtime, node, &request, deadline).await {
+Ok(Ok(())) | Err(CallError::Unsupported) => return Ok(()),
+Ok(Err(why)) => {
                     return Err(DeployError::Unfit(format!(
                         "{node} cannot run the guest: {why}"
                     )));
@@ -420,15 +422,17 @@ impl RolloutManager {
     /// Waits until every member that is up has applied the cluster map of `epoch` to the service.
     pub(crate) async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
         let (deadline, first) = (Instant::now() + APPLY_WITHIN, self.runtime.view());
-        let request = Rpc::Applied(service.to_owned(), epoch);
+        let request = HasApplied { service: service.to_owned(), epoch };
         for node in first.nodes() {
             while self.runtime.view().is_up(node) {
                 let answer = match node == first.me() {
-                    true => Ok(Some(self.has_applied(service, epoch))),
-                    false => rpc::call_optional(&self.runtime, node, &request).await,
-                };
-                let Err(why) = answer.and_then(|answer| answer.unwrap_or(Ok(()))) else {
-                    break;
+                    true => Ok(self.has_applied(service, epoch)),
+false => rpc::call(&self.runtime, node, &request).await,
+};
+let why = match answer {
+Ok(Ok(())) | Err(CallError::Unsupported) => break,
+Ok(Err(why)) => why,
+Err(error) => error.to_string(),
                 };
                 if Instant::now() >= deadline {
                     let node = node.clone();

@@ -20,7 +20,8 @@ mod gate;
 pub mod leases;
 mod obstacle;
 mod progress;
-mod reports;
+#[doc(hidden)]
+pub mod reports;
 mod restore;
 pub mod schemas;
 pub mod services;

@@ -10,10 +10,32 @@ use vnode_ring::rollout::shadow::{Compared, Tally};
 use vnode_ring::service::Guarding;
 use vnode_ring::{NodeName, Rollout, View};
 use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 
 use crate::RolloutManager;
 use crate::gate::Gate;
+
+vnode_runtime::rpc! {
+    /// Requests the counters of two guest versions.
+    pub GetSamples { service: String, digests: [String; 2] } -> [Sample; 2],
+    tag [5], within rpc::QUICK
+}
+
+vnode_runtime::rpc! {
+    /// Asks the Raft leader whether a service's rollout meets its health thresholds.
+    pub GetGate { service: String } -> Option<Gate>, tag [6], within rpc::QUICK
+}
+
+vnode_runtime::rpc! {
+    /// Requests the results of a rollout's shadow runs.
+    pub GetCompared { service: String, rollout: u64 } -> BTreeMap<String, Compared>,
+    tag [7], within rpc::QUICK
+}
+
+vnode_runtime::rpc! {
+    /// Requests the findings of a rollout's guard.
+    pub GetFindings { service: String, rollout: u64 } -> Findings, tag [17], within rpc::PATIENT
+}
 
 impl RolloutManager {
     /// The comparison results of a rollout's canaries on this node, by command.
@@ -47,11 +69,11 @@ impl RolloutManager {
         let owners = rollout.shadowed().iter();
         let owners = owners.map(|partition| view.ring().owner(*partition));
         let owners: BTreeSet<&NodeName> = owners.filter(|node| view.is_up(node)).collect();
-        let request = &Rpc::Compared(service.to_owned(), rollout.id);
+        let request = &GetCompared { service: service.to_owned(), rollout: rollout.id };
         let calls = owners.into_iter().map(|node| async move {
             match node == view.me() {
                 true => self.compared_here(service, rollout.id),
-                false => rpc::query(&self.runtime, node, request)
+                false => rpc::call(&self.runtime, node, request)
                     .await
                     .unwrap_or_default(),
             }
@@ -97,8 +119,8 @@ impl RolloutManager {
         if claimant == view.me() {
             return self.gate_here(service);
         }
-        let request = Rpc::Gate(service.to_owned());
-        rpc::query(&self.runtime, claimant, &request).await?
+        let service = service.to_owned();
+rpc::call(&self.runtime, claimant, &GetGate { service }).await.ok()?
     }
 
     /// The counters of a rollout's new and old version, from each live node that answers.
@@ -109,13 +131,13 @@ impl RolloutManager {
         rollout: &Rollout,
     ) -> BTreeMap<NodeName, [Sample; 2]> {
         let digests = &[rollout.to.digest.clone(), rollout.from.digest.clone()];
-        let request = &Rpc::Samples(service.to_owned(), digests.clone());
+        let request = &GetSamples { service: service.to_owned(), digests: digests.clone() };
         let members = view.map().members().keys();
         let up = members.filter(|node| view.is_up(node));
         let calls = up.map(|node| async move {
             let response = match node == view.me() {
                 true => Some(self.samples_here(service, digests)),
-                false => rpc::query(&self.runtime, node, request).await,
+                false => rpc::call(&self.runtime, node, request).await.ok(),
             };
             response.map(|samples| (node.clone(), samples))
         });
@@ -173,13 +195,11 @@ impl RolloutManager {
         rollout: u64,
     ) -> (Findings, bool) {
         let up = view.nodes().iter().filter(|node| view.is_up(node));
-        let request = &Rpc::Findings(service.to_owned(), rollout);
+        let request = &GetFindings { service: service.to_owned(), rollout };
         let calls = up.map(|node| async move {
             match node == view.me() {
                 true => Some(self.findings_here(service, rollout)),
-                false => rpc::call_optional(&self.runtime, node, request)
-                    .await
-                    .ok()?,
+                false => rpc::call(&self.runtime, node, request).await.ok(),
             }
         });
         let answers = join_all(calls.collect()).await;

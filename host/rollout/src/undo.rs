@@ -20,7 +20,7 @@ use vnode::service::Service;
 use vnode_ring::service::Guarding;
 use vnode_ring::{Holder, NodeName, PartitionId, Stage, Versions};
 use vnode_runtime::peer::rpc::messages::UndoRpc;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::replicas::{self, To, page_words};
 use vnode_runtime::scheduler::vnodes::with_vnode;
 use vnode_runtime::{join_all, strong};
@@ -34,6 +34,11 @@ const PAGE_KEYS: usize = 128;
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to switch back to the old version.
 const RETURN_WITHIN: Duration = Duration::from_secs(5);
+
+vnode_runtime::rpc! {
+    /// Requests the keys that a rolled-back guest version wrote.
+    pub Undo { page: UndoRpc } -> Result<UndoPage, String>, tag [18], within PAGE_WITHIN
+}
 
 /// One page of a node's list of the keys whose writes a rollback can undo.
 #[derive(Default, Serialize, Deserialize)]
@@ -112,10 +117,9 @@ impl RolloutManager {
             let page = if node == self.runtime.view().me() {
                 self.undo_page(&request).await?
             } else {
-                let rpc = Rpc::Undo(request.clone());
-                let answer = rpc::call_optional_within(&self.runtime, node, &rpc, PAGE_WITHIN);
-                let answer: Option<Result<UndoPage, String>> = answer.await?;
-                answer.transpose()?.unwrap_or_default()
+                let page = request.clone();
+let answer = rpc::call(&self.runtime, node, &Undo { page }).await;
+rpc::if_supported(answer)?.transpose()?.unwrap_or_default()
             };
             request.after = page.keys.last().map(|(key, _)| key.clone());
             for (key, restored) in page.keys {

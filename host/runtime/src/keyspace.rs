@@ -18,15 +18,17 @@ use vnode_replica::KeyCount;
 use vnode_ring::{Holder, PartitionId, View};
 
 pub use crate::peer::rpc::payloads::Query;
-use crate::peer::rpc::{self, Rpc};
+use crate::peer::rpc;
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
 
-/// The timeout of a key count request to another node. It exceeds `SCAN_WAIT`, the time that the
-/// other node waits for its scans.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How many replicas of a range are tried before the range is reported as uncounted.
 const ATTEMPTS_MAX: usize = 3;
+
+crate::rpc! {
+    /// Requests the key counts of some replicas.
+    pub CountKeys { queries: Vec<Query> } -> Answer, tag [21], within rpc::QUICK
+}
 
 /// The key count of each service, by service name.
 pub(crate) type Counts = Vec<(String, KeyCount)>;
@@ -165,7 +167,5 @@ async fn request_counts(
     if node == view.me() {
         return Some(local::answer(runtime, &queries).await);
     }
-    let request = Rpc::KeyCounts(queries);
-    let answer = rpc::call_optional_within(runtime, node, &request, ANSWER_WITHIN).await;
-    answer.ok().flatten()
+    rpc::call(runtime, node, &CountKeys { queries }).await.ok()
 }

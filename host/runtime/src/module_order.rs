@@ -23,7 +23,7 @@ const ORDER: &str = "
 /// later module.
 const EXCEPTIONS: [(&str, &str, &str); 3] = [
     (
-        "peer/rpc.rs",
+        "peer/rpc/legacy.rs",
         "replication",
         "`Rpc` carries a `Summary` and a `Manifest`",
     ),

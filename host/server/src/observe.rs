@@ -8,11 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use vnode_cluster::worker::{self, Next};
 use vnode_ring::NodeName;
-use vnode_runtime::peer::rpc::observe::Observe;
-use vnode_runtime::peer::rpc::{self, Rpc, to_bytes};
+use vnode_runtime::peer::rpc::{self, Call};
 use vnode_runtime::{Runtime, join_all};
 
 use self::log_level::LogLevel;
@@ -49,55 +47,26 @@ pub(crate) async fn count_ring_changes(runtime: Arc<Runtime>, observer: Arc<Obse
     .await;
 }
 
-/// Handles a monitoring RPC, encoding the response as [`rpc::call_optional`] expects.
-pub(crate) fn answer(runtime: &Runtime, request: &Observe) -> Vec<u8> {
-    match request {
-        Observe::Clock => to_bytes(&Ok::<_, String>(runtime.clock.now_ms())),
-        Observe::HotKeys => to_bytes(&Ok::<_, String>(hot_keys::local(runtime))),
-        Observe::Logs {
-            service,
-            after,
-            limit,
-        } => to_bytes(&Ok::<_, String>(logs::local(
-            runtime, service, *after, *limit,
-        ))),
-    }
-}
-
-/// Sends a monitoring RPC to a node. Returns `None` if the node is down, times out, or runs an
-/// older release that does not support the RPC.
-pub(crate) async fn query_node<T: DeserializeOwned>(
+/// Sends a monitoring RPC to all members, and answers it for this node with `local`. Returns the
+/// replies, and the members that did not reply.
+async fn query_all<C: Call>(
     runtime: &Runtime,
-    node: &NodeName,
-    request: Observe,
-) -> Option<T> {
-    let view = runtime.view();
-    if node == view.me() {
-        let answer = rpc::from_bytes::<Result<T, String>>(&answer(runtime, &request));
-        return answer.ok()?.ok();
-    }
-    if !view.is_up(node) {
-        return None;
-    }
-    let request = Rpc::Observe(request);
-    let answer = rpc::call_optional_within(runtime, node, &request, ANSWER_WITHIN);
-    answer.await.ok()?
-}
-
-/// Sends a monitoring RPC to all members, including this node. Returns the responses, and the
-/// members that did not respond.
-async fn query_all<T: DeserializeOwned>(
-    runtime: &Runtime,
-    request: impl Fn(&NodeName) -> Observe,
-) -> (Vec<(String, T)>, Vec<String>) {
+    request: impl Fn(&NodeName) -> C,
+    local: impl Fn(C) -> C::Reply,
+) -> (Vec<(String, C::Reply)>, Vec<String>) {
     let view = runtime.view();
     let mut nodes: Vec<&NodeName> = view.nodes().iter().collect();
     if !nodes.contains(&view.me()) {
         nodes.push(view.me());
     }
-    let calls = nodes
-        .iter()
-        .map(|node| query_node(runtime, node, request(node)));
+    let (view, request, local) = (&view, &request, &local);
+let calls = nodes.iter().map(|&node| async move {
+    match node == view.me() {
+        true => Some(local(request(node))),
+        false if view.is_up(node) => rpc::call(runtime, node, &request(node)).await.ok(),
+        false => None,
+    }
+});
     let responses = join_all(calls.collect()).await;
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.into_iter().zip(responses) {

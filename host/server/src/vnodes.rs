@@ -5,8 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::Runtime;
-use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::peer::rpc;
 use vnode_runtime::scheduler::cell::CellView;
+
+vnode_runtime::rpc! {
+    /// Requests the status of the node's vnodes.
+    pub(crate) GetVnodes -> Vec<VnodeStatus>, tag [9], within rpc::QUICK
+}
 
 /// The status of one vnode.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,7 +50,7 @@ pub struct VnodeStatus {
 pub async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<Vec<VnodeStatus>> {
     match node == runtime.view().me() {
         true => Some(local(runtime)),
-        false => rpc::query(runtime, node, &Rpc::Vnodes).await,
+        false => rpc::call(runtime, node, &GetVnodes {}).await.ok(),
     }
 }
 

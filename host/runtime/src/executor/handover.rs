@@ -22,7 +22,7 @@ use super::delivery::Delivery;
 use super::{Executor, query_executors};
 use crate::peer::peers_up;
 pub use crate::peer::rpc::payloads::Stage;
-use crate::peer::rpc::{self, Rpc};
+use crate::peer::rpc;
 use crate::replication::lineage;
 use crate::replication::quorum::{Duty, is_returning};
 use crate::{Runtime, join_all};
@@ -37,6 +37,11 @@ const HOLD_POLL: Duration = Duration::from_millis(2);
 const RESUME_POLL: Duration = Duration::from_millis(50);
 /// How long this node waits for its data links to open before it reports ready without them.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
+
+crate::rpc! {
+    /// Announces the stage that the sender has reached in a graceful stop or restart.
+    pub Announce { from: NodeName, stage: Stage } -> bool, tag [19], within rpc::PATIENT
+}
 
 /// The progress of this node's handover, in which other replicas coordinate its ranges during a
 /// graceful restart.
@@ -255,8 +260,8 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
 }
 
 async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Result<bool, String> {
-    let request = Rpc::Handover(runtime.view().me().clone(), stage);
-    let answer = rpc::call_optional(runtime, peer, &request).await?;
+    let from = runtime.view().me().clone();
+let answer = rpc::if_supported(rpc::call(runtime, peer, &Announce { from, stage }).await)?;
     Ok(answer.unwrap_or(true))
 }
 

@@ -10,9 +10,14 @@ use vnode::service::Service;
 use vnode_protocol::resp::facts::{Counters, ServerStats};
 use vnode_replica::{KeyCount, KeyEvent};
 
-use super::{ANSWER_WITHIN, copies, local};
+use super::{copies, local};
 use crate::Runtime;
-use crate::peer::rpc::extension::Extension;
+use crate::peer::rpc;
+
+crate::rpc! {
+    /// Requests the node's share of the statistics.
+    pub GetShare -> Share, tag [250, 3], within rpc::QUICK
+}
 
 /// One node's share of the statistics. The field order is wire format.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -82,8 +87,7 @@ impl Share {
 async fn sum(runtime: &Runtime) -> Share {
     let mut sum = here(runtime);
     if !servers(runtime).is_empty() {
-        for share in Extension::ServerStats
-            .call_peers::<Share>(runtime, ANSWER_WITHIN)
+        for share in rpc::call_all(runtime, &GetShare {})
             .await
         {
             sum.add_events(share.events);

@@ -22,7 +22,7 @@ use vnode_protocol::resp::value::Value;
 
 use crate::Runtime;
 use crate::observe::spans::{self, Spent};
-use crate::peer::rpc::extension::Extension;
+use crate::peer::rpc;
 
 /// Limits on the arguments that one slow log entry keeps, as in Redis.
 pub(crate) const WORDS_MAX: usize = 32;
@@ -33,7 +33,11 @@ const REDACTED: &[u8] = b"(redacted)";
 const GET_DEFAULT: usize = 10;
 /// How often the stages of new entries are fetched, and how long a node may take to answer.
 const EXPLAIN_EVERY: Duration = Duration::from_millis(250);
-const EXPLAIN_WITHIN: Duration = Duration::from_secs(1);
+
+crate::rpc! {
+    /// Requests the stages of those of these requests that were slow on the node.
+    pub GetStages { ids: BTreeSet<u64> } -> Vec<(u64, Stages)>, tag [250, 5], within rpc::QUICK
+}
 
 /// One slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -194,8 +198,7 @@ pub async fn explained(runtime: &Runtime, count: usize) -> Vec<(SlowEntry, Break
     let mut found = BTreeMap::from_iter(log.tracer.stages_of(&ids));
     let elsewhere = BTreeSet::from_iter(ids.into_iter().filter(|id| !found.contains_key(id)));
     if !elsewhere.is_empty() {
-        let request = Extension::Stages(elsewhere);
-        let answers: Vec<Vec<(u64, Stages)>> = request.call_peers(runtime, EXPLAIN_WITHIN).await;
+        let answers = rpc::call_all(runtime, &GetStages { ids: elsewhere }).await;
         found.extend(answers.into_iter().flatten());
     }
     let entries = &mut log.kept.lock().entries;

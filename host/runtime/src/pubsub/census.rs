@@ -1,17 +1,34 @@
 //! Answers `PUBSUB` from the subscriptions on all nodes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+
+use serde::{Deserialize, Serialize};
 use vnode_protocol::resp::glob;
 use vnode_protocol::resp::session::Census;
 use vnode_protocol::resp::value::Value;
 
 use super::{Topic, shard};
 use crate::Runtime;
-use crate::peer::rpc::extension::{Extension, Question};
+use crate::peer::rpc;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+crate::rpc! {
+    /// Requests the node's [subscriptions](here).
+    pub CountSubscriptions { question: Question } -> Vec<(Vec<u8>, u64)>,
+    tag [250, 4], within rpc::QUICK
+}
+
+/// Which subscriptions a node is asked for. The order of the variants is wire format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Question {
+    /// The channels that match a pattern; the shard channels if the flag is set.
+    Matching(Vec<u8>, bool),
+    /// These channels; the shard channels of these names if the flag is set.
+    Named(Vec<Vec<u8>>, bool),
+    /// All patterns.
+    Patterns,
+}
+
 
 /// The names that a question selects on this node, each with its number of subscribers.
 pub fn here(runtime: &Runtime, question: &Question) -> Vec<(Vec<u8>, u64)> {
@@ -54,11 +71,8 @@ pub(crate) async fn answer(runtime: &Runtime, census: Census, is_sharded: bool) 
         Census::Patterns => Question::Patterns,
     };
     let mut counts = BTreeMap::from_iter(here(runtime, &question));
-    let rpc = Extension::Subscriptions(question);
-    for (name, count) in rpc
-        .call_peers::<Vec<(Vec<u8>, u64)>>(runtime, ANSWER_WITHIN)
-        .await
-        .concat()
+    let theirs = rpc::call_all(runtime, &CountSubscriptions { question }).await;
+for (name, count) in theirs.concat()
     {
         *counts.entry(name).or_default() += count;
     }

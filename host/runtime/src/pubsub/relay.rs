@@ -19,15 +19,28 @@ use vnode_ring::NodeName;
 use super::queue::Queue;
 use super::{Channel, Notice};
 use crate::Runtime;
-use crate::peer::rpc::extension::Extension;
-use crate::peer::rpc::{Rpc, call_optional};
+use crate::peer::rpc;
 
 /// A peer is asked about congestion after this many bytes, and at this interval while it has any.
 const CHECK_AFTER_BYTES: usize = 1024 * 1024;
 const RECHECK_EVERY: Duration = Duration::from_millis(20);
-const CHECK_WITHIN: Duration = Duration::from_secs(1);
 /// The interval at which a peer is told that it has missed a change.
 const REPAIR_EVERY: Duration = Duration::from_millis(250);
+
+crate::rpc! {
+    /// Delivers notices to the node's subscribers and blocked commands.
+    pub Deliver { notices: Vec<Notice> } -> (), tag [20], within rpc::PATIENT
+}
+
+crate::rpc! {
+    /// Asks whether the node's subscribers are too far behind on each of these channels.
+    pub CheckCongestion { names: Vec<Vec<u8>> } -> Vec<bool>, tag [250, 1], within rpc::QUICK
+}
+
+crate::rpc! {
+    /// Tells the node that its live queries may have missed a change.
+    pub RecheckQueries -> (), tag [250, 2], within rpc::QUICK
+}
 
 /// Another member, as a receiver of this node's notices.
 pub(super) struct Peer {
@@ -126,9 +139,9 @@ async fn serve(runtime: Arc<Runtime>, node: NodeName, peer: Arc<Peer>) {
 
 /// Returns whether the notices have arrived.
 async fn send(runtime: &Runtime, node: &NodeName, notices: Vec<Notice>) -> bool {
-    let (count, rpc) = (notices.len() as u64, Rpc::Notices(notices));
+    let count = notices.len() as u64;
     runtime.view().is_up(node) && {
-        let sent = call_optional::<()>(runtime, node, &rpc).await;
+        let sent = rpc::if_supported(rpc::call(runtime, node, &Deliver { notices }).await);
         let lost = &runtime.pubsub.lost_notices;
         sent.inspect_err(|_| _ = lost.fetch_add(count, Ordering::Relaxed))
             .is_ok()
@@ -137,9 +150,7 @@ async fn send(runtime: &Runtime, node: &NodeName, notices: Vec<Notice>) -> bool 
 
 async fn repair(runtime: &Runtime, node: &NodeName, peer: &Peer) {
     if runtime.view().is_up(node) && peer.has_missed.swap(false, Ordering::Relaxed) {
-        let told = Extension::MissedChanges
-            .call::<()>(runtime, node, CHECK_WITHIN)
-            .await;
+        let told = rpc::if_supported(rpc::call(runtime, node, &RecheckQueries {}).await);
         peer.has_missed.fetch_or(told.is_err(), Ordering::Relaxed);
     }
 }
@@ -153,11 +164,11 @@ async fn congested_on(
     if !runtime.view().is_up(node) {
         return BTreeSet::new();
     }
-    let rpc = Extension::Congested(channels.iter().map(|name| name.to_vec()).collect());
-    let answer = rpc.call::<Vec<bool>>(runtime, node, CHECK_WITHIN).await;
+    let names = channels.iter().map(|name| name.to_vec()).collect();
+let answer = rpc::call(runtime, node, &CheckCongestion { names }).await;
     let verdicts = channels
         .into_iter()
-        .zip(answer.ok().flatten().unwrap_or_default());
+        .zip(answer.unwrap_or_default());
     verdicts
         .filter_map(|(channel, is_congested)| is_congested.then_some(channel))
         .collect()

@@ -14,7 +14,7 @@ use vnode_cluster::worker::{self, Next};
 use vnode_ring::{NodeName, View};
 
 use crate::peer::peers_up;
-use crate::peer::rpc::{self, Rpc};
+use crate::peer::rpc;
 use crate::replication::hints;
 use crate::replication::state::persist::save;
 use crate::replication::state::{Lineage, member_number};
@@ -27,6 +27,12 @@ const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 /// links connect at about the same time.
 const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
 const CONTROL_LINK_POLL: Duration = Duration::from_millis(5);
+
+crate::rpc! {
+    /// Exchanges the lineages of two nodes' stores.
+    pub Exchange { summary: Summary, action: Action } -> Result<Summary, String>,
+    tag [12], within rpc::PATIENT
+}
 
 /// The message that a node sends to a peer when they compare the run histories (lineages) of their
 /// stores.
@@ -171,9 +177,8 @@ async fn exchange(
     peer: &NodeName,
     action: Action,
 ) -> Result<Option<Summary>, String> {
-    let request = Rpc::Lineage(summary(runtime, peer)?, action);
-    let reply: Option<Result<Summary, String>> =
-        rpc::call_optional(runtime, peer, &request).await?;
+    let summary = summary(runtime, peer)?;
+let reply = rpc::if_supported(rpc::call(runtime, peer, &Exchange { summary, action }).await)?;
     let theirs = reply.transpose()?;
     if let Some(theirs) = &theirs {
         require_current_member(&runtime.view(), theirs)?;

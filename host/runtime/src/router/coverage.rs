@@ -22,6 +22,7 @@ use vnode_protocol::resp::write;
 use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
+use crate::peer::rpc::to_bytes;
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
@@ -445,12 +446,18 @@ fn pages(
     received
 }
 
-/// Answers another node's request for a page.
+/// Answers another node's request for a page, and encodes the answer.
 pub async fn answer_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> Vec<u8> {
+    to_bytes(&serve_page(runtime, rpc).await)
+}
+
+/// Answers another node's request for a page.
+#[doc(hidden)]
+pub async fn serve_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> remote_coverage::Answer {
     let within = rpc.within();
     let page = tokio::time::timeout(within, page_for(runtime, rpc)).await;
     let limit = "coverage_timeout";
-    remote_coverage::encode(page.unwrap_or(Err(Failure::Timeout { within, limit })))
+    remote_coverage::answer_of(page.unwrap_or(Err(Failure::Timeout { within, limit })))
 }
 
 async fn page_for(runtime: &Arc<Runtime>, rpc: PageRpc) -> Result<CoveragePage, Failure> {

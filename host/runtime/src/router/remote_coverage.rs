@@ -14,7 +14,12 @@ use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
 use crate::Runtime;
 pub use crate::peer::rpc::payloads::PageRpc;
-use crate::peer::rpc::{Rpc, from_bytes, to_bytes};
+use crate::peer::rpc::{self, CallError};
+
+crate::rpc! {
+    /// Requests one page of a coverage command's results.
+    pub GetPage { page: PageRpc } -> Answer, tag [0], within rpc::PATIENT
+}
 
 /// Reads one page from a vnode of `node`.
 pub(crate) async fn page(
@@ -26,7 +31,7 @@ pub(crate) async fn page(
     within: Duration,
 ) -> Result<CoveragePage, Failure> {
     let service = runtime.service_at(service).map(|one| one.storage_name());
-    let rpc = PageRpc {
+    let page = PageRpc {
         service: service.unwrap_or_default().to_owned(),
         partition,
         cursor,
@@ -40,10 +45,10 @@ pub(crate) async fn page(
         within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
     };
     let deadline = tokio::time::Instant::now() + within;
-    let request = to_bytes(&Rpc::Page(rpc));
-    match runtime.cluster.ask_vnodes(node, request, deadline).await {
-        Ok(answer) => decode(&answer),
-        Err(PeerError::Timeout { node } | PeerError::Lost { node, .. }) => {
+    match rpc::call_until(runtime, node, &GetPage { page }, deadline).await {
+Ok(answer) => page_of(answer),
+Err(CallError::Undecodable(failure)) => Err(failure),
+Err(CallError::Peer(PeerError::Timeout { node } | PeerError::Lost { node, .. })) => {
             let node = node.to_string();
             Err(Failure::PeerGone { node })
         }
@@ -101,7 +106,7 @@ pub enum Answer {
     },
 }
 
-pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
+pub(crate) fn answer_of(page: Result<CoveragePage, Failure>) -> Answer {
     let page = page.and_then(|page| match page.items.len() + PAGE_HEAD_BYTES {
         bytes if bytes > BODY_BYTES_MAX => Err(Failure::TooBig(format!(
             "a page of {bytes} bytes exceeds the limit for messages between nodes \
@@ -109,7 +114,7 @@ pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
         ))),
         _ => Ok(page),
     });
-    to_bytes(&match page {
+    match page {
         Ok(page) => Answer::Page {
             items: page.items,
             count: page.count,
@@ -120,11 +125,11 @@ pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
             code: failure.code().to_owned(),
             message: failure.to_string(),
         },
-    })
+    }
 }
 
-fn decode(bytes: &[u8]) -> Result<CoveragePage, Failure> {
-    match from_bytes(bytes)? {
+fn page_of(answer: Answer) -> Result<CoveragePage, Failure> {
+    match answer {
         Answer::Page {
             items,
             count,

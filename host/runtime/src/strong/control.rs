@@ -16,7 +16,7 @@ use vnode_store::{Commit, Verdict};
 
 use super::{State, fullness, notify};
 use crate::peer::peers_up;
-use crate::peer::rpc::{self, Rpc};
+use crate::peer::rpc::{self, messages::HasApplied};
 use crate::replication::state::member_number;
 use crate::{Runtime, join_all};
 
@@ -410,10 +410,9 @@ pub async fn resign(runtime: &Runtime) {
         let Some(service) = view.map().groups().keys().next() else {
             return;
         };
-        let request = Rpc::Applied(service.clone(), view.map().epoch());
+        let request = HasApplied { service: service.clone(), epoch: view.map().epoch() };
         let await_peer = async |peer| {
-            while let Ok(Some(Err(_))) =
-                rpc::call_optional::<Result<(), String>>(runtime, peer, &request).await
+            while let Ok(Err(_)) = rpc::call(runtime, peer, &request).await
             {
                 sleep(RESIGN_POLL).await;
             }

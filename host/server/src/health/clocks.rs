@@ -10,12 +10,10 @@ use tokio::time::Instant;
 use vnode_cluster::worker::{self, Next};
 use vnode_ring::{MemberStatus, NodeName, View};
 use vnode_runtime::clock::{Clock, ClockReport};
-use vnode_runtime::peer::rpc::extension::Extension;
-use vnode_runtime::peer::rpc::observe::Observe;
+use vnode_runtime::peer::rpc;
 use vnode_runtime::{Runtime, join_all};
 
 use super::{HealthReport, Problem};
-use crate::observe::query_node;
 
 /// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
@@ -31,6 +29,16 @@ const SKEW_MS_MAX: u64 = 1000;
 const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
+
+vnode_runtime::rpc! {
+    /// Requests the node's system clock and its verified time.
+    pub(crate) GetClocks -> ClockReport, tag [250, 0], within ANSWER_WITHIN
+}
+
+vnode_runtime::rpc! {
+    /// Requests the node's time, in milliseconds since 1970.
+    pub(crate) GetTime -> u64, tag [22, 0], within ANSWER_WITHIN
+}
 
 /// One measurement of a member's clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -186,13 +194,13 @@ async fn read(
     node: &NodeName,
 ) -> Option<((NodeName, Reading), (ClockReport, Instant))> {
     let (sent_ms, sent) = (runtime.clock.report().system_ms, Instant::now());
-    let answer = Extension::Clocks.call(runtime, node, ANSWER_WITHIN).await;
-    let report = match answer.ok()? {
+    let answer = rpc::call(runtime, node, &GetClocks {}).await;
+let report = match rpc::if_supported(answer).ok()? {
         Some(report) => report,
         // The member runs an older release, which reports only its system clock and not its
         // cluster-verified time.
         None => ClockReport {
-            system_ms: query_node(runtime, node, Observe::Clock).await?,
+            system_ms: rpc::call(runtime, node, &GetTime {}).await.ok()?,
             time_ms: None,
         },
     };

@@ -18,7 +18,7 @@ use vnode_ring::access::{Grant, Role, SecretHash, UserError, UserEvent};
 use vnode_ring::{MapError, MapEvent, NodeName};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{Rpc, call_optional};
+use vnode_runtime::peer::rpc::{self, messages::GetEpoch};
 
 use self::accepted::apply_keeping_grant;
 use super::Node;
@@ -181,10 +181,7 @@ async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
     while Instant::now() < deadline && node.runtime().view().is_seen(member) {
         let reached = match *member == node.name {
             true => Some(node.runtime().view().map().epoch()),
-            false => call_optional(node.runtime(), member, &Rpc::Epoch)
-                .await
-                .ok()
-                .flatten(),
+            false => rpc::call(node.runtime(), member, &GetEpoch {}).await.ok(),
         };
         if reached >= Some(epoch) {
             return true;

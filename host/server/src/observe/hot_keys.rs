@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use vnode_api::observe::{HotKey, HotKeys};
 use vnode_runtime::Runtime;
-use vnode_runtime::peer::rpc::observe::{KeyRate, Observe};
+use vnode_runtime::peer::rpc::observe::KeyRate;
 
 use super::{query_all, text};
 
+vnode_runtime::rpc! {
+    /// Requests the rates of the node's hottest keys.
+    pub(crate) GetHotKeys -> Vec<KeyRate>, tag [22, 1], within super::ANSWER_WITHIN
+}
+
 /// The keys that this node's clients use most often.
-pub(super) fn local(runtime: &Runtime) -> Vec<KeyRate> {
+pub(crate) fn local(runtime: &Runtime) -> Vec<KeyRate> {
     let now_ms = runtime.clock.steady_ms();
     let rates = runtime.observations.hot_keys.rates(now_ms).into_iter();
     let named = rates.filter_map(|hot| {
@@ -25,7 +30,7 @@ pub(super) fn local(runtime: &Runtime) -> Vec<KeyRate> {
 
 /// The `limit` hottest keys of the cluster.
 pub(crate) async fn of_cluster(runtime: &Runtime, limit: u32) -> HotKeys {
-    let (answers, silent) = query_all::<Vec<KeyRate>>(runtime, |_| Observe::HotKeys).await;
+    let (answers, silent) = query_all(runtime, |_| GetHotKeys {}, |_| local(runtime)).await;
     let mut sums = BTreeMap::<_, f64>::new();
     for rate in answers.into_iter().flat_map(|(_, rates)| rates) {
         *sums.entry((rate.service, rate.key)).or_default() += rate.per_second;

@@ -12,12 +12,18 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use vnode_api::observe::{LogEntry, Logs};
 use vnode_ring::NodeName;
 use vnode_runtime::Runtime;
-use vnode_runtime::peer::rpc::observe::{LogLine, LogLines, Observe};
+use vnode_runtime::peer::rpc::observe::{LogLine, LogLines};
 
 use super::query_all;
 
 /// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+vnode_runtime::rpc! {
+    /// Requests a service's log lines after the one with this id, or else the newest.
+    pub(crate) GetLogs { service: String, after: Option<u64>, limit: u32 } -> LogLines,
+    tag [22, 2], within super::ANSWER_WITHIN
+}
 
 /// A client's position in the merged log: for each node, the id of the last line received.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,7 +41,7 @@ impl Cursor {
 }
 
 /// This node's log lines for a service; empty if the node does not have the service.
-pub(super) fn local(runtime: &Runtime, service: &str, after: Option<u64>, limit: u32) -> LogLines {
+pub(crate) fn local(runtime: &Runtime, service: &str, after: Option<u64>, limit: u32) -> LogLines {
     let Some(service) = runtime.registry.service(service) else {
         return LogLines::default();
     };
@@ -62,12 +68,13 @@ pub(crate) async fn of_cluster(
     cursor: Option<Cursor>,
     limit: u32,
 ) -> Logs {
-    let request = |node: &NodeName| Observe::Logs {
+    let request = |node: &NodeName| GetLogs {
         service: service.to_owned(),
         after: (cursor.as_ref()).map(|cursor| cursor.0.get(node.as_str()).copied().unwrap_or(0)),
         limit,
     };
-    let (pages, silent) = query_all(runtime, request).await;
+    let here = |GetLogs { after, .. }| local(runtime, service, after, limit);
+let (pages, silent) = query_all(runtime, request, here).await;
     merge(&pages, silent, cursor, limit as usize)
 }
 

@@ -11,11 +11,28 @@ use vnode_handoff::{partition_sizes, status};
 use vnode_ring::rollout::gate::Sample;
 use vnode_ring::rollout::shadow::Compared;
 use vnode_rollout::driver;
-use vnode_runtime::peer::rpc::{Rpc, from_bytes, observe, to_bytes};
+use vnode_runtime::clock::ClockReport;
+use vnode_runtime::peer::rpc::{Call, CallError, Rpc, from_bytes, observe, to_bytes};
 use vnode_runtime::router::remote_coverage;
 
 use self::vectors::Vectors;
+use super::{ALL, clocks, relay};
 use crate::vnodes;
+
+/// An RPC that has a handler.
+pub(super) struct Declared {
+    tag: &'static [u8],
+    recode: fn(&[u8]) -> Option<Vec<u8>>,
+}
+
+impl Declared {
+    pub(super) const fn of<C: Call>() -> Declared {
+        Declared {
+            tag: C::TAG,
+            recode: |bytes| C::decode(bytes).map(|request| request.encode()),
+        }
+    }
+}
 
 fn check<T: Serialize + DeserializeOwned>(kind: &str) {
     Vectors::load("coordinator.txt").check(kind, |bytes| {
@@ -26,7 +43,32 @@ fn check<T: Serialize + DeserializeOwned>(kind: &str) {
 
 #[test]
 fn rpc_requests_match_the_golden_bytes() {
-    check::<Rpc>("request");
+    Vectors::load("coordinator.txt").check("request", |bytes| {
+        let released: Rpc = from_bytes(bytes).unwrap();
+        assert_eq!(to_bytes(&released), bytes);
+        let recoded = ALL.iter().find_map(|one| (one.recode)(bytes));
+        (serde_json::json!(released), recoded.unwrap())
+    });
+    let names = vec![vec![9]];
+    assert_eq!(relay::CheckCongestion { names }.encode(), [250, 1, 1, 1, 9]);
+    assert_eq!(clocks::GetClocks {}.encode(), [250, 0]);
+}
+
+#[test]
+fn tags_are_listed_in_order_and_none_is_a_prefix_of_another() {
+    for (one, next) in ALL.iter().zip(&ALL[1..]) {
+        assert!(one.tag < next.tag && !next.tag.starts_with(one.tag), "{:?}", next.tag);
+    }
+}
+
+#[test]
+fn a_reply_is_wrapped_only_if_an_older_release_may_refuse_its_request() {
+    let (system_ms, time_ms) = (7, Some(9));
+    let reply = clocks::GetClocks::encode_reply(&ClockReport { system_ms, time_ms });
+    assert_eq!(reply, [0, 7, 1, 9]);
+    assert_eq!(vnodes::GetVnodes::encode_reply(&Vec::new()), [0]);
+    let refusal = clocks::GetClocks::decode_reply(&to_bytes(&Err::<(), _>("unknown")));
+    assert!(matches!(refusal, Err(CallError::Unsupported)));
 }
 
 #[test]

@@ -1,10 +1,30 @@
 //! Payloads of RPCs that are handled by higher-level crates. Field order is part of the wire
 //! format.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId};
 
 use crate::transfer::Kind;
+
+use super::call::PATIENT;
+
+crate::rpc! {
+    /// Asks whether the node has applied a service's configuration of this map epoch.
+    pub HasApplied { service: String, epoch: u64 } -> Result<(), String>, tag [16], within PATIENT
+}
+
+crate::rpc! {
+    /// Requests a component's size, and a chunk of it.
+    pub GetComponent { part: ComponentRpc } -> Result<(u64, Vec<u8>), String>,
+    tag [4], within Duration::from_secs(10)
+}
+
+crate::rpc! {
+    /// Requests the epoch of the node's cluster map.
+    pub GetEpoch -> u64, tag [23], within PATIENT
+}
 
 /// A sender's request to acquire, renew or release a transfer permit at the receiver.
 #[derive(Serialize, Deserialize)]
