@@ -11,6 +11,7 @@ use http::HeaderMap;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vnode_ring::rate::Debt;
 
 use crate::Settings;
 
@@ -59,8 +60,7 @@ struct Usage {
     watches: usize,
     requests: usize,
     body_bytes: usize,
-    /// When the client's requests so far would end if they were spaced at the rate limit.
-    paid_at: Option<Instant>,
+    debt: Debt<Instant>,
 }
 
 /// An open connection.
@@ -154,7 +154,7 @@ impl State {
         if self.usage.len() >= self.sweep_at {
             let now = Instant::now();
             (self.usage).retain(|_, one| {
-                one.connections + one.watches + one.requests > 0 || one.paid_at > Some(now)
+                one.connections + one.watches + one.requests > 0 || !one.debt.at(now).is_zero()
             });
             self.sweep_at = SWEEP_MIN.max(2 * self.usage.len());
         }
@@ -165,13 +165,7 @@ impl State {
 impl Usage {
     /// Counts a request against the rate, unless that would exceed the burst.
     fn pay(&mut self, interval: Duration) -> bool {
-        let now = Instant::now();
-        let paid_at = self.paid_at.map_or(now, |at| at.max(now)) + interval;
-        let is_allowed = paid_at <= now + BURST;
-        if is_allowed {
-            self.paid_at = Some(paid_at);
-        }
-        is_allowed
+        self.debt.try_charge(interval, BURST, Instant::now())
     }
 }
 
