@@ -1,6 +1,8 @@
 //! Runs a client's command as an async task. This path serves HTTP requests, `VNODE.WITH`,
 //! multi-key commands and coverage commands.
 
+mod legacy;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::wire;
 use vnode_ring::PartitionId;
 
+pub use self::legacy::{execute, execute_once, run, run_traced};
 use crate::observe::hot_keys;
 use crate::registry::command_table::CommandTable;
 use crate::router::aggregation::Aggregation;
@@ -33,95 +36,33 @@ use crate::{Runtime, join_all};
 /// Maximum keys of one command that are in flight at once.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Runs a command to completion. Returns one RESP3 value, which may be an error.
-pub async fn run(
-    runtime: &Arc<Runtime>,
-    target: GuestCommand,
-    words: CommandArgs,
-    options: RequestOptions,
-) -> Vec<u8> {
-    let command = WithOptions {
-        target,
-        words,
-        wishes: options,
-        traced: false,
-    };
-    execute(runtime, command).await.0.into_bytes()
-}
-
-/// Like [`run`], and also returns a trace of what each vnode did.
-pub async fn run_traced(
-    runtime: &Arc<Runtime>,
-    target: GuestCommand,
-    words: CommandArgs,
-    options: RequestOptions,
-) -> (Vec<u8>, Vec<Step>) {
-    let command = WithOptions {
-        target,
-        words,
-        wishes: options,
-        traced: true,
-    };
-    let (reply, steps) = execute(runtime, command).await;
-    (reply.into_bytes(), steps)
-}
-
-/// Runs a command and counts its outcome. The trace steps are empty unless it is traced.
-pub async fn execute(runtime: &Arc<Runtime>, command: WithOptions) -> (Reply, Vec<Step>) {
-    execute_once(runtime, command, None).await
-}
-
-/// Like [`execute`], for a command that may have an idempotency token.
-pub async fn execute_once(
-    runtime: &Arc<Runtime>,
-    command: WithOptions,
-    token: Option<Token>,
-) -> (Reply, Vec<Step>) {
-    execute_on(runtime, None, command, token).await
-}
-
-/// Like [`execute_once`]. If the calling task runs on an executor, `executor` is its index, and the
-/// command's requests stay on that thread.
+/// A command, and how its client has sent it.
 #[doc(hidden)]
-pub async fn execute_on(
-    runtime: &Arc<Runtime>,
-    executor: Option<usize>,
-    command: WithOptions,
-    token: Option<Token>,
-) -> (Reply, Vec<Step>) {
-    let client = Client {
-        executor,
-        ..Client::default()
-    };
-    execute_for(runtime, command, token, (client, || None)).await
+pub struct Invocation {
+    pub command: WithOptions,
+    /// The idempotency token.
+    pub token: Option<Token>,
+    pub client: Client,
 }
 
-/// Runs a command that a procedure calls. The procedure has derived `token`, so it needs a
-/// reservation only if a client may run the procedure again, with other arguments for this command.
-pub(super) async fn execute_step(
-    runtime: &Arc<Runtime>,
-    executor: Option<usize>,
-    command: WithOptions,
-    (token, may_run_again): (Option<Token>, bool),
-) -> Vec<u8> {
-    let client = Client {
-        executor,
-        is_procedure: true,
-        has_unique_token: !may_run_again,
-        ..Client::default()
-    };
-    let (reply, _) = execute_for(runtime, command, token, (client, || None)).await;
-    reply.into_bytes()
-}
+impl Invocation {
+    /// A command of the host itself.
+    pub fn of(command: WithOptions) -> Invocation {
+        Invocation { command, token: None, client: Client::default() }
+    }
 
-/// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `interrupt`
-/// gives a reason.
-pub(crate) async fn execute_for(
-    runtime: &Arc<Runtime>,
-    command: WithOptions,
-    token: Option<Token>,
-    (client, interrupt): (Client, impl Fn() -> Option<Interrupt>),
-) -> (Reply, Vec<Step>) {
+    /// Runs the command and counts its outcome. The trace steps are empty unless it is traced.
+    pub fn run(self, runtime: &Arc<Runtime>) -> impl Future<Output = (Reply, Vec<Step>)> {
+        self.run_until(runtime, || None)
+    }
+
+    /// Like [`run`](Self::run). A blocked command stops waiting once `interrupt` gives a reason.
+    pub(crate) async fn run_until(
+        self,
+        runtime: &Arc<Runtime>,
+        interrupt: impl Fn() -> Option<Interrupt>,
+    ) -> (Reply, Vec<Step>) {
+        let Invocation { command, token, client } = self;
     let _guard = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
@@ -138,6 +79,7 @@ pub(crate) async fn execute_for(
         .count_answer(command.target, reply.error().map_or(Ended::Ok, outcome_of));
     let steps = call.recorder.map(Recorder::into_steps);
     (reply, steps.unwrap_or_default())
+}
 }
 
 /// Counts the failure that ends a coverage command's stream of pages, and returns the error to send
@@ -469,15 +411,16 @@ pub(crate) struct Call {
 }
 
 /// The client that sent a command.
+#[doc(hidden)]
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Client {
+pub struct Client {
     /// The executor that runs the command's task; `None` if the task does not run on an executor.
-    pub(crate) executor: Option<usize>,
+    pub executor: Option<usize>,
     /// Whether the client is a Redis Cluster client. Such a client sends a coverage read to every
     /// node, and expects each node to cover only its own slots.
-    pub(crate) is_slot_aware: bool,
+    pub is_slot_aware: bool,
     /// Whether the client is a procedure.
-    pub(crate) is_procedure: bool,
+    pub is_procedure: bool,
     /// Whether its idempotency token cannot have been used for another command.
-    pub(crate) has_unique_token: bool,
+    pub has_unique_token: bool,
 }

@@ -23,7 +23,7 @@ use vnode_workflow::{Fault, Head, Log};
 use super::attempt::args_of;
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
-use crate::router::options::RequestOptions;
+use crate::router::options::WithOptions;
 use crate::router::{call, coverage, read};
 
 /// Whether the version that serves has workflows.
@@ -58,7 +58,8 @@ pub async fn run(
     let words =
         CommandArgs::copy(std::iter::once(command.name().as_bytes()).chain(args.iter().copied()));
     let target = target(runtime, service, command)?;
-    let reply = call::run(runtime, target, words, RequestOptions::default()).await;
+    let invocation = call::Invocation::of(WithOptions::plain(target, words));
+let reply = invocation.run(runtime).await.0.into_bytes();
     value_of(&reply)
 }
 

@@ -254,9 +254,7 @@ async fn answer(
     words: CommandArgs,
     (call, token): (&CommandRequest, Option<Token>),
 ) -> Result<(Reply, Option<Vec<TraceStep>>), Problem> {
-    let running = pin!(call::execute_on(
-        node.runtime(),
-        executor,
+    let invocation = call::Invocation { command:
         WithOptions {
             target,
             words,
@@ -264,7 +262,9 @@ async fn answer(
             traced: call.trace,
         },
         token,
-    ));
+client: call::Client { executor, ..call::Client::default() },
+};
+let running = pin!(invocation.run(node.runtime()));
     let (reply, steps) = match call.timeout_ms {
         None => running.await,
         Some(ms) => tokio::time::timeout(Duration::from_millis(ms.into()), running)
