@@ -41,7 +41,7 @@ pub enum TokenError {
     #[error("the token has expired or is not valid yet")]
     Expired,
     /// A restore may have given its subject to another user.
-    #[error("the service was restored to a time before this token; sign in again")]
+    #[error("a restore or an erasure has ended the session of this token; sign in again")]
     Undone,
 }
 
@@ -60,7 +60,8 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// Refuses a service's own token if a restore has undone the time at which it was signed.
+    /// Refuses a service's own token if a restore has undone the time at which it was signed, or
+    /// its user has been erased since.
     ///
     /// # Errors
     /// Only [`TokenError::Undone`].
@@ -71,7 +72,10 @@ impl Verified {
                 .issued_seconds
                 .is_none_or(|seconds| sessions.accepts_unstamped(seconds, self.has_host_header)),
         };
-        is_valid.then_some(()).ok_or(TokenError::Undone)
+        let issued_ms = self.issued_seconds.map(|at| at.saturating_mul(1000));
+        let signed_ms = self.stamp.map(|stamp| stamp.at_ms).or(issued_ms);
+        let is_erased = signed_ms.is_some_and(|at| sessions.is_signed_out(&self.subject, at));
+        (is_valid && !is_erased).then_some(()).ok_or(TokenError::Undone)
     }
 }
 

@@ -4,15 +4,46 @@
 //! new *era*, and a token of an earlier era stays valid only if it was signed before the time to
 //! which the rows went back. Eras are random, because the cluster from which a backup was taken may
 //! go on signing tokens with the same key.
+//!
+//! An erasure can free a name too, so it signs out the users that the entity may have stood for.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::iter::successors;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The tokens of older eras are refused.
 const ERAS_MAX: usize = 256;
 /// The era of a running import. Its tokens are never valid, since any batch may replace accounts.
 const IMPORTING: u64 = u64::MAX;
+/// Beyond this number, the oldest sign-out applies to every subject instead.
+const SIGNED_OUT_MAX: usize = 4096;
+
+/// A hash of a token's subject. It is too short to identify an erased user; a collision only makes
+/// another user sign in again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subject(u16);
+
+impl Subject {
+    /// Hashes a `sub` claim, ignoring ASCII case.
+    #[must_use]
+    pub fn of(claim: &str) -> Subject {
+        let [low, high, ..] = xxh3_64(claim.to_ascii_lowercase().as_bytes()).to_le_bytes();
+        Subject(u16::from_le_bytes([low, high]))
+    }
+
+    /// The subjects that an entity's tag may name: the tag, and what follows each of its first two
+    /// separators, such as `ada` in `user:ada`.
+    #[must_use]
+    pub fn named_by(tag: &str) -> Vec<Subject> {
+        let rests = successors(Some(tag), |rest| {
+            Some(rest.split_once(|c: char| c.is_ascii_punctuation())?.1)
+        });
+        rests.take(3).map(Subject::of).collect()
+    }
+}
 
 /// When the host signed a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +94,9 @@ pub struct Sessions {
     restored_ms: u64,
     /// Whether the rows come from another cluster below feature level 4, which may still sign.
     has_older_source: bool,
+    /// The time up to which the tokens of some subjects are refused, and that for all others.
+    signed_out: BTreeMap<Subject, u64>,
+    all_signed_out_ms: u64,
 }
 
 impl Sessions {
@@ -88,6 +122,28 @@ impl Sessions {
         let may_be_from_source = self.has_older_source && has_host_header;
         (earliest_ms >= self.restored_ms && !may_be_from_source)
             || self.accepts(Stamp { era: 0, at_ms })
+    }
+
+    /// Whether the subject of a token from this time has been signed out since.
+    #[must_use]
+    pub fn is_signed_out(&self, subject: &str, signed_ms: u64) -> bool {
+        !self.signed_out.is_empty() && {
+            let own_ms = self.signed_out.get(&Subject::of(subject)).copied();
+            signed_ms <= own_ms.unwrap_or(0).max(self.all_signed_out_ms)
+        }
+    }
+
+    pub(super) fn sign_out(&mut self, subjects: &[Subject], at_ms: u64) {
+        for subject in subjects {
+            let until_ms = self.signed_out.entry(*subject).or_default();
+            *until_ms = at_ms.max(*until_ms);
+        }
+        while self.signed_out.len() > SIGNED_OUT_MAX
+            && let Some((&oldest, &ms)) = self.signed_out.iter().min_by_key(|(_, ms)| **ms)
+        {
+            self.all_signed_out_ms = self.all_signed_out_ms.max(ms);
+            self.signed_out.remove(&oldest);
+        }
     }
 
     /// Records that the rows come from another cluster below feature level 4.
@@ -145,6 +201,20 @@ mod tests {
             sessions.rewind(Rewind { era, at_ms, to_ms });
         }
         sessions
+    }
+
+    #[test]
+    fn an_erased_user_stays_signed_out_however_many_follow() {
+        let mut sessions = Sessions::default();
+        sessions.sign_out(&Subject::named_by("user:ada@example.com"), 10);
+        assert!(sessions.is_signed_out("Ada@example.com", 10));
+        assert!(!sessions.is_signed_out("ada@example.com", 11));
+        assert!(!sessions.is_signed_out("bob@example.com", 10));
+        for nth in 0..4400 {
+            sessions.sign_out(&[Subject::of(&nth.to_string())], 20 + nth);
+        }
+        assert_eq!(sessions.signed_out.len(), SIGNED_OUT_MAX);
+        assert!(sessions.is_signed_out("ada@example.com", 10));
     }
 
     #[test]

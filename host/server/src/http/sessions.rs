@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_ring::map::apps::AppEvent;
-use vnode_ring::map::sessions::Rewind;
+use vnode_ring::map::sessions::{Rewind, Subject};
 use vnode_ring::map::web::TOKEN_KEY;
 
 use super::deploys::refused;
@@ -66,6 +66,16 @@ pub(super) async fn importing<T>(
         refuse_tokens_since(node, service, UNKNOWN_TIME).await?;
     }
     Ok(outcome)
+}
+
+/// Signs out the users that an entity's tag may name, since erasing it frees their names.
+pub(super) async fn sign_out(node: &Shared, service: &Service, tag: &str) -> Result<(), Problem> {
+    if !has_eras(node, service) {
+        return Ok(());
+    }
+    let event = AppEvent::SignedOut(Subject::named_by(tag), node.runtime().clock.now_ms());
+    let changed = node.rollouts().change_app(service.name(), event).await;
+    changed.map_err(refused)
 }
 
 /// Whether the map tracks the eras of a service's tokens. A site without a key counts, because an
