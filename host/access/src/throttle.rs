@@ -28,10 +28,7 @@ impl Throttle {
     /// How long this client has to wait before its next attempt, if at all.
     pub(crate) fn wait(&self, address: IpAddr, user: &str, now: Instant) -> Option<Duration> {
         let waits = limits(address, user).map(|(key, (burst, interval))| {
-            let debt = self
-                .0
-                .get(&key)
-                .map(|debt| debt.at(now));
+            let debt = self.0.get(&key).map(|debt| debt.at(now));
             debt.unwrap_or_default()
                 .saturating_sub(interval * (burst - 1))
         });

@@ -95,7 +95,10 @@ async fn check_ready(
     }
     // Check that every member has applied this cluster map, after which no node commits further
     // commands for the service. `survey` below then checks that no member still holds hints.
-    let request = HasApplied { service: service.name().to_owned(), epoch: map.epoch() };
+    let request = HasApplied {
+        service: service.name().to_owned(),
+        epoch: map.epoch(),
+    };
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied = rpc::if_supported(rpc::call(runtime, node, &request).await)?;
         applied.ok_or("a member's host version does not support conversion to strong mode")??;

@@ -23,10 +23,10 @@ use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
 use vnode_ring::{NodeName, PartitionId, Role, View};
 use vnode_runtime::peer::rpc;
-use vnode_runtime::replication::state::Manifest;
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::row_pages::RowPages;
+use vnode_runtime::replication::state::Manifest;
 use vnode_runtime::replication::throttle::Turns;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
@@ -341,12 +341,12 @@ impl HandoffManager {
 
     /// Sends the next owner the list of the partition's replicas that are complete.
     async fn send_manifest(&self, partition: PartitionId, to: &NodeName) -> Result<(), Failure> {
-        let request = Expect { manifest: self.runtime.replica_state.manifest(partition) };
+        let request = Expect {
+            manifest: self.runtime.replica_state.manifest(partition),
+        };
         // Retry while the next owner rejects the list, because it may learn of the transfer
         // slightly later than this node.
-        while rpc::if_supported(rpc::call(&self.runtime, to, &request).await)?
-            == Some(false)
-        {
+        while rpc::if_supported(rpc::call(&self.runtime, to, &request).await)? == Some(false) {
             tokio::time::sleep(MANIFEST_RETRY).await;
         }
         Ok(())

@@ -86,7 +86,7 @@ pub async fn start(
         return Ok(owner);
     }
     rpc::call(&handoff.runtime, &owner, &StartRepair { partition }).await??;
-Ok(owner)
+    Ok(owner)
 }
 
 /// Starts to repair a partition that this node owns, unless a repair is already running.

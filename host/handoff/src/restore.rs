@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use vnode::service::Service;
 use vnode_ring::{ObjectRef, PartitionId};
-use vnode_runtime::peer::rpc::messages::Verify;
 use vnode_runtime::peer::rpc;
+use vnode_runtime::peer::rpc::messages::Verify;
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::scheduler::vnodes;
@@ -120,14 +120,16 @@ impl Purge<'_> {
             let digest = parse(&change).map_or(0, |object| object.digest());
             (change.row.hash, change.row.key.to_vec(), digest)
         });
-        let request = VerifyRows { rows: Verify {
-            service: name.into(),
-            partition,
-            range,
-            rows: digests.collect(),
-        }};
-let reply = rpc::call(&self.handoff.runtime, witness, &request).await;
-let held = rpc::if_supported(reply).map_err(String::from)?.flatten();
+        let request = VerifyRows {
+            rows: Verify {
+                service: name.into(),
+                partition,
+                range,
+                rows: digests.collect(),
+            },
+        };
+        let reply = rpc::call(&self.handoff.runtime, witness, &request).await;
+        let held = rpc::if_supported(reply).map_err(String::from)?.flatten();
         let held = held
             .ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
         for (change, held) in rows.changes().zip(held) {

@@ -14,8 +14,8 @@ pub use vnode::failure::Failure;
 use vnode_cluster::worker::Stop;
 use vnode_cluster::{failpoint, worker};
 use vnode_ring::{NodeName, View};
-use vnode_runtime::peer::rpc::messages::Receive;
 use vnode_runtime::peer::rpc;
+use vnode_runtime::peer::rpc::messages::Receive;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
@@ -169,8 +169,8 @@ impl HandoffManager {
             partition: which.partition,
             service: service.map(|service| service.storage_name().to_owned()),
             over,
-};
-UpdateSlot { slot }
+        };
+        UpdateSlot { slot }
     }
 }
 
@@ -217,7 +217,7 @@ impl Sending<'_> {
     async fn renew_slot(&mut self) -> Result<(), Stop> {
         let message = self.handoff.slot_rpc(self.which, false);
         let answer = rpc::call(&self.handoff.runtime, &self.to, &message).await;
-let answer = answer.map_err(Failure::from)?;
+        let answer = answer.map_err(Failure::from)?;
         answer.map_err(|why| Stop::Held(format!("{}: {why}", self.to)))?;
         self.renewed_at = Some(Instant::now());
         Ok(())

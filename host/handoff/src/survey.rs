@@ -44,7 +44,9 @@ pub(crate) async fn report_of(
 ) -> Result<Option<Report>, String> {
     match member == handoff.runtime.view().me() {
         true => Ok(Some(report(handoff))),
-        false => Ok(rpc::if_supported(rpc::call(&handoff.runtime, member, &GetReport {}).await)?),
+        false => Ok(rpc::if_supported(
+            rpc::call(&handoff.runtime, member, &GetReport {}).await,
+        )?),
     }
 }
 

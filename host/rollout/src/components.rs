@@ -13,8 +13,8 @@ use vnode_cluster::worker::{progress, unmonitored};
 use vnode_ring::{ClusterMap, NodeName, Release, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
-use vnode_runtime::peer::rpc::messages::{ComponentRpc, GetComponent};
 use vnode_runtime::peer::rpc;
+use vnode_runtime::peer::rpc::messages::{ComponentRpc, GetComponent};
 use vnode_store::Engine;
 use vnode_wasm::component_store::{ComponentStore, ComponentStoreError};
 use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
@@ -185,7 +185,7 @@ impl Components {
                 digest: release.digest.clone(),
                 from: bytes.len() as u64,
             };
-let (size, part) = rpc::call(&self.runtime, node, &GetComponent { part }).await??;
+            let (size, part) = rpc::call(&self.runtime, node, &GetComponent { part }).await??;
             if size > self.files.bytes_max() as u64 {
                 return Err(format!(
                     "the component has {size} bytes, which exceeds component_bytes_max"

@@ -375,12 +375,14 @@ impl RolloutManager {
     }
 
     async fn prepare_on(&self, node: &NodeName, release: &Release) -> Result<(), DeployError> {
-        let request = Prepare { release: release.clone() };
-let deadline = Instant::now() + PREPARE_WITHIN;
-while Instant::now() <= deadline {
-match rpc::call_until(&self.runtime, node, &request, deadline).await {
-Ok(Ok(())) | Err(CallError::Unsupported) => return Ok(()),
-Ok(Err(why)) => {
+        let request = Prepare {
+            release: release.clone(),
+        };
+        let deadline = Instant::now() + PREPARE_WITHIN;
+        while Instant::now() <= deadline {
+            match rpc::call_until(&self.runtime, node, &request, deadline).await {
+                Ok(Ok(())) | Err(CallError::Unsupported) => return Ok(()),
+                Ok(Err(why)) => {
                     return Err(DeployError::Unfit(format!(
                         "{node} cannot run the guest: {why}"
                     )));
@@ -422,17 +424,20 @@ Ok(Err(why)) => {
     /// Waits until every member that is up has applied the cluster map of `epoch` to the service.
     pub(crate) async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
         let (deadline, first) = (Instant::now() + APPLY_WITHIN, self.runtime.view());
-        let request = HasApplied { service: service.to_owned(), epoch };
+        let request = HasApplied {
+            service: service.to_owned(),
+            epoch,
+        };
         for node in first.nodes() {
             while self.runtime.view().is_up(node) {
                 let answer = match node == first.me() {
                     true => Ok(self.has_applied(service, epoch)),
-false => rpc::call(&self.runtime, node, &request).await,
-};
-let why = match answer {
-Ok(Ok(())) | Err(CallError::Unsupported) => break,
-Ok(Err(why)) => why,
-Err(error) => error.to_string(),
+                    false => rpc::call(&self.runtime, node, &request).await,
+                };
+                let why = match answer {
+                    Ok(Ok(())) | Err(CallError::Unsupported) => break,
+                    Ok(Err(why)) => why,
+                    Err(error) => error.to_string(),
                 };
                 if Instant::now() >= deadline {
                     let node = node.clone();

@@ -69,7 +69,10 @@ impl RolloutManager {
         let owners = rollout.shadowed().iter();
         let owners = owners.map(|partition| view.ring().owner(*partition));
         let owners: BTreeSet<&NodeName> = owners.filter(|node| view.is_up(node)).collect();
-        let request = &GetCompared { service: service.to_owned(), rollout: rollout.id };
+        let request = &GetCompared {
+            service: service.to_owned(),
+            rollout: rollout.id,
+        };
         let calls = owners.into_iter().map(|node| async move {
             match node == view.me() {
                 true => self.compared_here(service, rollout.id),
@@ -120,7 +123,9 @@ impl RolloutManager {
             return self.gate_here(service);
         }
         let service = service.to_owned();
-rpc::call(&self.runtime, claimant, &GetGate { service }).await.ok()?
+        rpc::call(&self.runtime, claimant, &GetGate { service })
+            .await
+            .ok()?
     }
 
     /// The counters of a rollout's new and old version, from each live node that answers.
@@ -131,7 +136,10 @@ rpc::call(&self.runtime, claimant, &GetGate { service }).await.ok()?
         rollout: &Rollout,
     ) -> BTreeMap<NodeName, [Sample; 2]> {
         let digests = &[rollout.to.digest.clone(), rollout.from.digest.clone()];
-        let request = &GetSamples { service: service.to_owned(), digests: digests.clone() };
+        let request = &GetSamples {
+            service: service.to_owned(),
+            digests: digests.clone(),
+        };
         let members = view.map().members().keys();
         let up = members.filter(|node| view.is_up(node));
         let calls = up.map(|node| async move {
@@ -195,7 +203,10 @@ rpc::call(&self.runtime, claimant, &GetGate { service }).await.ok()?
         rollout: u64,
     ) -> (Findings, bool) {
         let up = view.nodes().iter().filter(|node| view.is_up(node));
-        let request = &GetFindings { service: service.to_owned(), rollout };
+        let request = &GetFindings {
+            service: service.to_owned(),
+            rollout,
+        };
         let calls = up.map(|node| async move {
             match node == view.me() {
                 true => Some(self.findings_here(service, rollout)),

@@ -19,8 +19,8 @@ use vnode::request::{Held, Replies, Work};
 use vnode::service::Service;
 use vnode_ring::service::Guarding;
 use vnode_ring::{Holder, NodeName, PartitionId, Stage, Versions};
-use vnode_runtime::peer::rpc::messages::UndoRpc;
 use vnode_runtime::peer::rpc;
+use vnode_runtime::peer::rpc::messages::UndoRpc;
 use vnode_runtime::replication::replicas::{self, To, page_words};
 use vnode_runtime::scheduler::vnodes::with_vnode;
 use vnode_runtime::{join_all, strong};
@@ -118,8 +118,8 @@ impl RolloutManager {
                 self.undo_page(&request).await?
             } else {
                 let page = request.clone();
-let answer = rpc::call(&self.runtime, node, &Undo { page }).await;
-rpc::if_supported(answer)?.transpose()?.unwrap_or_default()
+                let answer = rpc::call(&self.runtime, node, &Undo { page }).await;
+                rpc::if_supported(answer)?.transpose()?.unwrap_or_default()
             };
             request.after = page.keys.last().map(|(key, _)| key.clone());
             for (key, restored) in page.keys {

@@ -17,8 +17,8 @@ use vnode::service::Service;
 use vnode_replica::KeyCount;
 use vnode_ring::{Holder, PartitionId, View};
 
-pub use crate::peer::rpc::payloads::Query;
 use crate::peer::rpc;
+pub use crate::peer::rpc::payloads::Query;
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
 

@@ -27,6 +27,12 @@ use vnode_store::damage::Damage;
 use self::verdict::{Outcome, Verdict};
 use crate::health::{Problem, readiness};
 
+vnode_runtime::rpc! {
+    /// Requests the node's latest scrub, and may first start a new one.
+    pub(crate) GetScrub { start: bool } -> NodeScrub,
+    tag [25], within vnode_runtime::peer::rpc::PATIENT
+}
+
 /// What this node knows about damage in its data directory.
 #[derive(Default)]
 pub(crate) struct Findings {

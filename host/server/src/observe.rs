@@ -60,13 +60,13 @@ async fn query_all<C: Call>(
         nodes.push(view.me());
     }
     let (view, request, local) = (&view, &request, &local);
-let calls = nodes.iter().map(|&node| async move {
-    match node == view.me() {
-        true => Some(local(request(node))),
-        false if view.is_up(node) => rpc::call(runtime, node, &request(node)).await.ok(),
-        false => None,
-    }
-});
+    let calls = nodes.iter().map(|&node| async move {
+        match node == view.me() {
+            true => Some(local(request(node))),
+            false if view.is_up(node) => rpc::call(runtime, node, &request(node)).await.ok(),
+            false => None,
+        }
+    });
     let responses = join_all(calls.collect()).await;
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.into_iter().zip(responses) {

@@ -170,8 +170,7 @@ impl Tracer {
     /// Whether [`start_trace`](Self::start_trace) would allow a trace now.
     #[inline]
     pub fn wants_trace(&self, now: Instant) -> bool {
-        self.interval_ns.load(Ordering::Relaxed) > 0
-            && self.debt.lock().at(now) < BURST
+        self.interval_ns.load(Ordering::Relaxed) > 0 && self.debt.lock().at(now) < BURST
     }
 
     /// Counts a new trace against the rate, if the rate allows one.

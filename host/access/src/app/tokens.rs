@@ -75,7 +75,9 @@ impl Verified {
         let issued_ms = self.issued_seconds.map(|at| at.saturating_mul(1000));
         let signed_ms = self.stamp.map(|stamp| stamp.at_ms).or(issued_ms);
         let is_erased = signed_ms.is_some_and(|at| sessions.is_signed_out(&self.subject, at));
-        (is_valid && !is_erased).then_some(()).ok_or(TokenError::Undone)
+        (is_valid && !is_erased)
+            .then_some(())
+            .ok_or(TokenError::Undone)
     }
 }
 

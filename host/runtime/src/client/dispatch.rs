@@ -313,8 +313,12 @@ impl Task {
         if command_table.may_wait(command.target) {
             self.connection.state.borrow_mut().blocking = Blocking::Yes;
         }
-        let call = call::Invocation { command, token, client };
-let call = call.run_until(&self.runtime, || self.interrupt());
+        let call = call::Invocation {
+            command,
+            token,
+            client,
+        };
+        let call = call.run_until(&self.runtime, || self.interrupt());
         let call = std::pin::pin!(call);
         let timed = timer.run(&self.runtime, call, |(reply, _)| {
             reply.error().unwrap_or_default()

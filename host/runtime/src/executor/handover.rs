@@ -21,8 +21,8 @@ use vnode_ring::{NodeName, View};
 use super::delivery::Delivery;
 use super::{Executor, query_executors};
 use crate::peer::peers_up;
-pub use crate::peer::rpc::payloads::Stage;
 use crate::peer::rpc;
+pub use crate::peer::rpc::payloads::Stage;
 use crate::replication::lineage;
 use crate::replication::quorum::{Duty, is_returning};
 use crate::{Runtime, join_all};
@@ -261,7 +261,7 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
 
 async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Result<bool, String> {
     let from = runtime.view().me().clone();
-let answer = rpc::if_supported(rpc::call(runtime, peer, &Announce { from, stage }).await)?;
+    let answer = rpc::if_supported(rpc::call(runtime, peer, &Announce { from, stage }).await)?;
     Ok(answer.unwrap_or(true))
 }
 

@@ -87,9 +87,7 @@ impl Share {
 async fn sum(runtime: &Runtime) -> Share {
     let mut sum = here(runtime);
     if !servers(runtime).is_empty() {
-        for share in rpc::call_all(runtime, &GetShare {})
-            .await
-        {
+        for share in rpc::call_all(runtime, &GetShare {}).await {
             sum.add_events(share.events);
             sum.add_databases(share.databases);
             sum.stored_bytes += share.stored_bytes;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-
 use serde::{Deserialize, Serialize};
 use vnode_protocol::resp::glob;
 use vnode_protocol::resp::session::Census;
@@ -28,7 +27,6 @@ pub enum Question {
     /// All patterns.
     Patterns,
 }
-
 
 /// The names that a question selects on this node, each with its number of subscribers.
 pub fn here(runtime: &Runtime, question: &Question) -> Vec<(Vec<u8>, u64)> {
@@ -72,8 +70,7 @@ pub(crate) async fn answer(runtime: &Runtime, census: Census, is_sharded: bool) 
     };
     let mut counts = BTreeMap::from_iter(here(runtime, &question));
     let theirs = rpc::call_all(runtime, &CountSubscriptions { question }).await;
-for (name, count) in theirs.concat()
-    {
+    for (name, count) in theirs.concat() {
         *counts.entry(name).or_default() += count;
     }
     let int = |count: u64| Value::Int(count.cast_signed());

@@ -165,10 +165,8 @@ async fn congested_on(
         return BTreeSet::new();
     }
     let names = channels.iter().map(|name| name.to_vec()).collect();
-let answer = rpc::call(runtime, node, &CheckCongestion { names }).await;
-    let verdicts = channels
-        .into_iter()
-        .zip(answer.unwrap_or_default());
+    let answer = rpc::call(runtime, node, &CheckCongestion { names }).await;
+    let verdicts = channels.into_iter().zip(answer.unwrap_or_default());
     verdicts
         .filter_map(|(channel, is_congested)| is_congested.then_some(channel))
         .collect()

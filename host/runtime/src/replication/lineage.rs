@@ -178,7 +178,7 @@ async fn exchange(
     action: Action,
 ) -> Result<Option<Summary>, String> {
     let summary = summary(runtime, peer)?;
-let reply = rpc::if_supported(rpc::call(runtime, peer, &Exchange { summary, action }).await)?;
+    let reply = rpc::if_supported(rpc::call(runtime, peer, &Exchange { summary, action }).await)?;
     let theirs = reply.transpose()?;
     if let Some(theirs) = &theirs {
         require_current_member(&runtime.view(), theirs)?;

@@ -75,7 +75,7 @@ impl Throttle {
         }
         if let Some(cost) = bytes.saturating_mul(1_000).checked_div(per_second) {
             let since = Duration::from_millis(now.saturating_sub(BURST_MS));
-self.debt.charge(Duration::from_millis(cost), since);
+            self.debt.charge(Duration::from_millis(cost), since);
         }
     }
 
@@ -83,8 +83,8 @@ self.debt.charge(Duration::from_millis(cost), since);
     /// from the rate limit that was last used.
     pub fn owes(&self, per_second: u64, now: u64) -> u64 {
         let debt = self.debt.at(Duration::from_millis(now));
-match per_second == self.per_second {
-true => debt.as_millis().try_into().unwrap_or(u64::MAX),
+        match per_second == self.per_second {
+            true => debt.as_millis().try_into().unwrap_or(u64::MAX),
             false => 0,
         }
     }

@@ -48,7 +48,11 @@ pub struct Invocation {
 impl Invocation {
     /// A command of the host itself.
     pub fn of(command: WithOptions) -> Invocation {
-        Invocation { command, token: None, client: Client::default() }
+        Invocation {
+            command,
+            token: None,
+            client: Client::default(),
+        }
     }
 
     /// Runs the command and counts its outcome. The trace steps are empty unless it is traced.
@@ -62,24 +66,28 @@ impl Invocation {
         runtime: &Arc<Runtime>,
         interrupt: impl Fn() -> Option<Interrupt>,
     ) -> (Reply, Vec<Step>) {
-        let Invocation { command, token, client } = self;
-    let _guard = runtime.router.begin_call();
-    let call = Call {
-        options: command.wishes,
-        recorder: command.traced.then(Recorder::default),
-        token,
-        client,
-    };
-    let reply = dispatch(runtime, command.target, command.words, &call, interrupt).await;
-    let reply = reply.unwrap_or_else(Reply::from);
-    let refusals = &runtime.observations.refusals;
-    refusals.count_reply(reply.error().unwrap_or_default());
-    runtime
-        .registry
-        .count_answer(command.target, reply.error().map_or(Ended::Ok, outcome_of));
-    let steps = call.recorder.map(Recorder::into_steps);
-    (reply, steps.unwrap_or_default())
-}
+        let Invocation {
+            command,
+            token,
+            client,
+        } = self;
+        let _guard = runtime.router.begin_call();
+        let call = Call {
+            options: command.wishes,
+            recorder: command.traced.then(Recorder::default),
+            token,
+            client,
+        };
+        let reply = dispatch(runtime, command.target, command.words, &call, interrupt).await;
+        let reply = reply.unwrap_or_else(Reply::from);
+        let refusals = &runtime.observations.refusals;
+        refusals.count_reply(reply.error().unwrap_or_default());
+        runtime
+            .registry
+            .count_answer(command.target, reply.error().map_or(Ended::Ok, outcome_of));
+        let steps = call.recorder.map(Recorder::into_steps);
+        (reply, steps.unwrap_or_default())
+    }
 }
 
 /// Counts the failure that ends a coverage command's stream of pages, and returns the error to send

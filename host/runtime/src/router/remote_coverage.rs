@@ -46,9 +46,9 @@ pub(crate) async fn page(
     };
     let deadline = tokio::time::Instant::now() + within;
     match rpc::call_until(runtime, node, &GetPage { page }, deadline).await {
-Ok(answer) => page_of(answer),
-Err(CallError::Undecodable(failure)) => Err(failure),
-Err(CallError::Peer(PeerError::Timeout { node } | PeerError::Lost { node, .. })) => {
+        Ok(answer) => page_of(answer),
+        Err(CallError::Undecodable(failure)) => Err(failure),
+        Err(CallError::Peer(PeerError::Timeout { node } | PeerError::Lost { node, .. })) => {
             let node = node.to_string();
             Err(Failure::PeerGone { node })
         }

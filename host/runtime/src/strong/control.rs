@@ -410,10 +410,12 @@ pub async fn resign(runtime: &Runtime) {
         let Some(service) = view.map().groups().keys().next() else {
             return;
         };
-        let request = HasApplied { service: service.clone(), epoch: view.map().epoch() };
+        let request = HasApplied {
+            service: service.clone(),
+            epoch: view.map().epoch(),
+        };
         let await_peer = async |peer| {
-            while let Ok(Err(_)) = rpc::call(runtime, peer, &request).await
-            {
+            while let Ok(Err(_)) = rpc::call(runtime, peer, &request).await {
                 sleep(RESIGN_POLL).await;
             }
         };

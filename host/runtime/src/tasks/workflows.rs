@@ -59,7 +59,7 @@ pub async fn run(
         CommandArgs::copy(std::iter::once(command.name().as_bytes()).chain(args.iter().copied()));
     let target = target(runtime, service, command)?;
     let invocation = call::Invocation::of(WithOptions::plain(target, words));
-let reply = invocation.run(runtime).await.0.into_bytes();
+    let reply = invocation.run(runtime).await.0.into_bytes();
     value_of(&reply)
 }
 

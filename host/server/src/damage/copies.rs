@@ -10,8 +10,7 @@ use vnode_cluster::Cluster;
 use vnode_replica::salvage;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_runtime::Runtime;
-use vnode_runtime::peer::rpc::extension::Extension;
-use vnode_runtime::peer::rpc::from_bytes;
+use vnode_runtime::peer::rpc::{self, Call};
 use vnode_runtime::scheduler::vnodes::with_vnode;
 use vnode_store::Engine;
 use vnode_store::damage::Damage;
@@ -22,7 +21,12 @@ use crate::health::{HealthReport, readiness};
 /// The pause before a damaged node asks again.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// A member's answer to [`Extension::WholeCopies`]. The order of the fields is wire format.
+vnode_runtime::rpc! {
+    /// Asks which ranges the node has whole copies of.
+    pub(crate) GetCopies -> Copies, tag [24], within rpc::PATIENT
+}
+
+/// A member's answer to [`GetCopies`]. The order of the fields is wire format.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Copies {
     whole: Whole,
@@ -51,14 +55,13 @@ pub(crate) async fn survey(
     engine: Option<&Engine>,
     damage: &Damage,
 ) -> (Verdict, Members) {
-    let answers = cluster.ask_members(&Extension::WholeCopies.encode()).await;
+    let answers = cluster.ask_members(&GetCopies {}.encode()).await;
     let (mut map, mut members) = (view.map(), Members::default());
     let (mut others, mut ready) = (BTreeMap::new(), 0);
     for (node, theirs, answer) in &answers {
         map = std::cmp::max_by_key(map, theirs, |map| map.epoch());
         // An older release answers with an error.
-        let copies = from_bytes::<Result<Copies, String>>(answer).ok();
-        let copies = copies.and_then(Result::ok).unwrap_or_default();
+        let copies = GetCopies::decode_reply(answer).unwrap_or_default();
         if copies.claims_turn && members.rival.as_ref().is_none_or(|rival| node < rival) {
             members.rival = Some(node.clone());
         }

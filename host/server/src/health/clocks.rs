@@ -195,7 +195,7 @@ async fn read(
 ) -> Option<((NodeName, Reading), (ClockReport, Instant))> {
     let (sent_ms, sent) = (runtime.clock.report().system_ms, Instant::now());
     let answer = rpc::call(runtime, node, &GetClocks {}).await;
-let report = match rpc::if_supported(answer).ok()? {
+    let report = match rpc::if_supported(answer).ok()? {
         Some(report) => report,
         // The member runs an older release, which reports only its system clock and not its
         // cluster-verified time.

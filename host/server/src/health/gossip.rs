@@ -33,8 +33,8 @@ pub async fn tell(health: Arc<HealthReport>) {
             node: view.me().clone(),
             read_only: health.runtime.peer_health.is_read_only(),
             problems,
-};
-let request = ReportHealth { report };
+        };
+        let request = ReportHealth { report };
         let others = view.nodes().iter();
         let others = others.filter(|node| *node != view.me() && view.is_seen(node));
         // Failures are ignored: the report is sent again in a second.

@@ -254,17 +254,20 @@ async fn answer(
     words: CommandArgs,
     (call, token): (&CommandRequest, Option<Token>),
 ) -> Result<(Reply, Option<Vec<TraceStep>>), Problem> {
-    let invocation = call::Invocation { command:
-        WithOptions {
+    let invocation = call::Invocation {
+        command: WithOptions {
             target,
             words,
             wishes: options(call),
             traced: call.trace,
         },
         token,
-client: call::Client { executor, ..call::Client::default() },
-};
-let running = pin!(invocation.run(node.runtime()));
+        client: call::Client {
+            executor,
+            ..call::Client::default()
+        },
+    };
+    let running = pin!(invocation.run(node.runtime()));
     let (reply, steps) = match call.timeout_ms {
         None => running.await,
         Some(ms) => tokio::time::timeout(Duration::from_millis(ms.into()), running)

@@ -1,18 +1,15 @@
 //! Starts scrubs on all members, and reports their progress.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::extract::State;
 use vnode_api::scrub::{NodeScrub, ScrubState, Scrubs};
 use vnode_ring::NodeName;
 use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::extension::Extension;
+use vnode_runtime::peer::rpc;
 
 use super::Node;
+use crate::damage::GetScrub;
 use crate::shared::Shared;
-
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) async fn show_scrub(State(node): Node) -> Json<Scrubs> {
     of_members(&node, false).await
@@ -33,11 +30,9 @@ async fn of_member(node: &Shared, member: &NodeName, start: bool) -> NodeScrub {
     if *member == node.name {
         return node.health().damage.scrub(node.runtime(), start);
     }
-    let request = Extension::Scrub { start };
-    let why = match request.call(node.runtime(), member, ANSWER_WITHIN).await {
-        Ok(Some(scrub)) => return scrub,
-        Ok(None) => "the node runs a release that cannot scrub; upgrade it".into(),
-        Err(why) => why,
+    let why = match rpc::call(node.runtime(), member, &GetScrub { start }).await {
+        Ok(scrub) => return scrub,
+        Err(error) => error.to_string(),
     };
     NodeScrub {
         node: member.to_string(),

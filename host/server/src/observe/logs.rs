@@ -74,7 +74,7 @@ pub(crate) async fn of_cluster(
         limit,
     };
     let here = |GetLogs { after, .. }| local(runtime, service, after, limit);
-let (pages, silent) = query_all(runtime, request, here).await;
+    let (pages, silent) = query_all(runtime, request, here).await;
     merge(&pages, silent, cursor, limit as usize)
 }
 

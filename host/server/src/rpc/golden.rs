@@ -57,7 +57,11 @@ fn rpc_requests_match_the_golden_bytes() {
 #[test]
 fn tags_are_listed_in_order_and_none_is_a_prefix_of_another() {
     for (one, next) in ALL.iter().zip(&ALL[1..]) {
-        assert!(one.tag < next.tag && !next.tag.starts_with(one.tag), "{:?}", next.tag);
+        assert!(
+            one.tag < next.tag && !next.tag.starts_with(one.tag),
+            "{:?}",
+            next.tag
+        );
     }
 }
 

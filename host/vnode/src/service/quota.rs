@@ -1,6 +1,5 @@
 //! Measures a service's use of one node against its [`Quota`].
 
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -48,9 +47,9 @@ impl Rate {
         let nanos = units.saturating_mul(1_000_000_000);
         let cost = Duration::from_nanos(self.limit().map_or(0, |limit| nanos / limit));
         let mut debt = self.debt.lock();
-let room = DEBT_MAX.saturating_sub(debt.at(now));
-debt.charge(cost.min(room), now);
-debt.at(now)
+        let room = DEBT_MAX.saturating_sub(debt.at(now));
+        debt.charge(cost.min(room), now);
+        debt.at(now)
     }
 }
 

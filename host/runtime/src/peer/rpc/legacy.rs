@@ -10,8 +10,8 @@ use vnode_ring::{NodeName, PartitionId, Release};
 
 use super::call::{PATIENT, QUICK};
 use super::encoding::{from_bytes, to_bytes};
-use super::observe;
 use super::messages::{ComponentRpc, Receive, UndoRpc, Verify};
+use super::observe;
 use crate::Runtime;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::payloads::{Notice, PageRpc, Query, Stage};
@@ -108,9 +108,11 @@ pub async fn call_optional_within<T: for<'a> Deserialize<'a>>(
     rpc: &Rpc,
     within: Duration,
 ) -> Result<Option<T>, String> {
-    
     let deadline = Instant::now() + within;
-    let answer = runtime.cluster.ask_vnodes(node, to_bytes(rpc), deadline).await;
+    let answer = runtime
+        .cluster
+        .ask_vnodes(node, to_bytes(rpc), deadline)
+        .await;
     let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
     Ok(answer.map_err(|failure| failure.to_string())?.ok())
 }
@@ -131,4 +133,3 @@ pub async fn request(
         Err(error) => Err(Failure::Unanswered(error.to_string())),
     }
 }
-

@@ -56,6 +56,10 @@ pub async fn execute_once(
     command: WithOptions,
     token: Option<Token>,
 ) -> (Reply, Vec<Step>) {
-    Invocation { token, ..Invocation::of(command) }.run(runtime).await
+    Invocation {
+        token,
+        ..Invocation::of(command)
+    }
+    .run(runtime)
+    .await
 }
-

@@ -257,13 +257,17 @@ impl<'a> Calls<'a> {
         let (mut backoff, mut first_failure, mut is_uncertain) = (BACKOFF_FIRST, None, false);
         loop {
             let step = call::Invocation {
-command: WithOptions::plain(command.target, command.words.clone()),
-token: command.token,
-client: call::Client { executor: self.executor, is_slot_aware: false, is_procedure: true,
-// A derived token recurs only if a client runs the procedure again.
-has_unique_token: !self.may_run_again },
-};
-let reply = step.run(self.runtime).await.0.into_bytes();
+                command: WithOptions::plain(command.target, command.words.clone()),
+                token: command.token,
+                client: call::Client {
+                    executor: self.executor,
+                    is_slot_aware: false,
+                    is_procedure: true,
+                    // A derived token recurs only if a client runs the procedure again.
+                    has_unique_token: !self.may_run_again,
+                },
+            };
+            let reply = step.run(self.runtime).await.0.into_bytes();
             let timed_out = retry::is_lost(&reply);
             is_uncertain |= timed_out && command.token.is_some();
             let is_transient = retry::is_retried(&reply) || timed_out && command.may_repeat;
