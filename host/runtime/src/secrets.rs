@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vnode_access::app::keyring::key_of;
 use vnode_cluster::features::FeatureLevel;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::ClusterMap;
 use vnode_ring::map::apps::{AppEvent, Ciphertext};
 use vnode_ring::map::extension::Extension;
@@ -102,10 +103,10 @@ pub fn decrypt(runtime: &Runtime, name: &str, value: &[u8]) -> Result<Secret, Un
 /// Announces this node's key, for as long as the node runs. The claimant also encrypts each secret
 /// that is in the clear or has an earlier key. Every node then removes its unencrypted copies.
 pub async fn keep_encrypted(runtime: Arc<Runtime>) {
-    let (mut views, key) = (runtime.router.views(), runtime.access.keyring.preferred());
+    let key = runtime.access.keyring.preferred();
     let mut are_files_clean = false;
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         let event = if view.map().awaits_key(view.me(), key) {
             Some(Extension::KeyAnnounced(view.me().clone(), key))
         } else if view.claimant() == Some(view.me()) {
@@ -121,14 +122,11 @@ pub async fn keep_encrypted(runtime: Arc<Runtime>) {
             && runtime.cluster.feature_level() >= FeatureLevel::V4
             && let Err(error) = runtime.cluster.propose(event.into()).await
         {
-            tracing::debug!(%error, "cannot bring the secrets key into use now");
+            worker::note(Stop::in_view(&runtime.view(), error));
         }
-        tokio::select! {
-            biased;
-            changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(RETRY_AFTER), if has_work => {}
-        }
-    }
+        Ok(Next::poll_if(has_work, RETRY_AFTER))
+    })
+    .await;
 }
 
 fn next_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<Extension> {

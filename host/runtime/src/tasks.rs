@@ -35,6 +35,7 @@ pub mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -45,6 +46,7 @@ use vnode::request::Work;
 use vnode::service::Service;
 use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
+use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
 use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::Watcher;
 pub use vnode_replica::tasks::Kind;
@@ -74,35 +76,53 @@ fn lease_ms(kind: Kind) -> u64 {
 
 /// Runs a dispatcher for each service that may have tasks, for as long as the node runs.
 pub async fn dispatch(runtime: Arc<Runtime>) {
-    let (mut views, mut started) = (runtime.router.views(), BTreeSet::new());
-    let (mut loops, mut cleaned) = (JoinSet::new(), BTreeSet::new());
-    let (mut announced, watch_memory) = (BTreeSet::new(), Arc::default());
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    let starter = Starter {
+        runtime,
+        loops: Subtasks::default(),
+        announced: BTreeSet::new(),
+        cleaned: BTreeSet::new(),
+        started: BTreeSet::new(),
+        watch_memory: Arc::default(),
+    };
+    worker::run(starter.runtime.router.views(), starter).await;
+}
+
+/// Starts the loops that each service needs. The sets hold the services that have them.
+struct Starter {
+    runtime: Arc<Runtime>,
+    loops: Subtasks,
+    announced: BTreeSet<u16>,
+    cleaned: BTreeSet<u16>,
+    started: BTreeSet<u16>,
+    watch_memory: Arc<AtomicUsize>,
+}
+
+impl Worker for Starter {
+    async fn round(&mut self) -> Round {
+        let (runtime, view) = (&self.runtime, self.runtime.view());
         let has_senders = runtime.services().any(|one| uses_tasks(&view, one));
         for service in runtime.services() {
-            let of = || (Arc::clone(&runtime), Arc::clone(service));
-            node_state::connect(&runtime, service, &watch_memory);
-            if announced.insert(service.index) {
-                loops.spawn(announce_changes(of()));
+            let of = || (Arc::clone(runtime), Arc::clone(service));
+            node_state::connect(runtime, service, &self.watch_memory);
+            if self.announced.insert(service.index) {
+                self.loops.spawn(announce_changes(of()));
             }
             // A service without tasks of its own can still receive messages.
-            if has_senders && cleaned.insert(service.index) {
-                loops.spawn(cleanup::run(of()));
+            if has_senders && self.cleaned.insert(service.index) {
+                self.loops.spawn(cleanup::run(of()));
             }
-            if uses_tasks(&view, service) && started.insert(service.index) {
-                loops.spawn(record_use(of()));
+            if uses_tasks(&view, service) && self.started.insert(service.index) {
+                self.loops.spawn(record_use(of()));
                 for kind in Kind::ALL {
-                    loops.spawn(dispatch_kind(of(), kind));
+                    self.loops.spawn(dispatch_kind(of(), kind));
                 }
             }
         }
-        tokio::select! {
-            biased;
-            // Propagate the panic. The supervisor then restarts all dispatcher loops.
-            Some(Err(error)) = loops.join_next() => std::panic::resume_unwind(error.into_panic()),
-            changed = views.changed() => if changed.is_err() { return },
-        }
+        Ok(Next::OnChange)
+    }
+
+    async fn woken(&mut self) {
+        self.loops.next_end().await;
     }
 }
 

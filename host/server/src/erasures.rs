@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::View;
 use vnode_ring::map::erasures::Intent;
 use vnode_runtime::Runtime;
@@ -22,19 +22,21 @@ const REPORTED_AFTER_MS: u64 = 15_000;
 
 /// Finishes interrupted erasures whenever this node is the claimant.
 pub(crate) async fn resume(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
-    let has_work = |view: &Arc<View>| {
-        view.claimant() == Some(view.me()) && !view.map().unfinished_erasures().is_empty()
-    };
-    while views.wait_for(has_work).await.is_ok() {
+    worker::run(runtime.router.views(), async move || {
         let view = runtime.view();
+        if view.claimant() != Some(view.me()) || view.map().unfinished_erasures().is_empty() {
+            return Ok(Next::OnChange);
+        }
+        // An erasure that does not finish is reported as a problem of its own.
         for intent in unfinished(&runtime, &view, RESUMED_AFTER_MS) {
-            if let Err(failure) = erasure::finish(&runtime, intent).await {
-                tracing::debug!(service = intent.service, %failure, "cannot finish an erasure now");
+            let finished = Box::pin(erasure::finish(&runtime, intent));
+            if let Err(failure) = worker::unmonitored(finished).await {
+                worker::note(Stop::Held(format!("{}: {failure}", intent.service)));
             }
         }
-        sleep(CHECK_EVERY).await;
-    }
+        Ok(Next::After(CHECK_EVERY))
+    })
+    .await;
 }
 
 fn unfinished<'a>(runtime: &Runtime, view: &'a View, age_ms: u64) -> Vec<&'a Intent> {
@@ -44,21 +46,17 @@ fn unfinished<'a>(runtime: &Runtime, view: &'a View, age_ms: u64) -> Vec<&'a Int
 
 /// Requests purges for as long as the node runs.
 pub(crate) async fn purge_files(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         let pending = pending(&runtime, &view);
         if let Some((epoch, purges)) = pending.zip(runtime.engine.purges())
             && !may_have_erased_rows(&runtime, &view)
         {
             purges.request(epoch);
         }
-        tokio::select! {
-            biased;
-            changed = views.changed() => if changed.is_err() { return },
-            () = sleep(CHECK_EVERY), if pending.is_some() => {}
-        }
-    }
+        Ok(Next::poll_if(pending.is_some(), CHECK_EVERY))
+    })
+    .await;
 }
 
 /// The epoch of the latest erasure, unless the files have been purged since.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_cluster::worker::Stop;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::ReplicaError;
@@ -180,6 +181,12 @@ pub enum Failure {
 impl From<ReplicaError> for Failure {
     fn from(error: ReplicaError) -> Failure {
         Refusal::from(error).into()
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Failed(failure.to_string())
     }
 }
 

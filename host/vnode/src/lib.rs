@@ -97,9 +97,3 @@ pub use self::batch::Call;
 pub use self::commit::{refuse_late, refuse_shed};
 pub use self::figures::Figures;
 pub use self::vnode::{Ran, Vnode};
-
-impl From<failure::Failure> for vnode_cluster::worker::Stop {
-    fn from(failure: failure::Failure) -> Self {
-        Self::Failed(failure.to_string())
-    }
-}

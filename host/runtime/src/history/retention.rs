@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_replica::history::{BucketSpan, Summary};
 use vnode_ring::map::history::Retention;
 
@@ -25,11 +25,10 @@ const YIELDED_SHARE: u64 = 8;
 
 /// Keeps the history of every service within its limits, for as long as the node runs.
 pub async fn run(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
     // For each service, the era whose predecessors this node has finished deleting.
     let mut swept = BTreeMap::new();
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         let is_in_charge = view.nodes().iter().find(|node| view.is_up(node)) == Some(view.me());
         let (mut has_work, mut is_behind) = (false, false);
         for service in runtime
@@ -41,28 +40,28 @@ pub async fn run(runtime: Arc<Runtime>) {
             };
             runtime.clock.verified().await;
             let history = History::even_if_off(&runtime, service);
+            let note = |failure: &Failure| {
+                let why = format!("{}: {failure}", service.name());
+                worker::note(Stop::in_view(&view, why));
+            };
             if swept.get(&service.index) != Some(&history.era) {
-                let has_more = history.sweep().await;
+                let has_more = history.sweep().await.inspect_err(note);
                 if matches!(has_more, Ok(false)) {
                     swept.insert(service.index, history.era);
                 }
                 (has_work, is_behind) = (true, is_behind || has_more.unwrap_or(false));
             }
             if history.era != 0 && retention.keep_ms > 0 {
-                let has_more = history.prune(retention).await.inspect_err(|failure| {
-                    tracing::debug!(service = service.name(), %failure, "cannot prune history now");
-                });
+                let has_more = history.prune(retention).await.inspect_err(note);
                 (has_work, is_behind) = (true, is_behind || has_more.unwrap_or(false));
             }
         }
-        if !is_behind {
-            tokio::select! {
-                biased;
-                changed = views.changed() => if changed.is_err() { return },
-                () = sleep(CHECK_EVERY), if has_work => {}
-            }
-        }
-    }
+        Ok(match is_behind {
+            true => Next::Again,
+            false => Next::poll_if(has_work, CHECK_EVERY),
+        })
+    })
+    .await;
 }
 
 impl History<'_> {

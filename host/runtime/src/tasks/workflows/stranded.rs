@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_cluster::worker::{self, Next};
 use vnode_ring::service::Guarding;
 use vnode_ring::{Stage, View};
 use vnode_workflow::commands::Command;
@@ -25,10 +26,9 @@ const WOKEN_MAX: usize = 10_000;
 
 /// Searches after each such change of version, whenever this node is the claimant.
 pub async fn watch(runtime: Arc<Runtime>) {
-    let mut views = runtime.router.views();
     let (mut seen, mut searches) = (BTreeMap::new(), JoinSet::new());
-    loop {
-        let view = Arc::clone(&views.borrow_and_update());
+    worker::run(runtime.router.views(), async move || {
+        let view = runtime.view();
         for service in runtime.services() {
             let change = unchecked_change(&view, service);
             if seen.insert(service.index, change) != Some(change) && change.is_some() {
@@ -36,10 +36,9 @@ pub async fn watch(runtime: Arc<Runtime>) {
             }
         }
         while searches.try_join_next().is_some() {}
-        if views.changed().await.is_err() {
-            return;
-        }
-    }
+        Ok(Next::OnChange)
+    })
+    .await;
 }
 
 /// The id and the stage of the service's last rollout, if this node must search because of it.
