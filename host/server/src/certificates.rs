@@ -10,7 +10,7 @@ use vnode_cluster::tls::{ClientTls, Expiry, Reload, Tls, TlsError};
 use vnode_config::Config;
 use vnode_ring::NodeName;
 
-use crate::health::Problem;
+use crate::problem::Problem;
 
 /// How often the certificate files are checked for changes.
 const POLL_EVERY: Duration = Duration::from_secs(1);

@@ -1,8 +1,6 @@
 //! Connects a node's control plane to its data plane and to its handoff, resize and rollout
 //! managers.
 
-mod view_changes;
-
 use std::sync::Arc;
 
 use vnode::service::Service;

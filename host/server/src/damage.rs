@@ -25,7 +25,8 @@ use vnode_runtime::Runtime;
 use vnode_store::damage::Damage;
 
 use self::verdict::{Outcome, Verdict};
-use crate::health::{Problem, readiness};
+use crate::problem::Problem;
+use crate::readiness;
 
 vnode_runtime::rpc! {
     /// Requests the node's latest scrub, and may first start a new one.

@@ -6,7 +6,6 @@ mod effects;
 pub mod gossip;
 mod obstacles;
 pub(crate) mod overload;
-pub(crate) mod readiness;
 mod rollouts;
 mod strong;
 
@@ -25,6 +24,7 @@ use vnode_store::Health;
 
 use crate::certificates::Certificates;
 use crate::damage::Findings;
+use crate::readiness;
 use crate::web::WebListener;
 
 pub use crate::problem::{Problem, verdict};
@@ -45,7 +45,7 @@ pub struct HealthReport {
     /// The web listener, set during startup. A simulated node has none.
     pub(crate) web: OnceLock<Arc<WebListener>>,
     pub(crate) clocks: clocks::PeerClocks,
-    pub(crate) damage: Findings,
+    pub(crate) damage: Arc<Findings>,
     first_seen: Mutex<FirstSeen>,
 }
 
@@ -63,7 +63,7 @@ impl HealthReport {
             certificates: OnceLock::new(),
             web: OnceLock::new(),
             clocks: clocks::PeerClocks::default(),
-            damage: Findings::default(),
+            damage: Arc::default(),
             first_seen: Mutex::default(),
         }
     }

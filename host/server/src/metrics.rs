@@ -39,7 +39,7 @@ use vnode_runtime::replication::transfer::Kind;
 use vnode_store::{Engine, Health, MemoryBudget};
 
 use crate::coordinator::Coordinator;
-use crate::health::readiness;
+use crate::readiness;
 
 /// The counters of one command, summed over all executors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,6 @@ mod secrets_key;
 mod services;
 #[cfg(feature = "sim")]
 pub mod simulated;
-pub(crate) mod socket;
 mod startup;
 mod storage;
 mod systemd;
@@ -56,11 +55,9 @@ use crate::about::About;
 use crate::capacity::Shortage;
 use crate::certificates::Certificates;
 use crate::coordinator::Coordinator;
-use crate::damage::scrub;
 use crate::metrics::Metrics;
-use crate::open_files;
 use crate::otlp::Exporter;
-use crate::web::WebListener;
+use crate::{open_files, socket};
 
 pub use crate::observe::log_level::LogLevel;
 pub use crate::shared::{Addresses, Shared};
@@ -307,12 +304,12 @@ impl Node {
         ));
         control.block_on(async { tasks::start_statistics(&shared) });
         control.block_on(async { tasks::start_monitoring(&shared) });
-        control.block_on(async { scrub::start(&shared, &data_dir) });
+        control.block_on(async { tasks::start_scrub(&shared, &data_dir) });
         let exporter = Exporter::start(shared.runtime(), &shared.config);
         let exporter = exporter
             .map_err(std::io::Error::other)
             .map_err(system("export traces"))?;
-        control.block_on(async { WebListener::start(&shared) });
+        control.block_on(async { tasks::start_web(&shared) });
         frontends.serve(Arc::clone(&shared), about);
         Ok(Node {
             shared,

@@ -64,7 +64,7 @@ handlers! {
     hot_keys::GetHotKeys {} => hot_keys::local(runtime),
     logs::GetLogs { service, after, limit } => logs::local(runtime, &service, after, limit),
     messages::GetEpoch {} => runtime.view().map().epoch(),
-    copies::GetCopies {} => copies::here(health).await,
+    copies::GetCopies {} => copies::here(runtime, &health.damage).await,
     damage::GetScrub { start } => health.damage.scrub(runtime, start),
     clocks::GetClocks {} => runtime.clock.report(),
     relay::CheckCongestion { names } =>

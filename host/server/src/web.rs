@@ -10,13 +10,15 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vnode_cluster::task::essential;
 use vnode_cluster::worker::{self, Next};
+use vnode_config::Config;
 use vnode_ring::View;
+use vnode_runtime::Runtime;
 use vnode_web::{Settings, Web};
 
-use crate::health::Problem;
-use crate::node::socket;
+use crate::certificates::Certificates;
 use crate::open_files::web_connections_max;
-use crate::shared::Shared;
+use crate::problem::Problem;
+use crate::socket;
 
 /// How often an address that was taken is tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -37,11 +39,13 @@ enum State {
 }
 
 impl WebListener {
-    /// Creates the listener, opens it if it is needed, and keeps checking that. Needs the control
-    /// runtime.
-    pub(crate) fn start(node: &Shared) {
-        let (config, control) = (&node.config, Handle::current());
-        let certificates = node.health().certificates.get();
+    /// Creates the listener, and opens it if it is needed. Needs the control runtime.
+    pub(crate) fn new(
+        runtime: &Arc<Runtime>,
+        config: &Config,
+        certificates: Option<&Arc<Certificates>>,
+    ) -> Arc<WebListener> {
+        let control = Handle::current();
         let settings = Settings {
             tls: certificates.and_then(|all| all.for_web()),
             proxies: config.web.proxies.clone(),
@@ -52,28 +56,19 @@ impl WebListener {
             client_rate_max: config.web.client_rate_max,
             limits_loopback: config.limits_loopback_clients(),
         };
-        let listener = node.health().web.get_or_init(|| {
-            Arc::new(WebListener {
-                web: Arc::new(Web::new(
-                    Arc::clone(node.runtime()),
-                    control.clone(),
-                    settings,
-                )),
-                address: config.web_address(),
-                control,
-                state: Mutex::new(State::Closed),
-                stop: watch::Sender::new(false),
-            })
+        let listener = Arc::new(WebListener {
+            web: Arc::new(Web::new(Arc::clone(runtime), control.clone(), settings)),
+            address: config.web_address(),
+            control,
+            state: Mutex::new(State::Closed),
+            stop: watch::Sender::new(false),
         });
         listener.open_if_needed();
-        let views = node.runtime().router.views();
-        let follow = move |listener: Arc<WebListener>| listener.follow(views.clone());
-        node.health()
-            .supervisor
-            .spawn("web listener", listener, follow);
+        listener
     }
 
-    async fn follow(self: Arc<Self>, views: watch::Receiver<Arc<View>>) {
+    /// Opens the listener as soon as a service needs it.
+    pub(crate) async fn follow(self: Arc<Self>, views: watch::Receiver<Arc<View>>) {
         worker::run(views, async move || {
             self.open_if_needed();
             let has_failed = matches!(*self.state.lock(), State::Failed(_));

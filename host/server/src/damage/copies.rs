@@ -15,8 +15,9 @@ use vnode_runtime::scheduler::vnodes::with_vnode;
 use vnode_store::Engine;
 use vnode_store::damage::Damage;
 
+use super::Findings;
 use super::verdict::{Evidence, Verdict, Whole};
-use crate::health::{HealthReport, readiness};
+use crate::readiness;
 
 /// The pause before a damaged node asks again.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -91,10 +92,10 @@ pub(crate) async fn survey(
 }
 
 /// This node's answer.
-pub(crate) async fn here(health: &HealthReport) -> Copies {
-    let (runtime, view) = (&health.runtime, health.runtime.view());
+pub(crate) async fn here(runtime: &Runtime, findings: &Findings) -> Copies {
+    let view = runtime.view();
     let (damage, is_suspect, claims_turn) = {
-        let state = health.damage.state.lock();
+        let state = findings.state.lock();
         let damage = state.damage.as_ref().map(|(damage, _)| damage.clone());
         (damage, state.is_suspect, state.claims_turn)
     };

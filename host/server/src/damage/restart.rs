@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode_ring::NodeName;
+use vnode_runtime::Runtime;
 use vnode_runtime::strong::control;
 use vnode_store::damage::Damage;
 
+use super::Findings;
 use super::copies::{self, Members};
-use crate::shared::Shared;
 
 /// How long a node waits for a member that has restarted before it to return, and then to be ready.
 /// That member's refill may need this node's repair.
@@ -52,23 +53,24 @@ fn can_spare(me: &NodeName, voters: &BTreeSet<NodeName>, present: &BTreeSet<Node
     !voters.contains(me) || left > voters.len() / 2 || left + 1 == voters.len()
 }
 
-/// Publishes the result of the last scrub, and drains the node if it should restart for a repair.
-/// Call this repeatedly while there is damage.
+/// Publishes the result of the last scrub, and decides whether the node restarts for a repair.
+/// Call this repeatedly while there is damage, and stop the node once it is restarting.
 pub(crate) async fn act_on(
-    node: &Shared,
+    runtime: &Runtime,
+    findings: &Findings,
     damage: Option<&Damage>,
     can_write: bool,
     turn: &mut Turn,
 ) {
-    let view = node.runtime().view();
+    let view = runtime.view();
     let (mut judged, mut members) = (None, Members::default());
     if let Some(damage) = damage {
         let verdict;
         (verdict, members) =
-            copies::survey((&node.cluster, &view), Some(&node.engine), damage).await;
+            copies::survey((&runtime.cluster, &view), Some(&runtime.engine), damage).await;
         judged = Some((damage.clone(), verdict));
     }
-    let is_spared = can_spare(view.me(), &node.cluster.voters(), &members.present);
+    let is_spared = can_spare(view.me(), &runtime.cluster.voters(), &members.present);
     // A member that is away for its own repair is expected back.
     let is_queued = turn.yields_until.is_some() || members.rival.is_some();
     let obstacle = match can_write {
@@ -76,8 +78,8 @@ pub(crate) async fn act_on(
         false => Some(NEEDS_DISK),
     };
     let hands_over = judged.as_ref().is_some_and(|(_, one)| one.hands_over);
-    control::set_damaged(node.runtime(), hands_over);
-    let mut state = node.health().damage.state.lock();
+    control::set_damaged(runtime, hands_over);
+    let mut state = findings.state.lock();
     if let (None, Some((damage, verdict))) = (&state.damage, &judged) {
         let what = verdict.describe(damage);
         tracing::error!(what, "the store is damaged; see `host status`");
@@ -87,9 +89,6 @@ pub(crate) async fn act_on(
     let wants = is_spared && state.will_restart();
     state.is_restarting = turn.advance((view.me(), wants), &members, Instant::now());
     state.claims_turn = turn.is_claimed;
-    if state.is_restarting {
-        node.drain.notify_one();
-    }
 }
 
 #[cfg(test)]

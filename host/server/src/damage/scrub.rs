@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
+use vnode_cluster::worker::{self, Next, Round, Worker};
+use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::strong::control;
 use vnode_store::StoreError;
 use vnode_store::damage::Damage;
 use vnode_store::data_dir::DataDir;
 
+use super::Findings;
 use super::copies::ASK_EVERY;
 use super::repair::{Flag, SET_ASIDE, has_room};
 use super::reports;
 use super::restart::{Turn, act_on};
-use crate::shared::Shared;
 
 /// When the first scrub begins, and the time from the end of one to the next.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
@@ -40,61 +42,99 @@ enum Reason {
     Alarm,
 }
 
-struct Scrubber {
-    node: Arc<Shared>,
+/// Verifies the files of a running node.
+pub(crate) struct Scrubber {
+    runtime: Arc<Runtime>,
+    findings: Arc<Findings>,
     data_dir: Weak<Mutex<DataDir>>,
     path: PathBuf,
 }
 
-/// Starts the scrub task. Needs a tokio runtime.
-pub(crate) fn start(node: &Arc<Shared>, data_dir: &Arc<Mutex<DataDir>>) {
-    let scrubber = Arc::new(Scrubber {
-        node: Arc::clone(node),
-        data_dir: Arc::downgrade(data_dir),
-        path: data_dir.lock().path().to_owned(),
-    });
-    scrubber.check_set_aside();
-    node.health()
-        .supervisor
-        .spawn("scrub", &scrubber, Scrubber::run);
+/// Decides when to scrub, and acts on the damage that was found.
+struct Schedule {
+    scrubber: Arc<Scrubber>,
+    /// Why the coming round scrubs, if it does.
+    due: Option<Reason>,
+    next: (Instant, Reason),
+    quiet_for: Duration,
+    quiet_until: Instant,
+    damage: Option<Damage>,
+    turn: Turn,
+}
+
+impl Worker for Schedule {
+    async fn round(&mut self) -> Round {
+        if let Some(reason) = self.due {
+            let scrubber = Arc::clone(&self.scrubber);
+            let scrubbed = worker::unmonitored(run_blocking(move || scrubber.scrub(reason)));
+            if let Ok(Ok(found)) = scrubbed.await {
+                self.damage = found;
+            }
+            self.next = (Instant::now() + EVERY, Reason::Daily);
+            if reason == Reason::Alarm && self.damage.as_ref().is_none_or(Damage::is_contained) {
+                self.quiet_until = Instant::now() + self.quiet_for;
+                self.quiet_for = EVERY.min(self.quiet_for * 2);
+            }
+        }
+        let (runtime, findings) = (&self.scrubber.runtime, &self.scrubber.findings);
+        let damage = self.damage.as_ref();
+        // The flag also keeps a restart from hiding damage that cannot be repaired yet.
+        let flagged = Flag::NeedsRepair.set(&self.scrubber.path, damage.is_some());
+        let can_write = flagged.is_ok() && has_room(&runtime.engine);
+        act_on(runtime, findings, damage, can_write, &mut self.turn).await;
+        match runtime.router.is_draining() || findings.is_restarting() {
+            true => Ok(Next::Done),
+            false => Ok(Next::OnChange),
+        }
+    }
+
+    async fn woken(&mut self) {
+        let alarmed = async {
+            sleep_until(self.quiet_until).await;
+            self.scrubber.runtime.engine.alarm().raised().await;
+        };
+        let polls = self.scrubber.check_set_aside() || self.damage.is_some();
+        let are_files_intact = self.damage.as_ref().is_none_or(Damage::is_contained);
+        self.due = tokio::select! {
+            biased;
+            () = self.scrubber.findings.requested.notified() => Some(Reason::Requested),
+            () = alarmed, if are_files_intact => Some(Reason::Alarm),
+            () = sleep_until(self.next.0) => Some(self.next.1),
+            () = sleep(ASK_EVERY), if polls => None,
+        };
+    }
 }
 
 impl Scrubber {
-    async fn run(self: Arc<Self>) {
-        let (findings, alarm) = (&self.node.health().damage, self.node.engine.alarm());
-        let mut next = (Instant::now() + FIRST_AFTER, Reason::Started);
-        let (mut quiet_for, mut quiet_until) = (QUIET_MIN, Instant::now());
-        let (mut damage, mut turn) = (None::<Damage>, Turn::default());
-        while !self.node.runtime().router.is_draining() && !findings.is_restarting() {
-            let alarmed = async {
-                sleep_until(quiet_until).await;
-                alarm.raised().await;
-            };
-            let polls = self.check_set_aside() || damage.is_some();
-            let are_files_intact = damage.as_ref().is_none_or(Damage::is_contained);
-            let reason = tokio::select! {
-                biased;
-                () = findings.requested.notified() => Some(Reason::Requested),
-                () = alarmed, if are_files_intact => Some(Reason::Alarm),
-                () = sleep_until(next.0) => Some(next.1),
-                () = sleep(ASK_EVERY), if polls => None,
-            };
-            if let Some(reason) = reason {
-                let this = Arc::clone(&self);
-                if let Ok(Ok(found)) = run_blocking(move || this.scrub(reason)).await {
-                    damage = found;
-                }
-                next = (Instant::now() + EVERY, Reason::Daily);
-                if reason == Reason::Alarm && damage.as_ref().is_none_or(Damage::is_contained) {
-                    quiet_until = Instant::now() + quiet_for;
-                    quiet_for = EVERY.min(quiet_for * 2);
-                }
-            }
-            // The flag also keeps a restart from hiding damage that cannot be repaired yet.
-            let is_flagged = Flag::NeedsRepair.set(&self.path, damage.is_some()).is_ok();
-            let can_write = is_flagged && has_room(&self.node.engine);
-            act_on(&self.node, damage.as_ref(), can_write, &mut turn).await;
-        }
+    pub(crate) fn new(
+        runtime: &Arc<Runtime>,
+        findings: &Arc<Findings>,
+        data_dir: &Arc<Mutex<DataDir>>,
+    ) -> Arc<Scrubber> {
+        let scrubber = Scrubber {
+            runtime: Arc::clone(runtime),
+            findings: Arc::clone(findings),
+            data_dir: Arc::downgrade(data_dir),
+            path: data_dir.lock().path().to_owned(),
+        };
+        scrubber.check_set_aside();
+        Arc::new(scrubber)
+    }
+
+    /// Runs until the node drains, or must restart for a repair.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut schedule = Schedule {
+            scrubber: self,
+            due: None,
+            next: (Instant::now() + FIRST_AFTER, Reason::Started),
+            quiet_for: QUIET_MIN,
+            quiet_until: Instant::now(),
+            damage: None,
+            turn: Turn::default(),
+        };
+        // An immediate round would publish that there is no damage, without having looked.
+        schedule.woken().await;
+        worker::run((), schedule).await;
     }
 
     /// Notes and returns whether any store that was set aside still exists.
@@ -103,13 +143,13 @@ impl Scrubber {
         let exists = path
             .read_dir()
             .is_ok_and(|mut stores| stores.next().is_some());
-        self.node.health().damage.state.lock().set_aside = exists.then_some(path);
+        self.findings.state.lock().set_aside = exists.then_some(path);
         exists
     }
 
     /// Verifies the files, and returns the damage in the store. Blocks.
     fn scrub(&self, reason: Reason) -> Result<Option<Damage>, StoreError> {
-        let state = &self.node.health().damage.state;
+        let state = &self.findings.state;
         // The start has just read the small files, and an alarm concerns only the tables.
         let is_full = matches!(reason, Reason::Daily | Reason::Requested);
         {
@@ -126,7 +166,7 @@ impl Scrubber {
                 Err(error) => self.fail(&error),
             }
         }
-        if self.node.engine.alarm().reset() {
+        if self.runtime.engine.alarm().reset() {
             self.suspect();
         }
         if is_full && let Err(error) = self.verify_small_files() {
@@ -141,7 +181,7 @@ impl Scrubber {
     fn fail(&self, error: &dyn Error) {
         let why = super::with_causes(error);
         tracing::error!(why, "the scrub has failed");
-        let failures = &mut self.node.health().damage.state.lock().failures;
+        let failures = &mut self.findings.state.lock().failures;
         if !failures.contains(&why) {
             failures.push(why);
         }
@@ -149,9 +189,9 @@ impl Scrubber {
 
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     fn verify_tables(&self, reason: Reason) -> Result<Option<Damage>, StoreError> {
-        let (node, alarm) = (&self.node, self.node.engine.alarm());
-        let (state, mut unpaced) = (&node.health().damage.state, 0);
-        let found = node.engine.scrub(&mut |bytes| {
+        let (runtime, alarm) = (&self.runtime, self.runtime.engine.alarm());
+        let (state, mut unpaced) = (&self.findings.state, 0);
+        let found = runtime.engine.scrub(&mut |bytes| {
             unpaced += bytes;
             if unpaced < STEP_BYTES {
                 return ControlFlow::Continue(());
@@ -162,7 +202,7 @@ impl Scrubber {
             let mut state = state.lock();
             state.verified_bytes += std::mem::take(&mut unpaced);
             let pause = match reason {
-                _ if node.runtime().router.is_draining() => return ControlFlow::Break(()),
+                _ if runtime.router.is_draining() => return ControlFlow::Break(()),
                 _ if state.is_suspect => Duration::ZERO,
                 Reason::Requested => REQUESTED_PAUSE,
                 _ if state.is_requested => return ControlFlow::Break(()),
@@ -181,35 +221,41 @@ impl Scrubber {
 
     /// Hands over until the scrub has shown what is damaged, unless that is already known.
     fn suspect(&self) {
-        let mut state = self.node.health().damage.state.lock();
+        let mut state = self.findings.state.lock();
         if state.damage.is_none() {
             state.is_suspect = true;
             drop(state);
-            let runtime = self.node.runtime();
+            let runtime = &self.runtime;
             control::set_damaged(runtime, runtime.view().nodes().len() > 1);
         }
     }
 
     /// Rewrites the damaged files whose contents are in memory, and verifies the components.
     fn verify_small_files(&self) -> Result<(), Box<dyn Error>> {
-        let (node, data_dir) = (
-            &self.node,
-            self.data_dir.upgrade().ok_or(StoreError::Closed)?,
-        );
+        let (runtime, findings) = (&self.runtime, &self.findings);
+        let data_dir = self.data_dir.upgrade().ok_or(StoreError::Closed)?;
         let note = |path: &PathBuf| {
             let cause = format!("{} was rewritten from memory", path.display());
-            node.health().damage.note_repaired(cause);
+            findings.note_repaired(cause);
         };
         data_dir.lock().rewrite_if_damaged()?.iter().for_each(note);
-        node.cluster.rewrite_damaged_files()?.iter().for_each(note);
-        node.engine.rewrite_damaged_files()?.iter().for_each(note);
+        runtime
+            .cluster
+            .rewrite_damaged_files()?
+            .iter()
+            .for_each(note);
+        runtime
+            .engine
+            .rewrite_damaged_files()?
+            .iter()
+            .for_each(note);
         let guests = data_dir.lock().guests_path();
         Ok(self.verify_components(&guests)?)
     }
 
     fn verify_components(&self, guests: &Path) -> Result<(), String> {
-        let view = self.node.runtime().view();
-        for service in self.node.runtime().services() {
+        let view = self.runtime.view();
+        for service in self.runtime.services() {
             let Some(versions) = view.map().versions().get(service.name()) else {
                 continue;
             };

@@ -6,13 +6,14 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use vnode_cluster::Cluster;
 use vnode_ring::View;
+use vnode_runtime::Runtime;
 use vnode_store::damage::{Damage, Partitions};
 use vnode_store::{Engine, StoreError};
 
+use super::Findings;
 use super::copies::{ASK_EVERY, survey};
 use super::repair::mark_incomplete;
 use super::restart::{Turn, act_on};
-use crate::shared::Shared;
 
 /// A simulated disk that can have unreadable rows.
 pub struct FaultyDisk {
@@ -56,8 +57,8 @@ impl FaultyDisk {
     }
 
     /// Acts on damage as the scrub task does, until the node restarts for a repair.
-    pub(crate) async fn watch(&self, node: &Shared, mut is_damaged: bool) {
-        let (findings, mut turn) = (&node.health().damage, Turn::default());
+    pub(crate) async fn watch(&self, runtime: &Runtime, findings: &Findings, mut is_damaged: bool) {
+        let mut turn = Turn::default();
         findings.allow_restart();
         while !findings.is_restarting() {
             if !is_damaged {
@@ -66,7 +67,7 @@ impl FaultyDisk {
             sleep(ASK_EVERY).await;
             let damage = self.damage();
             is_damaged = damage.is_some();
-            act_on(node, damage.as_ref(), true, &mut turn).await;
+            act_on(runtime, findings, damage.as_ref(), true, &mut turn).await;
         }
     }
 }

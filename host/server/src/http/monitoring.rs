@@ -14,15 +14,16 @@ use vnode_store::MemoryBudget;
 
 use super::Node;
 use super::problem::Problem;
-use crate::health::{self, verdict};
+use crate::health::verdict;
 use crate::metrics::to_prometheus_text;
+use crate::readiness;
 
 pub(super) async fn liveness() -> &'static str {
     "ok\n"
 }
 
 pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQuery>) -> Response {
-    let checks = health::readiness::checks(node.runtime());
+    let checks = readiness::checks(node.runtime());
     let ready = checks.iter().all(|(_, good)| *good);
     let mut text = String::new();
     for (name, good) in checks {

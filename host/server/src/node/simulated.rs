@@ -179,7 +179,7 @@ pub async fn run_damaged(
     tokio::select! {
         biased;
         () = shared.drain.notified() => Ok(false),
-        () = disk.watch(&shared, is_damaged) => Ok(true),
+        () = disk.watch(shared.runtime(), &shared.health().damage, is_damaged) => Ok(true),
     }
 }
 

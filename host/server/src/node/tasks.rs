@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
 use vnode_cluster::dead;
@@ -14,9 +15,12 @@ use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
 use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, secrets, strong, tasks};
+use vnode_store::data_dir::DataDir;
 
 use super::Shared;
+use crate::damage::scrub::Scrubber;
 use crate::health::{clocks, gossip};
+use crate::web::WebListener;
 use crate::{access, erasures, observe, stats};
 
 /// How long startup waits for the node's services to be added to the cluster map.
@@ -110,5 +114,29 @@ pub(super) fn start_statistics(node: &Shared) {
     let (samples, supervisor) = (Arc::clone(&node.stats), &node.health().supervisor);
     supervisor.spawn("statistics", &node.coordinator, move |coordinator| {
         stats::keep(Arc::clone(&samples), coordinator)
+    });
+}
+
+/// Starts the scrub task, which stops the node if a repair needs a restart. Needs a tokio runtime.
+pub(super) fn start_scrub(node: &Arc<Shared>, data_dir: &Arc<Mutex<DataDir>>) {
+    let scrubber = Scrubber::new(node.runtime(), &node.health().damage, data_dir);
+    node.health().supervisor.spawn("scrub", node, move |node| {
+        let scrubber = Arc::clone(&scrubber);
+        async move {
+            scrubber.run().await;
+            if node.health().damage.is_restarting() {
+                node.drain.notify_one();
+            }
+        }
+    });
+}
+
+/// Starts the web listener. Needs the control runtime.
+pub(super) fn start_web(node: &Shared) {
+    let (health, views) = (node.health(), node.runtime().router.views());
+    let create = || WebListener::new(node.runtime(), &node.config, health.certificates.get());
+    let (supervisor, listener) = (&health.supervisor, health.web.get_or_init(create));
+    supervisor.spawn("web listener", listener, move |listener| {
+        listener.follow(views.clone())
     });
 }

@@ -6,7 +6,7 @@ use vnode_api::text::count_is;
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::state::ReplicaState;
 
-use crate::health::Problem;
+use crate::problem::Problem;
 
 /// How long a restarted node waits for its peers to route commands to it again before it reports a
 /// problem. The peers' flap damping can take several seconds to mark the node as up.
