@@ -222,15 +222,13 @@ impl Failure {
     }
 
     /// Converts the error with which a guest has refused a command. If the guest has only passed on
-    /// that a channel is congested or a file damaged, the failure is the host's, so that the
-    /// command is tried again.
+    /// that a channel is congested, the failure is the host's, so that the command is tried again.
     pub(crate) fn of_refusal((code, message): (String, String), state: &VnodeState) -> Failure {
         match code == "BUSY" && state.has_met_congestion() {
             true => Failure::Full {
                 partition: state.partition(),
                 why: message,
             },
-            false if state.has_met_damage() => Failure::of_damage(message),
             false => Failure::Refused { code, message },
         }
     }

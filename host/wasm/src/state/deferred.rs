@@ -297,12 +297,6 @@ impl VnodeState {
         self.deferrals.damage.take()
     }
 
-    /// Whether the last command has met a damaged file.
-    #[doc(hidden)]
-    pub fn has_met_damage(&self) -> bool {
-        self.deferrals.damage.is_some()
-    }
-
     /// Begins a command or a transaction that the node's load has not affected yet.
     #[doc(hidden)]
     #[inline]
