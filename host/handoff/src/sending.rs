@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 #[doc(inline)]
-pub use vnode::failure::Failure;
-use vnode_cluster::worker::Stop;
+use vnode::failure::Failure;
+pub use vnode_cluster::worker::Stop;
 use vnode_cluster::{failpoint, worker};
 use vnode_ring::{NodeName, View};
 use vnode_runtime::peer::rpc;

@@ -37,7 +37,7 @@ const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
 vnode_runtime::rpc! {
     /// Requests the keys that a rolled-back guest version wrote.
-    pub Undo { page: UndoRpc } -> Result<UndoPage, String>, tag [18], within PAGE_WITHIN
+    pub GetUndoPage { page: UndoRpc } -> Result<UndoPage, String>, tag [18], within PAGE_WITHIN
 }
 
 /// One page of a node's list of the keys whose writes a rollback can undo.
@@ -118,7 +118,7 @@ impl RolloutManager {
                 self.undo_page(&request).await?
             } else {
                 let page = request.clone();
-                let answer = rpc::call(&self.runtime, node, &Undo { page }).await;
+                let answer = rpc::call(&self.runtime, node, &GetUndoPage { page }).await;
                 rpc::if_supported(answer)?.transpose()?.unwrap_or_default()
             };
             request.after = page.keys.last().map(|(key, _)| key.clone());

@@ -56,7 +56,7 @@ handlers! {
     deploy::Prepare { release } => rollouts.prepare(&release).await,
     messages::HasApplied { service, epoch } => rollouts.has_applied(&service, epoch),
     reports::GetFindings { service, rollout } => rollouts.findings_here(&service, rollout),
-    undo::Undo { page } => rollouts.undo_page(&page).await,
+    undo::GetUndoPage { page } => rollouts.undo_page(&page).await,
     handover::Announce { from, stage } => handover::answer(runtime, from, stage).await,
     relay::Deliver { notices } => for notice in &notices { runtime.pubsub.deliver(notice); },
     keyspace::CountKeys { queries } => keyspace::local::answer(runtime, &queries).await,
