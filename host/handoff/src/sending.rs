@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-#[doc(inline)]
 use vnode::failure::Failure;
+#[doc(inline)]
 pub use vnode_cluster::worker::Stop;
 use vnode_cluster::{failpoint, worker};
 use vnode_ring::{NodeName, View};
