@@ -23,7 +23,7 @@ const OPERATIONS: &[(&[&str], &str)] = &[
     (&[UPGRADE, "guest finalize --service parity"], ""),
     (&["service restore parity --to TIME --as copy", "service remove copy --purge --yes"], ""),
     (&["entity restore parity note:ID --to TIME --yes"], "row, late token, late watch"),
-    (&["entity erase parity user:late --yes"], "late token, late watch"),
+    (&["entity erase parity {user:late}:name --yes"], "late token, late watch"),
     (&["import DIR/rows --service parity --replace"], "row, early token, late token, late watch"),
     (&["secret remove parity VNODE_TOKEN_KEY"], "early token, late token, late watch"),
     (

@@ -68,12 +68,13 @@ pub(super) async fn importing<T>(
     Ok(outcome)
 }
 
-/// Signs out the users that an entity's tag may name, since erasing it frees their names.
-pub(super) async fn sign_out(node: &Shared, service: &Service, tag: &str) -> Result<(), Problem> {
+/// Signs out the users that a key's tag may name, since erasing its entity frees their names.
+pub(super) async fn sign_out(node: &Shared, service: &Service, key: &str) -> Result<(), Problem> {
     if !has_eras(node, service) {
         return Ok(());
     }
-    let event = AppEvent::SignedOut(Subject::named_by(tag), node.runtime().clock.now_ms());
+    let tag = String::from_utf8_lossy(service.placement.hash.tag(key.as_bytes()));
+    let event = AppEvent::SignedOut(Subject::named_by(&tag), node.runtime().clock.now_ms());
     let changed = node.rollouts().change_app(service.name(), event).await;
     changed.map_err(refused)
 }

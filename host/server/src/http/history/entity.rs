@@ -309,8 +309,9 @@ pub(in crate::http) async fn erase_entity(
     // The first sign-out covers an interrupted erasure, and the second a sign-in meanwhile.
     sign_out(&node, &service, &request.tag).await?;
     let erased = erasure::erase(node.runtime(), &service, (hash, call)).await;
-    erased.map_err(failed)?;
-    sign_out(&node, &service, &request.tag).await?;
+    // An erasure that has failed may still finish in the background.
+    let signed_out = sign_out(&node, &service, &request.tag).await;
+    erased.map_err(failed).and(signed_out)?;
     Ok(Json(request))
 }
 
