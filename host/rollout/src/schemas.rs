@@ -70,8 +70,9 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
             match migrate_service(&runtime, service, &guest_version).await {
                 Ok(()) => drop(done.insert(service.index, now)),
                 Err(why) => {
-                    let why = format!("{} {}: {why}", service.name(), guest_version.version());
-                    worker::note(Stop::in_view(&view, why));
+                    let (service, version) = (service.name(), &**guest_version.version());
+                    tracing::warn!(service, version, why, "schema migration failed; retrying");
+                    worker::note(Stop::in_view(&view, format!("{service} {version}: {why}")));
                 }
             }
         }

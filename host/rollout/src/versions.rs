@@ -207,7 +207,6 @@ impl Follower {
     async fn follow_vnode(
         &self,
         view: &View,
-
         versions: &Versions,
         partition: PartitionId,
     ) -> Result<(), Obstacle> {
