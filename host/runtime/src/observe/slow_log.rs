@@ -31,7 +31,7 @@ const WORD_BYTES_MAX: usize = 128;
 const REDACTED: &[u8] = b"(redacted)";
 /// How many entries `SLOWLOG GET` returns if the client gives no count.
 const GET_DEFAULT: usize = 10;
-/// How often the stages of new entries are fetched, and how long a node may take to answer.
+/// How often the stages of new entries are fetched.
 const EXPLAIN_EVERY: Duration = Duration::from_millis(250);
 
 crate::rpc! {

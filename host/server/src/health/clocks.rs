@@ -37,7 +37,7 @@ vnode_runtime::rpc! {
 
 vnode_runtime::rpc! {
     /// Requests the node's time, in milliseconds since 1970.
-    pub(crate) GetTime -> u64, tag [22, 0], within ANSWER_WITHIN
+    pub(crate) GetTime -> u64, tag [22, 0], within Duration::from_secs(2)
 }
 
 /// One measurement of a member's clock.
