@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::extension::refused;
-use super::sessions::{Rewind, Sessions, Subject};
+use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
 use crate::service::{Endpoints, ServiceError};
@@ -46,8 +46,6 @@ pub enum AppEvent {
     CallsSuspended(BTreeSet<String>),
     /// The import with this lease begins to write at this time. No token is valid until it ends.
     Importing(u64, u64),
-    /// The tokens that these subjects have got up to this time are refused.
-    SignedOut(Vec<Subject>, u64),
 }
 
 /// The states by service name, in lower case.
@@ -116,9 +114,6 @@ impl ClusterMap {
             }
             AppEvent::Rewound(rewind) => {
                 self.change_app(service, |app| app.sessions.rewind(rewind))
-            }
-            AppEvent::SignedOut(subjects, at_ms) => {
-                self.change_app(service, |app| app.sessions.sign_out(&subjects, at_ms));
             }
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::extension::refused;
+use super::sessions::Subject;
 use super::{ClusterMap, MapError};
 
 const UNFINISHED_MAX: usize = 1024;
@@ -19,6 +20,8 @@ pub struct Intent {
     pub hash: u64,
     /// The time of the request.
     pub at_ms: u64,
+    /// The users whose names the erasure may free. They are signed out at its start and its end.
+    pub subjects: Vec<Subject>,
 }
 
 /// When an entity was erased.
@@ -54,11 +57,19 @@ impl ClusterMap {
                 "{UNFINISHED_MAX} erasures are unfinished; see `host status`"
             )));
         }
-        unfinished.push(intent);
+        unfinished.push(intent.clone());
+        self.sign_out(&intent, intent.at_ms);
         Ok(())
     }
 
+    fn sign_out(&mut self, intent: &Intent, at_ms: u64) {
+        self.change_app(&intent.service, |app| {
+            app.sessions.sign_out(&intent.subjects, at_ms)
+        });
+    }
+
     pub(super) fn finish_erasure(&mut self, intent: Intent, at_ms: u64) {
+        self.sign_out(&intent, at_ms);
         let (epoch, state) = (self.epoch(), &mut self.extended.level4);
         state.unfinished_erasures.retain(|one| *one != intent);
         state

@@ -16,6 +16,7 @@ use vnode_replica::erasure::{Erase, StepId, answered_step};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
 use vnode_ring::map::erasures::Intent;
 use vnode_ring::map::extension::Extension;
+use vnode_ring::map::sessions::Subject;
 use vnode_ring::service::Mode;
 use vnode_store::Changes;
 
@@ -35,6 +36,7 @@ pub async fn erase(
     runtime: &Runtime,
     service: &Service,
     (hash, call): (u64, Call),
+    subjects: Vec<Subject>,
 ) -> Result<(), Failure> {
     let history = History::even_if_off(runtime, service);
     let entity = Entity { history, hash };
@@ -51,6 +53,7 @@ pub async fn erase(
         service: service.name().into(),
         hash,
         at_ms: runtime.clock.now_ms(),
+        subjects,
     };
     propose(runtime, Extension::Erasing(intent.clone())).await?;
     entity.step(Erase::Begin(call)).await?;
@@ -80,9 +83,14 @@ pub async fn finish(runtime: &Runtime, intent: &Intent) -> Result<(), Failure> {
     .await
 }
 
+/// Commits an event, and waits until this node's view has it.
 async fn propose(runtime: &Runtime, event: Extension) -> Result<(), Failure> {
     match runtime.cluster.propose(event.into()).await {
-        Ok(_) => Ok(()),
+        Ok(epoch) => {
+            let mut views = runtime.router.views();
+            drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
+            Ok(())
+        }
         Err(error) => Err(Failure::NotActive(format!(
             "cannot record the erasure: {error}"
         ))),

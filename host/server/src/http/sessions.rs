@@ -68,15 +68,13 @@ pub(super) async fn importing<T>(
     Ok(outcome)
 }
 
-/// Signs out the users that a key's tag may name, since erasing its entity frees their names.
-pub(super) async fn sign_out(node: &Shared, service: &Service, key: &str) -> Result<(), Problem> {
+/// The users that a key's tag may name. Erasing its entity frees their names.
+pub(super) fn subjects_of(node: &Shared, service: &Service, key: &str) -> Vec<Subject> {
     if !has_eras(node, service) {
-        return Ok(());
+        return Vec::new();
     }
-    let tag = String::from_utf8_lossy(service.placement.hash.tag(key.as_bytes()));
-    let event = AppEvent::SignedOut(Subject::named_by(&tag), node.runtime().clock.now_ms());
-    let changed = node.rollouts().change_app(service.name(), event).await;
-    changed.map_err(refused)
+    let tag = service.placement.hash.tag(key.as_bytes());
+    Subject::named_by(&String::from_utf8_lossy(tag))
 }
 
 /// Whether the map tracks the eras of a service's tokens. A site without a key counts, because an

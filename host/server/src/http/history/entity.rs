@@ -34,7 +34,7 @@ use crate::http::body::JsonBody;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
-use crate::http::sessions::{rewinding, sign_out};
+use crate::http::sessions::{rewinding, subjects_of};
 use crate::http::workflows::report;
 use crate::shared::Shared;
 
@@ -306,12 +306,9 @@ pub(in crate::http) async fn erase_entity(
         );
     }
     let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
-    // The first sign-out covers an interrupted erasure, and the second a sign-in meanwhile.
-    sign_out(&node, &service, &request.tag).await?;
-    let erased = erasure::erase(node.runtime(), &service, (hash, call)).await;
-    // An erasure that has failed may still finish in the background.
-    let signed_out = sign_out(&node, &service, &request.tag).await;
-    erased.map_err(failed).and(signed_out)?;
+    let subjects = subjects_of(&node, &service, &request.tag);
+    let erased = erasure::erase(node.runtime(), &service, (hash, call), subjects).await;
+    erased.map_err(failed)?;
     Ok(Json(request))
 }
 
