@@ -126,6 +126,6 @@ pub struct WorkflowEvent {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ForceQuery {
-    /// Go ahead even if a running workflow can then neither continue nor compensate.
+    /// Go ahead although a workflow is running.
     pub force: bool,
 }

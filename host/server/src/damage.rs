@@ -97,7 +97,7 @@ impl State {
             problems.push(Problem::new("storage_damaged", text, hint));
         }
         for why in &self.failures {
-            let hint = "put that right before the node restarts, then run `host scrub`";
+            let hint = "fix the cause, then run `host scrub`";
             problems.push(Problem::new("scrub_failed", why, hint).about(why));
         }
         if !self.repaired.is_empty() {

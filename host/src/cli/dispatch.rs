@@ -73,7 +73,7 @@ pub(super) fn run(
         Command::Entity(Entity::History { entity, limit }) => {
             entity::history(session, entity, *limit)
         }
-        Command::Entity(Entity::Erase(args)) => entity::erase(session, args),
+        Command::Entity(Entity::Erase { change, force }) => entity::erase(session, change, *force),
         Command::History(History::Changes(args)) | Command::Changes(args) => {
             feed::run(session, args)
         }

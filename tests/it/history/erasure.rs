@@ -197,3 +197,27 @@ fn an_erasure_finishes_by_itself_after_its_node_is_killed() {
     assert_eq!(super::balance(node, "wallet", "e"), 0);
     assert_eq!(json_of(node, "entity show wallet e")["rows"], json!([]));
 }
+
+#[test]
+fn an_account_is_erased_only_once_its_users_workflows_have_ended() {
+    let cluster = tests::Cluster::of(1, &in_memory());
+    let node = cluster.node(1);
+    crate::strong::deploy(node, "parity-rust", &[]);
+    let site = Site::of(node);
+    let token = site.call("parity/LOGIN", &json!(["ada", "secret"])).json();
+    let ada = site.signed_in(token["value"].as_str().unwrap());
+    assert_eq!(
+        ada.call("parity/GAMBLE", &json!(["bet", 3_600_000])).status,
+        200
+    );
+
+    let erase = ["entity", "erase", "parity", "user:ada", "--yes"];
+    node.refuses(&erase, &["unfinished workflow bet", "--force"]);
+    host(node, "entity erase parity user:bob --yes");
+    assert_eq!(ada.call("parity/WHOAMI", &json!([])).status, 200);
+    host(node, "entity erase parity note:ada --yes --force");
+    host(node, "workflow terminate parity bet --force");
+    let erased = node.cli(&erase);
+    assert!(erased.status.success());
+    crate::web::assert_has(&tests::text(&erased), "stored nothing");
+}

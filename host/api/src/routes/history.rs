@@ -4,6 +4,7 @@ use super::media::Bytes;
 use super::{NO_SERVICE, NOT_UPGRADED, RANGE_DOWN};
 use crate::entity::{Entity, EntityHistory, EntityQuery, EntityRestore, EntityRestored, Erasure};
 use crate::history::{Feed, FeedQuery, HistoryChange, HistoryStatus};
+use crate::workflows::ForceQuery;
 
 routes! {
 
@@ -88,9 +89,10 @@ fn restore_entity(service) body(EntityRestore) -> EntityRestored {
 /// Erase an entity and its history
 ///
 /// This deletes its rows, timers, dead letters, stored replies and finished workflows, and cannot
-/// be undone. The nodes then rewrite their files. The change feed reports only the tag.
+/// be undone. The nodes then rewrite their files. The change feed reports only the tag. It needs
+/// `force` while an end user whom the tag names has an unfinished workflow.
 POST "/v1/services/{service}/entity/erase" needs Service(Deploy);
-fn erase_entity(service) body(Erasure) -> Erasure {
+fn erase_entity(service) query(ForceQuery) body(Erasure) -> Erasure {
     200: "The entity and its history are deleted",
     404: NO_SERVICE,
     409: "The service does not allow it, or the entity is busy",

@@ -265,8 +265,8 @@ impl Scrubber {
             if service.guest_version(digest).is_some() && !std::fs::read(&path).is_ok_and(is_intact)
             {
                 return Err(format!(
-                    "{}, the component of {}, is damaged; copy it from another member or from the \
-                     guest's build",
+                    "{}, the component of {}, is damaged; restart the node to fetch it from \
+                     another member, or copy it from the guest's build",
                     path.display(),
                     service.name()
                 ));

@@ -2,9 +2,12 @@
 
 use axum::http::StatusCode;
 use vnode::service::Service;
+use vnode_protocol::app::end_user::{EndUser, own_issuer};
 use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::sessions::{Rewind, Subject};
 use vnode_ring::map::web::TOKEN_KEY;
+use vnode_runtime::tasks::workflows;
+use vnode_workflow::Head;
 
 use super::deploys::refused;
 use super::problem::Problem;
@@ -75,6 +78,47 @@ pub(super) fn subjects_of(node: &Shared, service: &Service, key: &str) -> Vec<Su
     }
     let tag = service.placement.hash.tag(key.as_bytes());
     Subject::named_by(&String::from_utf8_lossy(tag))
+}
+
+/// Fails if one of the `subjects` of a key has an unfinished workflow, which would go on to act for
+/// whoever takes that name next.
+pub(super) async fn require_no_workflow(
+    node: &Shared,
+    service: &Service,
+    key: &str,
+    subjects: &[Subject],
+) -> Result<(), Problem> {
+    if subjects.is_empty() || !service.base_version().guest.manifest().has_workflows() {
+        return Ok(());
+    }
+    let (name, key) = (service.name(), key.to_ascii_lowercase());
+    let is_named = |user: EndUser<'_>| {
+        subjects.contains(&Subject::of(user.subject))
+            && key.contains(&user.subject.to_ascii_lowercase())
+            && user.issuer == own_issuer(name)
+    };
+    let is_theirs = |head: &Head| {
+        let user = head.caller.as_deref().and_then(EndUser::decode);
+        !head.is_finished() && user.is_some_and(is_named)
+    };
+    let mut found = None;
+    let listed = workflows::list(node.runtime(), service, |page| {
+        found = found.take().or_else(|| page.into_iter().find(is_theirs));
+    });
+    if let Err(failure) = listed.await {
+        let detail = format!("cannot check for workflows of the entity's user: {failure}");
+        let hint = "nothing was changed; try again, or skip the check with --force";
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).hint(hint));
+    }
+    let Some(head) = found else {
+        return Ok(());
+    };
+    let id = head.id().escape_ascii();
+    let detail = format!("the tag names the user of the unfinished workflow {id}");
+    Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+        "nothing was changed; end it with `host workflow cancel {name} ID`, or add --force if the \
+         entity is not that user's account"
+    )))
 }
 
 /// Whether the map tracks the eras of a service's tokens. A site without a key counts, because an

@@ -41,7 +41,13 @@ pub(crate) enum Entity {
         limit: usize,
     },
     /// Delete an entity and its history for good
-    Erase(EntityChange),
+    Erase {
+        #[command(flatten)]
+        change: EntityChange,
+        /// Erase it even if the tag names an end user who has unfinished workflows
+        #[arg(long)]
+        force: bool,
+    },
     /// The older form of `host history restore-entity`
     #[command(hide = true)]
     Restore(RestoreEntity),

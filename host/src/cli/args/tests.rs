@@ -42,7 +42,7 @@ fn meaning(line: &str) -> String {
             format!("{} {}", named(&args.service), args.file.display())
         }
         Command::Changes(args) | Command::History(History::Changes(args)) => args.service,
-        Command::Entity(Entity::Erase(args)) => change(&args),
+        Command::Entity(Entity::Erase { change: args, .. }) => change(&args),
         Command::Entity(Entity::Restore(args)) | Command::History(History::RestoreEntity(args)) => {
             change(&args.change)
         }

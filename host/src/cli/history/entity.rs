@@ -8,6 +8,7 @@ use vnode_api::entity::{
 };
 use vnode_api::routes;
 use vnode_api::text::count;
+use vnode_api::workflows::ForceQuery;
 use vnode_backup::tables::{Header, lost_index_text};
 
 use super::text::{self, cell, plain};
@@ -111,11 +112,19 @@ pub(in crate::cli) fn restore(
 pub(in crate::cli) fn erase(
     session: &mut Session<'_>,
     change: &EntityChange,
+    force: bool,
 ) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let entity = &change.entity;
+    let shown = entity.read(&client, 0)?;
     if !change.applies() {
-        let shown = entity.read(&client, 0)?;
+        if shown
+            .workflows
+            .iter()
+            .any(|one| one.finished_at_ms.is_none())
+        {
+            warn("the erasure is refused until the entity's workflows have finished");
+        }
         let text = format!(
             "{}\nnothing was changed; use --yes to delete these rows, timers, dead letters and \
              workflows, and the entity's history\nearlier backups keep their copies\n",
@@ -130,7 +139,20 @@ pub(in crate::cli) fn erase(
     }
     let tag = entity.tag.clone();
     let cluster = client.fetch(routes::cluster())?;
-    let body = client.send(routes::erase_entity(&entity.service, &Erasure { tag }))?;
+    let mut query = ForceQuery::default();
+    query.force = force;
+    let body = client.send(routes::erase_entity(
+        &entity.service,
+        &query,
+        &Erasure { tag },
+    ))?;
+    if shown.rows.is_empty()
+        && shown.tasks.is_empty()
+        && shown.workflows.is_empty()
+        && shown.next.is_none()
+    {
+        warn("the entity stored nothing; check the tag, which includes any prefix such as `user:`");
+    }
     let mut text = format!("{} is erased, with its history\n", cell(&entity.tag));
     match cluster.feature_level >= Some(4) {
         true => text += "each node now rewrites its files; earlier backups still have it\n",
@@ -237,7 +259,7 @@ fn restore_text(done: &EntityRestored) -> String {
         false => format!(
             "restoring to {to} would undo {changes}:\n{rows}{effects}nothing was changed; to \
              restore, repeat with --to {to} --yes, which also signs out any end user who has \
-             signed in since then, or all of them during an upgrade from 0.1.2\n"
+             signed in since then\n"
         ),
     }
 }

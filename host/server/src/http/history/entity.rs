@@ -15,6 +15,7 @@ use vnode_api::entity::{
 };
 use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
+use vnode_api::workflows::ForceQuery;
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
@@ -34,7 +35,7 @@ use crate::http::body::JsonBody;
 use crate::http::deploys::refused;
 use crate::http::problem::Problem;
 use crate::http::services::find;
-use crate::http::sessions::{rewinding, subjects_of};
+use crate::http::sessions::{require_no_workflow, rewinding, subjects_of};
 use crate::http::workflows::report;
 use crate::shared::Shared;
 
@@ -287,6 +288,7 @@ pub(in crate::http) async fn erase_entity(
     State(node): Node,
     Path(name): Path<String>,
     Extension(identity): Extension<Identity>,
+    Query(query): Query<ForceQuery>,
     JsonBody(request): JsonBody<Erasure>,
 ) -> Result<Json<Erasure>, Problem> {
     let service = find(&node, &name)?;
@@ -307,6 +309,9 @@ pub(in crate::http) async fn erase_entity(
     }
     let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
     let subjects = subjects_of(&node, &service, &request.tag);
+    if !query.force {
+        require_no_workflow(&node, &service, &request.tag, &subjects).await?;
+    }
     let erased = erasure::erase(node.runtime(), &service, (hash, call), subjects).await;
     erased.map_err(failed)?;
     Ok(Json(request))
