@@ -308,12 +308,14 @@ impl World {
         let (Some(map), members) = (self.newest(), self.members()) else {
             return;
         };
-        let ghosts: Vec<&'static str> = self
+        let mut ghosts: Vec<&'static str> = self
             .nodes
             .iter()
             .filter(|node| map.members().contains_key(&name(node)) && !members.contains(*node))
             .copied()
             .collect();
+        // A node that is still starting has no map yet.
+        ghosts.retain(|node| self.map(node).is_some() || !self.runs(node));
         let Some(operator) = members
             .into_iter()
             .find(|node| map.members().contains_key(&name(node)))
