@@ -224,7 +224,7 @@ impl Failure {
     /// Converts the error with which a guest has refused a command. If the guest has only passed on
     /// that a channel is congested, the failure is the host's, so that the command is tried again.
     pub(crate) fn of_refusal((code, message): (String, String), state: &VnodeState) -> Failure {
-        match code == "BUSY" && state.has_met_congestion() {
+        match code == "BUSY" && state.interference.has_met_congestion {
             true => Failure::Full {
                 partition: state.partition(),
                 why: message,

@@ -92,7 +92,7 @@ impl<'a> Job<'a> {
         instance: &mut Instance,
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
-        instance.state().forget_interference();
+        instance.state().interference.clear();
         instance.with_caller(self.caller, |instance| self.run(instance, budget))
     }
 

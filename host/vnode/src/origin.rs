@@ -69,7 +69,7 @@ impl Trigger {
         match self {
             Trigger::Query(_) => return Ok(true),
             Trigger::Waiter(watcher) => {
-                let args = state.take_wait_args();
+                let args = state.effects().take_wait_args();
                 let timeout_ms = state.begin_wait_for(watcher);
                 if let Some(timeout_ms) = timeout_ms {
                     *reply = wait_reply(timeout_ms, args);
@@ -78,7 +78,9 @@ impl Trigger {
             }
             Trigger::Task(task) => state.complete_task(task),
             Trigger::Message(_, None) | Trigger::Withdrawal(_) => {}
-            Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => state.set_cause(cause),
+            Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => {
+                state.effects().set_cause(cause)
+            }
         }
         *reply = self.stage_receipt(
             state.replica_mut(),

@@ -52,7 +52,7 @@ impl Outcome {
 
     /// The uncommitted outcome of a typed command. `None` if its writes cannot be read.
     pub(crate) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
-        if !state.is_comparable() {
+        if !state.interference.is_none() {
             return None;
         }
         if reply.is_err() {
@@ -70,7 +70,7 @@ impl Outcome {
     /// refused. `None` if the store rejected the command's writes, or they cannot be read.
     pub(crate) fn of_done(state: &VnodeState, done: &Done<CoveragePage>) -> Option<Outcome> {
         let (reply, commit) = match done {
-            _ if !state.is_comparable() => return None,
+            _ if !state.interference.is_none() => return None,
             Done::Ok(reply, commit) => (reply, commit),
             Done::Refused { code, message } => {
                 return Some(Outcome::of_reply(Err((code.clone(), message.clone()))));

@@ -109,7 +109,7 @@ impl Turn {
             Some(command) => runner.call(request.command, may_block, |instance| {
                 let run =
                     |instance: &mut Instance| instance.run(&command, budget, &mut self.replies);
-                instance.state().forget_interference();
+                instance.state().interference.clear();
                 let prepared = instance.with_caller(request.words.caller(), run)?;
                 Ok(prepared.map_err(|refusal| Failure::of_refusal(refusal, instance.peek())))
             }),

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use vnode_ring::{ClientContext, is_private};
 use wasmtime::Trap;
-use wasmtime::component::{HasSelf, Linker};
+use wasmtime::component::{HasData, HasSelf, Linker};
 
 use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
@@ -36,13 +36,13 @@ const PAGE_ROWS_MAX: u32 = 10_000;
 pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result<()> {
     contract::log::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::caller::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    keyspace_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    outbound_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    contract::effects::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
+    contract::expiry::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
+    contract::ranges::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
+    keyspace_import::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
+    outbound_import::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
     optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
-    contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)
+    contract::store::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)
 }
 
 pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::Result<()> {
@@ -62,23 +62,35 @@ impl From<SiblingsTooBig> for Error {
 
 type Answer<T> = wasmtime::Result<Result<T, Error>>;
 
-impl VnodeState {
+/// One call by a guest that uses its vnode's rows or effects.
+struct HostCall<'a>(&'a mut VnodeState);
+
+impl HasData for HostCall<'static> {
+    type Data<'a> = HostCall<'a>;
+}
+
+impl HostCall<'_> {
+    fn on(state: &mut VnodeState) -> HostCall<'_> {
+        HostCall(state)
+    }
+
     /// Runs one host call for the guest. Traps if the command has made too many host calls, has run
     /// out of time, or would have to wait for the disk on an executor.
     fn answer<T>(
         &mut self,
         request: impl FnOnce(&mut VnodeState) -> Result<T, Refusal>,
     ) -> Answer<T> {
-        self.count_call()
+        self.0
+            .count_call()
             .map_err(|refusal| wasmtime::Error::msg(refusal.to_string()))?;
-        let answer = request(self);
+        let answer = request(self.0);
         if let Err(refusal) = &answer
-            && (refusal.is_overrun() || self.replica_mut().count_misses() > 0)
+            && (refusal.is_overrun() || self.0.replica_mut().count_misses() > 0)
         {
             return Err(Trap::Interrupt.into());
         }
         Ok(answer.map_err(|refusal| {
-            let (code, message) = self.refuse(refusal);
+            let (code, message) = self.0.interference.refuse(refusal);
             Error { code, message }
         }))
     }
@@ -89,17 +101,15 @@ impl VnodeState {
         key: &[u8],
         request: impl FnOnce(&mut VnodeState, &[u8]) -> Result<T, Refusal>,
     ) -> Answer<T> {
-        let row = self.row_key(key);
+        let row = self.0.databases.row_key(&mut self.0.txn, key);
         self.answer(|state| request(state, &row))
     }
 }
 
-impl contract::types::Host for VnodeState {}
-
-impl contract::store::Host for VnodeState {
+impl contract::store::Host for HostCall<'_> {
     fn get(&mut self, key: Vec<u8>) -> Answer<Option<Vec<u8>>> {
         self.answer_for(&key, |state, row| {
-            let value = state.get(row)?;
+            let value = state.txn.get(row)?;
             if !state.scope().writes && !is_private(&key) {
                 state.count_lookup(value.is_some());
             }
@@ -109,12 +119,17 @@ impl contract::store::Host for VnodeState {
 
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Answer<()> {
         self.answer_for(&key, |state, row| {
-            state.put(row, Some(&value), Lifetime::Unlimited).map(drop)
+            state
+                .txn
+                .put(row, Some(&value), Lifetime::Unlimited)
+                .map(drop)
         })
     }
 
     fn delete(&mut self, key: Vec<u8>) -> Answer<bool> {
-        self.answer_for(&key, |state, row| state.put(row, None, Lifetime::Unlimited))
+        self.answer_for(&key, |state, row| {
+            state.txn.put(row, None, Lifetime::Unlimited)
+        })
     }
 
     fn scan(
@@ -127,24 +142,27 @@ impl contract::store::Host for VnodeState {
             let mut rows = Vec::new();
             let limit = limit.clamp(1, PAGE_ROWS_MAX) as usize;
             let values = projection == Projection::Rows;
-            let next = state.scan(cursor.as_deref(), limit, values, |key, value| {
-                rows.push(Row {
-                    key: key.to_vec(),
-                    value: value.to_vec(),
-                });
-            })?;
-            rows.iter().for_each(|row| state.allow_scanned(&row.key));
+            let (txn, from) = (&mut state.txn, cursor.as_deref());
+            let next = state
+                .databases
+                .scan(txn, from, limit, values, |key, value| {
+                    rows.push(Row {
+                        key: key.to_vec(),
+                        value: value.to_vec(),
+                    });
+                })?;
+            rows.iter().for_each(|row| txn.allow_scanned(&row.key));
             Ok(Page { rows, next })
         })
     }
 
     fn count(&mut self) -> Answer<u64> {
-        self.answer(VnodeState::count)
+        self.answer(|state| state.databases.count(&mut state.txn))
     }
 
     fn get_object(&mut self, key: Vec<u8>) -> Answer<Object> {
         self.answer_for(&key, |state, row| {
-            let (context, values) = state.get_object(row)?;
+            let (context, values) = state.txn.get_object(row)?;
             let context = match context.is_empty() {
                 true => Vec::new(),
                 false => ClientContext::from(context).to_token(&key),
@@ -160,7 +178,7 @@ impl contract::store::Host for VnodeState {
             } else {
                 ClientContext::from_token(&context, &key)?
             };
-            state.put_object(row, &value, &seen)
+            state.txn.put_object(row, &value, &seen)
         })?;
         Ok(written.and_then(|seen| Ok(seen?.to_token(&key))))
     }
@@ -171,13 +189,13 @@ impl VnodeState {
     fn log_origin(&self) -> Option<Origin> {
         (!self.quiet && !self.replica().is_dry_run()).then(|| Origin {
             service: self.guest().descriptor().name.clone(),
-            partition: match self.is_shared() {
+            partition: match self.shared {
                 true => "several".into(),
                 false => self.scope().range.to_string(),
             },
             version: self.guest().descriptor().version.clone(),
             log: self.log.clone(),
-            number: (!self.is_shared()).then(|| self.scope().range.number()),
+            number: (!self.shared).then(|| self.scope().range.number()),
         })
     }
 }

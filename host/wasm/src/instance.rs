@@ -186,13 +186,13 @@ impl Instance {
     #[doc(hidden)]
     #[inline]
     pub fn is_reordered(&self) -> bool {
-        self.store.data().is_reordered()
+        self.peek().databases.is_reordered(&self.peek().txn)
     }
 
     /// Drops the instance and returns its state.
     pub fn into_state(self) -> VnodeState {
         let mut state = self.store.into_data();
-        state.rest();
+        state.txn.values.rest();
         state
     }
 
@@ -302,7 +302,7 @@ impl Instance {
 
     /// Commits the writes of the command that was prepared last, unless the guest refused it.
     pub fn commit<T>(&mut self, prepared: Prepared<T>) -> Done<T> {
-        if let Some(error) = self.state().take_damage() {
+        if let Some(error) = self.state().interference.damage.take() {
             self.state().roll_back();
             return Done::Store(*error);
         }
@@ -312,7 +312,7 @@ impl Instance {
         };
         let (state, begun) = (self.store.data_mut(), Instant::now());
         let committed = state.commit();
-        state.has_waited(begun.elapsed());
+        state.txn.values.has_waited(begun.elapsed());
         committed.map_or_else(Done::Store, |commit| Done::Ok(result, commit))
     }
 
@@ -362,12 +362,12 @@ impl Instance {
         {
             return workflows.serve((self.store.data_mut(), command), budget, out);
         }
-        self.state().set_confined(is_confined);
+        self.state().txn.confinement.set_active(is_confined);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let called = call(&mut self.store, budget, 1, |store| {
             self.handlers.command.call(store, (command,))
         });
-        self.state().set_confined(false);
+        self.state().txn.confinement.set_active(false);
         let (answer,) = called?;
         let nodes = match answer {
             Ok(nodes) => nodes,
@@ -467,7 +467,8 @@ impl Instance {
             seed: command.request_id,
             ..command.scope
         });
-        state.record_tags(command, self.uses_effects)
+        let effects = self.uses_effects.then_some(&mut state.deferrals);
+        state.txn.record_tags(command, effects)
     }
 }
 
@@ -480,7 +481,7 @@ fn call<R>(
     call: impl FnOnce(&mut Store<VnodeState>) -> wasmtime::Result<R>,
 ) -> Result<R, GuestError> {
     budget::check_at_next_tick(store);
-    store.data_mut().renew_budget(budget);
+    store.data_mut().txn.values.renew_budget(budget);
     store.data_mut().output.begin(commands);
     let answer = call(store);
     let output = &mut store.data_mut().output;

@@ -27,6 +27,7 @@ mod imports;
 mod instance;
 mod migration;
 mod optional_exports;
+mod placement;
 pub mod random;
 mod refusal;
 mod reply;
@@ -51,8 +52,9 @@ pub use engine::{Engine, Limits};
 pub use guest::{Guest, LoadError, digest_of, interface};
 pub use guest_log::{GuestLog, LogEntry, LogPage};
 pub use instance::{CoveragePage, Done, Hook, Instance, Prepared};
+pub use placement::Placement;
 pub use refusal::Refusal;
-pub use state::{EffectError, Lifetime, Lifetimes, Placement, Scope, VnodeState, Written};
+pub use state::{EffectError, Lifetime, Lifetimes, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};
 pub use vnode_replica::{Compared, Digests};
 

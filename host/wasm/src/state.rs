@@ -1,19 +1,16 @@
-//! The host's state for one vnode: its [`Replica`], the running command's transaction, and limits.
+//! The host's state for one vnode. It outlives the guest's instances: a trap discards the guest's
+//! memory but not this state. Nothing reaches the store before [`VnodeState::commit`].
 //!
-//! The state outlives the guest's instances: a trap discards the guest's memory but not this state.
-//! Nothing reaches the store before [`VnodeState::commit`]. The typed interface buffers its writes
-//! in [`writes`], while the batch interface stages them directly in the replica.
+//! [`VnodeState`] connects four parts, none of which knows about it:
 //!
-//! - [`transaction`] has the store operations of the typed interface.
-//! - [`confinement`] keeps a command to its own tags.
+//! - [`transaction`] has the rows, and buffers the typed interface's [`writes`]. It implements
+//!   [`confinement`] to a command's tags, [`expiry`], [`range`] reads and [`workflow_rows`].
 //! - [`databases`] gives each numbered database its own keys.
-//! - [`dry_run`] lets a second guest run on the same rows without changing them.
-//! - [`expiry`] implements deadlines.
-//! - [`history`] records commands, and restores rows.
-//! - [`range`] implements ordered reads within a tag.
 //! - [`deferred`] collects timers, messages and publications.
-//! - [`workflow_rows`] reads and writes the logs of workflows.
-//! - [`savepoint`] lets several commands share one commit.
+//! - [`interference`] records what has made a result depend on the node.
+//!
+//! On top of them, [`staging`] serves the batch interface, [`savepoint`] lets commands share a
+//! commit, [`dry_run`] lends the rows to a second guest, and [`history`] records commands.
 
 mod confinement;
 mod databases;
@@ -21,93 +18,43 @@ pub(crate) mod deferred;
 mod dry_run;
 mod expiry;
 mod history;
+mod interference;
 mod range;
 mod savepoint;
+mod staging;
 mod tag_hash;
 mod transaction;
 mod workflow_rows;
 mod writes;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_replica::{ALL_TAGS, Replica, Update, cursor};
-use vnode_ring::{HashId, PartitionId, RingSize, database_key, is_private, private_hash};
-use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
+use vnode_replica::tasks::{Deferred, TaskVersion};
+use vnode_replica::{KeyEvent, KeyspaceCounters, Replica, Watcher, cursor};
+use vnode_ring::{PartitionId, RingSize};
+use vnode_store::{Commit, Store, StoreError};
 
+use self::databases::Databases;
+pub use self::deferred::EffectError;
+use self::deferred::{Deferrals, Effects};
+pub use self::dry_run::Written;
+pub use self::expiry::{Lifetime, Lifetimes};
+use self::interference::Interference;
+pub(crate) use self::range::KeyRange;
+use self::savepoint::Uncommitted;
+use self::transaction::Transaction;
+pub(crate) use self::writes::Write;
 use super::budget::Budget;
 use super::engine::Limits;
 use super::guest::Guest;
 use super::guest_log::GuestLog;
 use super::imports::{GuestOutput, MemoryLimiter};
+use super::placement::Placement;
 use super::random::Random;
 use super::refusal::Refusal;
 use super::values::Values;
-
-pub(crate) use self::range::KeyRange;
-pub(crate) use self::writes::Write;
-
-use self::confinement::Confinement;
-use self::databases::Databases;
-use self::deferred::Deferrals;
-pub use self::deferred::EffectError;
-pub use self::dry_run::Written;
-pub use self::expiry::{Lifetime, Lifetimes};
-use self::savepoint::Uncommitted;
-use self::tag_hash::TagHash;
-use self::writes::Writes;
-
-/// How one service's keys map to the ring. The same on every node of a cluster.
-#[derive(Clone, Debug)]
-pub struct Placement {
-    /// The service's name, which is hashed together with each key, like a bucket name in Riak.
-    pub service: Arc<str>,
-    /// How keys are hashed.
-    pub hash: HashId,
-    /// The number of replicas of each key.
-    pub n: u16,
-}
-
-impl Placement {
-    /// Hash prefix of a stored key.
-    #[inline]
-    pub fn hash_of(&self, key: &[u8]) -> u64 {
-        private_hash(key).unwrap_or_else(|| self.hash.hash(self.service.as_bytes(), key).prefix())
-    }
-
-    /// [`hash_of`](Self::hash_of), given its result for any other key that is not private. It is
-    /// quicker with single placement.
-    #[doc(hidden)]
-    #[inline]
-    pub fn hash_beside(&self, key: &[u8], other: u64) -> u64 {
-        let bucket = self.service.as_bytes();
-        private_hash(key).unwrap_or_else(|| self.hash.prefix_beside(bucket, key, other))
-    }
-
-    /// The id of the group of rows that can be changed in one atomic commit. Rows in one group stay
-    /// together for every ring size.
-    #[inline]
-    pub fn atomic_group(&self, hash: u64) -> u64 {
-        if self.hash == HashId::Single { 0 } else { hash }
-    }
-
-    /// What must be watched to hear of each change that a command on the tag with this hash can
-    /// read.
-    #[doc(hidden)]
-    pub fn watched(&self, hash: u64) -> u64 {
-        if self.hash == HashId::Single {
-            ALL_TAGS
-        } else {
-            hash
-        }
-    }
-
-    /// Whether `prefix` contains a whole tag, so that all keys that start with it have the same
-    /// hash.
-    pub fn has_tag(&self, prefix: &[u8]) -> bool {
-        is_private(prefix) || self.hash.keeps_together(prefix)
-    }
-}
 
 /// A command's range, write permission, timestamp and random seed.
 #[derive(Clone, Copy, Debug)]
@@ -125,13 +72,14 @@ pub struct Scope {
 
 /// One vnode's replica and the command that is running on it.
 pub struct VnodeState {
-    replica: Replica,
-    values: Values,
-    placement: Placement,
+    pub(super) txn: Transaction,
+    pub(super) databases: Databases,
+    pub(super) deferrals: Deferrals,
+    #[doc(hidden)]
+    pub interference: Interference,
     node: Arc<str>,
-    scope: Scope,
     /// Whether the running guest call contains commands from several vnodes.
-    shared: bool,
+    pub(super) shared: bool,
     pub(super) random: Random,
     /// The seed that determines the iteration order of the guest's hash maps.
     pub(super) hash_seed: u64,
@@ -139,19 +87,8 @@ pub struct VnodeState {
     pub(super) quiet: bool,
     /// The user who sent the running command.
     pub(super) caller: Option<Arc<str>>,
-    pub(super) databases: Databases,
     /// The number of host calls that the running command has made.
     calls: u32,
-    /// Size of the largest set of siblings that the running command has read.
-    sibling_bytes: usize,
-    writes: Writes,
-    /// Total size of the keys and objects that the running command or transaction has put into
-    /// `writes`, overwritten ones included.
-    written_bytes: usize,
-    last_tag: TagHash,
-    confinement: Confinement,
-    deferrals: Deferrals,
-    uncommitted: Uncommitted,
     pub(super) memory: MemoryLimiter,
     pub(super) output: GuestOutput,
     /// The buffer for `host logs`, which gets the guest's lines in addition to the node's log.
@@ -171,78 +108,60 @@ impl VnodeState {
         let mut state = VnodeState {
             random: Random::new(replica.first_dot()),
             memory: MemoryLimiter::new(values.guest().limits()),
-            replica,
-            values,
-            placement,
+            txn: Transaction::new(replica, values, placement),
             node,
-            scope: Scope {
-                range: partition,
-                writes: false,
-                now_ms: 0,
-                seed: 0,
-            },
             shared: false,
             hash_seed: 0,
             quiet: false,
             caller: None,
             databases: Databases::default(),
             calls: 0,
-            sibling_bytes: 0,
-            writes: Writes::default(),
-            last_tag: TagHash::default(),
-            confinement: Confinement::default(),
-            written_bytes: 0,
             deferrals: Deferrals::default(),
-            uncommitted: Uncommitted::default(),
+            interference: Interference::default(),
             output: GuestOutput::new(),
             log: None,
         };
-        state.find_database_order().map(|()| state)
+        Databases::find_order(&mut state.txn).map(|()| state)
     }
 
     /// The vnode's rows.
     #[inline]
     pub fn replica(&self) -> &Replica {
-        &self.replica
+        &self.txn.replica
     }
 
     /// Mutable access to the vnode's replica, for work that runs between commands without a guest.
     #[inline]
     pub fn replica_mut(&mut self) -> &mut Replica {
-        &mut self.replica
+        &mut self.txn.replica
     }
 
     pub(super) fn guest(&self) -> &Arc<Guest> {
-        self.values.guest()
+        self.txn.values.guest()
     }
 
     /// Switches to another version of the guest. No command may be running.
     pub fn set_guest(&mut self, guest: Arc<Guest>) {
         self.memory = MemoryLimiter::new(guest.limits());
-        self.values.set_guest(guest);
-    }
-
-    /// Frees resources that only a running instance needs.
-    pub(super) fn rest(&mut self) {
-        self.values.rest();
+        self.txn.values.set_guest(guest);
     }
 
     /// How this service's keys map to the ring.
     #[inline]
     pub fn placement(&self) -> &Placement {
-        &self.placement
+        &self.txn.placement
     }
 
     /// The size of the ring.
     #[inline]
     pub fn ring_size(&self) -> RingSize {
-        self.replica.ring_size()
+        self.txn.replica.ring_size()
     }
 
     /// The partition that this vnode serves.
     #[inline]
     pub fn partition(&self) -> PartitionId {
-        self.replica.partition()
+        self.txn.replica.partition()
     }
 
     /// Name of this node.
@@ -262,11 +181,11 @@ impl VnodeState {
     pub(super) fn reply_bytes_max(&self) -> usize {
         self.limits()
             .reply_bytes_max
-            .saturating_add(self.sibling_bytes)
+            .saturating_add(self.txn.sibling_bytes)
     }
 
     pub(super) fn scope(&self) -> &Scope {
-        &self.scope
+        &self.txn.scope
     }
 
     /// Sets whether the next guest call contains commands from several vnodes.
@@ -292,45 +211,30 @@ impl VnodeState {
         self.hash_seed = seed;
     }
 
-    pub(super) fn is_shared(&self) -> bool {
-        self.shared
-    }
-
     /// The next 64 bits of the running call's `wasi:random` stream.
     pub(super) fn random(&mut self) -> u64 {
-        self.random.next(&self.scope, self.shared)
+        self.random.next(&self.txn.scope, self.shared)
     }
 
     /// Sets the time budget of the next call, including the merges and migrations that it causes.
     pub fn allow(&mut self, budget: Duration) {
-        self.values.allow(budget);
+        self.txn.values.allow(budget);
     }
 
     /// The time budget of the running guest call.
     pub(super) fn budget(&self) -> &Budget {
-        self.values.budget()
-    }
-
-    /// Like [`allow`](Self::allow), but does not reset [`waited`](Self::waited).
-    #[inline]
-    pub(super) fn renew_budget(&mut self, budget: Duration) {
-        self.values.renew_budget(budget);
+        self.txn.values.budget()
     }
 
     /// Sets the time budget for merging and migrating the values of a batch.
     pub fn allow_values(&mut self, budget: Duration) {
-        self.values.allow(budget);
+        self.txn.values.allow(budget);
     }
 
     /// How long the last call waited for schema migrations or the store. This time is not
     /// attributed to the guest.
     pub fn waited(&self) -> Duration {
-        self.values.waited()
-    }
-
-    /// Adds `time` to [`waited`](Self::waited).
-    pub(super) fn has_waited(&mut self, time: Duration) {
-        self.values.has_waited(time);
+        self.txn.values.waited()
     }
 
     /// Starts a command and discards whatever an earlier one left uncommitted.
@@ -344,29 +248,22 @@ impl VnodeState {
     /// committed together.
     #[inline]
     pub(super) fn begin_next(&mut self, scope: Scope) {
-        self.scope = scope;
+        self.txn.scope = scope;
         self.random.begin_command();
         self.databases.current = self.databases.selected;
         self.calls = 0;
-        self.sibling_bytes = 0;
+        self.txn.sibling_bytes = 0;
     }
 
     /// Discards all uncommitted writes.
     #[inline]
     pub fn roll_back(&mut self) {
-        self.writes.clear();
-        self.written_bytes = 0;
+        self.txn.writes.clear();
+        self.txn.written_bytes = 0;
         self.deferrals.clear();
-        self.uncommitted = Uncommitted::default();
+        self.txn.uncommitted = Uncommitted::default();
         self.databases.is_swapping = false;
-        self.replica.roll_back();
-    }
-
-    /// Switches to the scope of another command in the batch. The writes that earlier commands have
-    /// staged are kept.
-    #[inline]
-    pub fn set_scope(&mut self, scope: Scope) {
-        self.scope = scope;
+        self.txn.replica.roll_back();
     }
 
     /// Counts one host call by the guest. Fails if the command exceeds `host_calls_max`.
@@ -379,131 +276,96 @@ impl VnodeState {
         Ok(())
     }
 
-    /// Appends the committed value of `key` to `out`. Returns false if there is none.
+    /// The running command's effects.
+    #[doc(hidden)]
     #[inline]
-    pub fn read_committed(
-        &mut self,
-        hash: u64,
-        key: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<bool, Refusal> {
-        let row = RowKey { hash, key };
-        let Some(object) = self.replica.get(row)? else {
-            return Ok(false);
-        };
-        let life = self.values.read(key, object, self.scope.now_ms, out)?;
-        self.observe(row, life)
-    }
-
-    /// Stages one write that a guest made through the batch interface. A `None` value deletes the
-    /// key.
-    pub fn stage(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
-        self.stage_for(RowKey { hash, key }, value, Lifetime::Unlimited)
-    }
-
-    /// Like [`stage`](Self::stage), with a lifetime for the value.
-    pub fn stage_for(
-        &mut self,
-        row: RowKey<'_>,
-        value: Option<&[u8]>,
-        lifetime: Lifetime,
-    ) -> Result<(), Refusal> {
-        let (schema, value) = self.encode_write(row, value, lifetime)?;
-        if value.is_none() && self.has_expired(row)? {
-            return Ok(());
+    pub fn effects(&mut self) -> Effects<'_> {
+        Effects {
+            deferrals: &mut self.deferrals,
+            txn: &mut self.txn,
         }
-        let update = Update {
-            value: value.as_deref(),
-            schema,
-            now_ms: self.scope.now_ms,
-        };
-        Ok(self.replica.stage(row, update)?)
     }
 
-    /// Merges another replica's object into a row, using the guest's merge policy, and stages the
-    /// result. Records whether any received value needs migration.
-    pub fn merge(&mut self, row: RowKey<'_>, object: &[u8]) -> Result<(), Refusal> {
-        let policy = self.guest().descriptor().merge;
-        let seen = self.replica.merge(row, object, policy)?;
-        self.values.note_received(&seen);
-        Ok(())
+    /// The last command's deferred effects, whether or not they are committed yet.
+    pub fn deferred(&self) -> Vec<Deferred> {
+        self.deferrals.all()
     }
 
-    /// The current end of the staged writes, for [`unstage`](Self::unstage).
-    #[inline]
-    pub fn staged(&self) -> Mark {
-        self.replica.mark()
+    /// If the command has asked to wait: discards its writes, watches its tags for the next change,
+    /// and returns its timeout.
+    pub fn begin_wait(&mut self) -> Option<u64> {
+        self.begin_wait_for(Watcher::EVERY)
     }
 
-    /// Discards what was staged after `mark`.
-    #[inline]
-    pub fn unstage(&mut self, mark: Mark) {
-        self.replica.unstage(mark);
+    /// Like [`begin_wait`](Self::begin_wait), on behalf of one node.
+    #[doc(hidden)]
+    pub fn begin_wait_for(&mut self, watcher: Watcher) -> Option<u64> {
+        let timeout_ms = self.deferrals.wait_ms?;
+        for hash in &self.deferrals.awaitable {
+            self.txn.replica.watch_for(*hash, watcher);
+        }
+        self.roll_back();
+        Some(timeout_ms)
     }
 
-    /// Discards the write to `row` that was staged before position `mark` in the write batch.
-    /// Returns `mark`, adjusted for the removal.
-    #[inline]
-    pub fn forget_staged(&mut self, row: RowKey<'_>, mark: Mark) -> Mark {
-        self.replica.unstage_row(row, mark)
+    /// Marks `task` to be completed when the running command commits. The task belongs to the
+    /// command's tag.
+    pub fn complete_task(&mut self, task: TaskVersion) {
+        self.deferrals.ran_for = Some(task);
     }
 
     /// Applies the buffered and staged writes atomically. Returns `None` if there are none.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
         // A dry run commits nothing, and leaves its writes buffered for `pending_writes` to read.
-        if self.replica.is_dry_run() {
+        if self.txn.replica.is_dry_run() {
             return Ok(None);
         }
-        let writes = self.writes.rows().iter();
-        let staged = self.replica.stage_objects(
+        let writes = self.txn.writes.rows().iter();
+        let staged = self.txn.replica.stage_objects(
             writes.map(|(at, write)| (cursor::row(at), write.object.as_slice(), write.live)),
         );
-        self.writes.clear();
+        self.txn.writes.clear();
         staged?;
-        self.commit_with_deferred()
+        self.effects().commit()
+    }
+}
+
+#[doc(hidden)]
+impl VnodeState {
+    /// Makes the following commands start in `database`.
+    pub fn select_database(&mut self, database: u8) {
+        self.databases.selected = database;
     }
 
-    /// Refuses a write that the guest is not allowed to make. `hash` is the hash of `key`.
-    pub fn check_write(&self, hash: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
-        self.check_sizes(key, value)?;
-        self.check_place(hash, key)
+    #[inline]
+    pub(super) fn enter_database(&mut self) -> Result<(), (String, String)> {
+        self.databases.enter(&mut self.txn, &mut self.interference)
     }
 
-    /// Checks the sizes of a key and value. Call it before hashing the key, whose length may be
-    /// unbounded.
-    fn check_sizes(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
-        let limits = self.limits();
-        if !self.scope.writes {
-            return Err(Refusal::ReadOnly);
-        }
-        self.check_key_size(database_key(key).map_or(key, |(_, key)| key).len())?;
-        let bytes = value.map_or(0, <[u8]>::len);
-        if bytes > limits.value_bytes_max {
-            return Err(Refusal::ValueTooBig {
-                bytes,
-                max: limits.value_bytes_max,
+    /// The row that stores a key after the swaps of databases.
+    pub fn reordered_row<'a>(&mut self, row: &'a [u8]) -> Result<Cow<'a, [u8]>, Refusal> {
+        self.databases.reordered_row(&mut self.txn, row)
+    }
+
+    /// Sets where the lookups and removals of keys are counted.
+    pub fn count_keys_in(&mut self, counters: Arc<KeyspaceCounters>) {
+        self.databases.counters = Some(counters);
+    }
+
+    /// Counts a lookup by a read-only command, if the guest is a server.
+    #[inline]
+    pub fn count_lookup(&self, is_found: bool) {
+        if self.is_server() {
+            self.databases.count_event(match is_found {
+                true => KeyEvent::Hit,
+                false => KeyEvent::Miss,
             });
         }
-        Ok(())
     }
 
-    fn check_key_size(&self, bytes: usize) -> Result<(), Refusal> {
-        let max = self.limits().key_bytes_max;
-        if bytes > max {
-            return Err(Refusal::KeyTooBig { bytes, max });
-        }
-        Ok(())
-    }
-
-    fn check_place(&self, hash: u64, key: &[u8]) -> Result<(), Refusal> {
-        let there = self.ring_size().range_of(hash);
-        if there != self.scope.range || !self.may_access_tag(hash) {
-            return Err(Refusal::OtherPlace {
-                key: String::from_utf8_lossy(key).into_owned(),
-                here: self.scope.range,
-                there,
-            });
-        }
-        Ok(())
+    /// Whether the guest stands in for a data server.
+    #[inline]
+    pub fn is_server(&self) -> bool {
+        self.guest().server().is_some()
     }
 }

@@ -260,7 +260,7 @@ impl GuestRunner {
         if defers && !instance.state().replica_mut().take_misses().is_empty() {
             return Err(Stopped::Cold);
         }
-        if let Some(error) = instance.state().take_damage() {
+        if let Some(error) = instance.state().interference.damage.take() {
             return Err(Stopped::Damaged(error));
         }
         if let Some(begun) = begun {

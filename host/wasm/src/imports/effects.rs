@@ -3,9 +3,8 @@
 use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
 
 use super::contract::effects as wit;
-use super::{Answer, Error};
+use super::{Answer, Error, HostCall};
 use crate::optional_exports::outbound_import;
-use crate::state::VnodeState;
 
 impl From<wit::Invocation> for Invocation {
     fn from(wit::Invocation { command, args }: wit::Invocation) -> Invocation {
@@ -24,22 +23,26 @@ impl From<wit::HttpRequest> for HttpRequest {
     }
 }
 
-impl outbound_import::Host for VnodeState {
+impl outbound_import::Host for HostCall<'_> {
     fn start(
         &mut self,
         name: Vec<u8>,
         request: wit::HttpRequest,
         on_end: wit::Invocation,
     ) -> Answer<()> {
-        self.answer(|state| state.call_http(Some(&name), request.into(), Some(on_end.into())))
+        self.answer(|state| {
+            state
+                .effects()
+                .call_http(Some(&name), request.into(), Some(on_end.into()))
+        })
     }
 
     fn cancel(&mut self, name: Vec<u8>) -> Answer<()> {
-        self.answer(|state| state.cancel_http(&name))
+        self.answer(|state| state.effects().cancel_http(&name))
     }
 }
 
-impl wit::Host for VnodeState {
+impl wit::Host for HostCall<'_> {
     fn set_timer(
         &mut self,
         name: Vec<u8>,
@@ -47,15 +50,19 @@ impl wit::Host for VnodeState {
         every_ms: Option<u64>,
         run: wit::Invocation,
     ) -> Answer<()> {
-        self.answer(|state| state.set_timer(name, (due_ms, every_ms), run.into()))
+        self.answer(|state| {
+            state
+                .effects()
+                .set_timer(name, (due_ms, every_ms), run.into())
+        })
     }
 
     fn cancel_timer(&mut self, name: Vec<u8>) -> Answer<()> {
-        self.answer(|state| state.cancel_timer(name))
+        self.answer(|state| state.effects().cancel_timer(name))
     }
 
     fn send(&mut self, service: Option<String>, run: wit::Invocation) -> Answer<()> {
-        self.answer(|state| state.send(service, run.into()))
+        self.answer(|state| state.effects().send(service, run.into()))
     }
 
     fn call_http(
@@ -63,7 +70,11 @@ impl wit::Host for VnodeState {
         request: wit::HttpRequest,
         on_response: Option<wit::Invocation>,
     ) -> Answer<()> {
-        self.answer(|state| state.call_http(None, request.into(), on_response.map(Into::into)))
+        self.answer(|state| {
+            state
+                .effects()
+                .call_http(None, request.into(), on_response.map(Into::into))
+        })
     }
 
     fn publish(&mut self, channel: Vec<u8>, message: Vec<u8>) -> Answer<()> {
@@ -71,11 +82,13 @@ impl wit::Host for VnodeState {
             code: "BUSY".into(),
             message: "the channel's subscribers are too far behind; retry with backoff".into(),
         };
-        let published = self.answer(|state| state.publish(Publication { channel, message }))?;
+        let published =
+            self.answer(|state| state.effects().publish(Publication { channel, message }))?;
+        self.0.interference.has_met_congestion |= matches!(published, Ok(false));
         Ok(published.and_then(|is_published| is_published.then_some(()).ok_or_else(congested)))
     }
 
     fn wait(&mut self, timeout_ms: u64) -> Answer<()> {
-        self.answer(|state| state.request_wait(timeout_ms))
+        self.answer(|state| state.effects().request_wait(timeout_ms))
     }
 }

@@ -9,10 +9,10 @@ use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
 };
-use vnode_replica::{Replica, ReplicaError, Watcher};
-use vnode_store::StoreError;
+use vnode_replica::{Replica, ReplicaError};
+use vnode_store::{Commit, StoreError};
 
-use super::VnodeState;
+use super::Transaction;
 use crate::Refusal;
 use crate::app::SECRET_HEADER;
 
@@ -72,37 +72,24 @@ pub enum EffectError {
 
 /// The running command's state for the `effects` interface.
 #[derive(Default)]
-pub(super) struct Deferrals {
+pub(crate) struct Deferrals {
     /// The hash of the command's first key; `None` if the command may not have effects.
     pub(super) owner: Option<u64>,
     /// The hashes of the command's keys; empty unless the command may block.
     pub(super) awaitable: Vec<u64>,
-    wait_ms: Option<u64>,
+    pub(super) wait_ms: Option<u64>,
     /// The arguments of the later runs of a command that waits, if they change.
     wait_args: Option<Vec<Vec<u8>>>,
-    ran_for: Option<TaskVersion>,
+    pub(super) ran_for: Option<TaskVersion>,
     /// The message that caused the command.
     cause: Option<Cause>,
-    /// How the node's load has affected the result since [`VnodeState::forget_interference`].
-    interference: Option<Interference>,
-    /// The error of a read that has met a damaged file since then.
-    damage: Option<Box<StoreError>>,
     /// Whether the workflow that was stored last is cancelled.
-    pub(super) is_cancelling: bool,
+    is_cancelling: bool,
     /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
     /// have different tags.
     pub(super) pending: Vec<(u64, Deferred)>,
     /// The effects of the last commit.
     committed: Vec<Deferred>,
-}
-
-/// A cause outside the guest and its rows that has changed a command's result.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Interference {
-    /// A publication was refused, because its subscribers are too far behind.
-    Congestion,
-    /// A workflow ran out of time, and continues in a later command.
-    Pause,
 }
 
 impl Deferrals {
@@ -113,6 +100,12 @@ impl Deferrals {
         (self.wait_ms, self.ran_for, self.cause) = (None, None, None);
         self.pending.clear();
         self.committed.clear();
+    }
+
+    /// The last command's effects, whether or not they are committed yet.
+    pub(super) fn all(&self) -> Vec<Deferred> {
+        let pending = self.pending.iter().map(|(_, effect)| effect);
+        pending.chain(&self.committed).cloned().collect()
     }
 }
 
@@ -171,14 +164,24 @@ pub(crate) fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
     Ok(())
 }
 
-impl VnodeState {
+/// Checks the running command's effects, and adds them to its transaction.
+pub struct Effects<'a> {
+    pub(super) deferrals: &'a mut Deferrals,
+    pub(super) txn: &'a mut Transaction,
+}
+
+impl Effects<'_> {
     pub(crate) fn set_timer(
         &mut self,
         name: Vec<u8>,
         (at_ms, every_ms): (u64, Option<u64>),
         run: Invocation,
     ) -> Result<(), Refusal> {
-        check_size("a timer's name", name.len(), self.limits().key_bytes_max)?;
+        check_size(
+            "a timer's name",
+            name.len(),
+            self.txn.limits().key_bytes_max,
+        )?;
         if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
             let why = format!("a timer's period must be at least {PERIOD_MIN_MS} ms");
             return Err(EffectError::Invalid(why).into());
@@ -196,12 +199,12 @@ impl VnodeState {
 
     pub(crate) fn cancel_timer(&mut self, name: Vec<u8>) -> Result<(), Refusal> {
         let bytes = name.len();
-        check_size("a timer's name", bytes, self.limits().key_bytes_max)?;
+        check_size("a timer's name", bytes, self.txn.limits().key_bytes_max)?;
         self.defer(Deferred::Cancel(name), bytes)
     }
 
     pub(crate) fn send(&mut self, service: Option<String>, run: Invocation) -> Result<(), Refusal> {
-        let own = &*self.placement.service;
+        let own = &*self.txn.placement.service;
         let service = service.as_deref().unwrap_or(own).to_ascii_lowercase();
         vnode_protocol::descriptor::check_service_name(&service)
             .map_err(|error| EffectError::Invalid(error.to_string()))?;
@@ -209,12 +212,22 @@ impl VnodeState {
         let key = run.args.first();
         let key = key
             .ok_or_else(|| refuse("the first argument of a message must be the receiver's key"))?;
-        check_size("the receiver's key", key.len(), self.limits().key_bytes_max)?;
-        if service.eq_ignore_ascii_case(own) && self.tag_of(&run, 0)? != self.placement.hash_of(key)
+        check_size(
+            "the receiver's key",
+            key.len(),
+            self.txn.limits().key_bytes_max,
+        )?;
+        if service.eq_ignore_ascii_case(own)
+            && self.tag_of(&run, 0)? != self.txn.placement.hash_of(key)
         {
             return Err(refuse("the command's key must be its first argument").into());
         }
-        let queue = self.placement.hash.hash(service.as_bytes(), key).prefix();
+        let queue = self
+            .txn
+            .placement
+            .hash
+            .hash(service.as_bytes(), key)
+            .prefix();
         let bytes = invocation_bytes(&run);
         self.enqueue(queue, Action::Message { service, run }, bytes)
     }
@@ -227,7 +240,7 @@ impl VnodeState {
         on_response: Option<Invocation>,
     ) -> Result<(), Refusal> {
         check_url(&request.url)?;
-        if !self.guest().endpoints().allows(&request.url) {
+        if !self.txn.guest().endpoints().allows(&request.url) {
             return Err(EffectError::Endpoint(request.url).into());
         }
         check_request(&request)?;
@@ -241,7 +254,7 @@ impl VnodeState {
             check_size(
                 "an effect's size (value_bytes_max)",
                 bytes,
-                self.limits().value_bytes_max,
+                self.txn.limits().value_bytes_max,
             )?;
             self.cancel_http(name)?;
         }
@@ -253,7 +266,11 @@ impl VnodeState {
     }
 
     pub(crate) fn cancel_http(&mut self, name: &[u8]) -> Result<(), Refusal> {
-        check_size("a request's name", name.len(), self.limits().key_bytes_max)?;
+        check_size(
+            "a request's name",
+            name.len(),
+            self.txn.limits().key_bytes_max,
+        )?;
         self.defer(named::cancellation(name), name.len())
     }
 
@@ -262,59 +279,19 @@ impl VnodeState {
         let (channel, message) = (publication.channel.len(), publication.message.len());
         check_size("a channel's name", channel, CHANNEL_BYTES_MAX)?;
         check_size("a published message", message, MESSAGE_BYTES_MAX)?;
-        if self.replica.is_congested(&publication.channel) {
-            self.deferrals.interference = Some(Interference::Congestion);
+        if self.txn.replica.is_congested(&publication.channel) {
             return Ok(false);
         }
         self.defer(Deferred::Publish(publication), channel + message)?;
         Ok(true)
     }
 
-    /// Records that the running command has paused a workflow for lack of time.
-    pub(crate) fn note_pause(&mut self) {
-        self.deferrals
-            .interference
-            .get_or_insert(Interference::Pause);
-    }
-
-    /// Returns the code and message of a refusal, and remembers it if a file is damaged.
-    pub(crate) fn refuse(&mut self, refusal: Refusal) -> (String, String) {
-        let message = crate::one_line(&refusal.to_string());
-        let code = refusal.code().to_owned();
-        if let Refusal::Store(error) = refusal
-            && error.is_damage()
-        {
-            self.deferrals.damage = Some(Box::new(error));
+    /// Records whether the workflow that is being stored is cancelled.
+    pub(crate) fn note_workflow(&mut self, is_cancelled: bool) {
+        self.deferrals.is_cancelling = is_cancelled;
+        if is_cancelled {
+            self.txn.replica.note_cancellation(self.txn.scope.now_ms);
         }
-        (code, message)
-    }
-
-    /// The damage that the last command or transaction has met. Its result is then invalid, because
-    /// the guest may have taken a lost row for an absent one.
-    #[doc(hidden)]
-    #[inline]
-    pub fn take_damage(&mut self) -> Option<Box<StoreError>> {
-        self.deferrals.damage.take()
-    }
-
-    /// Begins a command or a transaction that the node's load has not affected yet.
-    #[doc(hidden)]
-    #[inline]
-    pub fn forget_interference(&mut self) {
-        (self.deferrals.interference, self.deferrals.damage) = (None, None);
-    }
-
-    /// Whether the last command was refused a publication.
-    #[doc(hidden)]
-    pub fn has_met_congestion(&self) -> bool {
-        self.deferrals.interference == Some(Interference::Congestion)
-    }
-
-    /// Whether the last command's result is independent of the node's load, and so can be compared
-    /// with that of another guest version.
-    #[doc(hidden)]
-    pub fn is_comparable(&self) -> bool {
-        self.deferrals.interference.is_none() && self.deferrals.damage.is_none()
     }
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {
@@ -336,7 +313,7 @@ impl VnodeState {
         check_size(
             "the size of the arguments",
             bytes,
-            self.limits().value_bytes_max,
+            self.txn.limits().value_bytes_max,
         )?;
         self.request_wait(timeout_ms)?;
         self.deferrals.wait_args = Some(args);
@@ -344,55 +321,31 @@ impl VnodeState {
     }
 
     /// Takes the arguments with which a command that waits wants to run again, if they change.
-    #[doc(hidden)]
     pub fn take_wait_args(&mut self) -> Option<Vec<Vec<u8>>> {
         self.deferrals.wait_args.take()
     }
 
-    /// If the command has asked to wait: discards its writes, watches its tags for the next change,
-    /// and returns its timeout.
-    pub fn begin_wait(&mut self) -> Option<u64> {
-        self.begin_wait_for(Watcher::EVERY)
-    }
-
-    /// Like [`begin_wait`](Self::begin_wait), on behalf of one node.
-    #[doc(hidden)]
-    pub fn begin_wait_for(&mut self, watcher: Watcher) -> Option<u64> {
-        let timeout_ms = self.deferrals.wait_ms?;
-        for hash in &self.deferrals.awaitable {
-            self.replica.watch_for(*hash, watcher);
-        }
-        self.roll_back();
-        Some(timeout_ms)
-    }
-
-    /// Marks `task` to be completed when the running command commits. The task belongs to the
-    /// command's tag.
-    pub fn complete_task(&mut self, task: TaskVersion) {
-        self.deferrals.ran_for = Some(task);
-    }
-
     /// Records the message that caused the running command's effects.
-    #[doc(hidden)]
     pub fn set_cause(&mut self, cause: Cause) {
         self.deferrals.cause = Some(cause);
     }
 
-    /// The last command's deferred effects, whether or not they are committed yet.
-    pub fn deferred(&self) -> Vec<Deferred> {
-        let pending = self.deferrals.pending.iter().map(|(_, effect)| effect);
-        pending.chain(&self.deferrals.committed).cloned().collect()
+    /// Commits the staged rows together with the deferred effects.
+    #[inline]
+    pub(super) fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
+        let (ran_for, cause) = (self.deferrals.ran_for.take(), self.deferrals.cause.take());
+        match ran_for.is_none() && self.deferrals.pending.is_empty() {
+            true => self.txn.replica.commit(),
+            false => self.commit_with_tasks(ran_for, cause),
+        }
     }
 
-    /// Commits the staged rows together with the deferred effects.
-    pub(super) fn commit_with_deferred(
+    fn commit_with_tasks(
         &mut self,
-    ) -> Result<Option<vnode_store::Commit>, StoreError> {
-        let (ran_for, cause) = (self.deferrals.ran_for.take(), self.deferrals.cause.take());
-        if ran_for.is_none() && self.deferrals.pending.is_empty() {
-            return self.replica.commit();
-        }
-        let deferred = self.deferred();
+        ran_for: Option<TaskVersion>,
+        cause: Option<Cause>,
+    ) -> Result<Option<Commit>, StoreError> {
+        let deferred = self.deferrals.all();
         // An operator must be able to end a workflow while its service is at the storage quota.
         let is_exempt = mem::take(&mut self.deferrals.is_cancelling)
             && deferred.iter().all(|effect| match effect {
@@ -407,11 +360,11 @@ impl VnodeState {
         for (owner, effects) in by_owner {
             let of = (owner, ran_for.filter(|task| task.id.hash == owner));
             let stage = |replica: &mut Replica| {
-                replica.stage_caused(of, cause, &effects, self.scope.now_ms)
+                replica.stage_caused(of, cause, &effects, self.txn.scope.now_ms)
             };
             let staged = match is_exempt {
-                true => self.replica.without_quota(stage),
-                false => stage(&mut self.replica),
+                true => self.txn.replica.without_quota(stage),
+                false => stage(&mut self.txn.replica),
             };
             match staged {
                 Ok(()) => {}
@@ -419,8 +372,8 @@ impl VnodeState {
                 Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),
             }
         }
-        let commit = self.replica.commit()?;
-        self.replica.note_published(&deferred);
+        let commit = self.txn.replica.commit()?;
+        self.txn.replica.note_published(&deferred);
         self.deferrals.committed = deferred;
         Ok(commit)
     }
@@ -440,17 +393,17 @@ impl VnodeState {
     /// is the number of arguments that are appended when it runs.
     fn tag_of(&self, run: &Invocation, more: usize) -> Result<u64, EffectError> {
         let refuse = |why| EffectError::Invocation(run.command.clone(), why);
-        let mut commands = self.guest().descriptor().commands.iter();
+        let mut commands = self.txn.guest().descriptor().commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&run.command));
         let spec = spec.ok_or_else(|| refuse("the guest has no such command"))?;
         let words = run.args.len() + 1 + more;
         if !spec.takes(words) {
             return Err(refuse("wrong number of arguments"));
         }
-        let max = self.limits().key_bytes_max;
+        let max = self.txn.limits().key_bytes_max;
         let mut hashes = spec.key_positions(words).map(|position| {
             let key = run.args.get(position - 1).filter(|key| key.len() <= max);
-            key.map(|key| self.placement.hash_of(key))
+            key.map(|key| self.txn.placement.hash_of(key))
         });
         let first = hashes.next().flatten();
         let first = first.filter(|_| spec.kind == CommandKind::Write);
@@ -466,13 +419,13 @@ impl VnodeState {
 
     fn enqueue(&mut self, queue: u64, action: Action, bytes: usize) -> Result<(), Refusal> {
         let (owner, kind) = (self.deferrals.owner, action.kind());
-        let stored = owner.map_or(0, |owner| self.replica.queue_len(owner, kind, queue));
+        let stored = owner.map_or(0, |owner| self.txn.replica.queue_len(owner, kind, queue));
         let pending = self.deferrals.pending.iter();
         let pending = pending.filter(|(of, one)| {
             Some(*of) == owner && matches!(one, Deferred::Add(to, _) if *to == queue)
         });
         let is_behind =
-            |owner| matches!(action, Action::Message { .. }) && self.replica.is_behind(owner);
+            |owner| matches!(action, Action::Message { .. }) && self.txn.replica.is_behind(owner);
         let most = match owner.is_some_and(is_behind) {
             true => HELD_QUEUE_MAX,
             false => QUEUE_MAX,
@@ -485,18 +438,18 @@ impl VnodeState {
 
     pub(crate) fn defer(&mut self, effect: Deferred, bytes: usize) -> Result<(), Refusal> {
         let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
-        if !self.values.allows_deadlines() {
+        if !self.txn.values.allows_deadlines() {
             return Err(Refusal::ExpiryUnavailable);
         }
         let count = self.deferrals.pending.len() + 1;
-        let most = match self.guest().has_large_limits() {
+        let most = match self.txn.guest().has_large_limits() {
             true => LARGE_EFFECTS_MAX,
             false => EFFECTS_MAX,
         };
         check_size("the number of effects in one command", count, most)?;
-        let max = self.limits().value_bytes_max;
+        let max = self.txn.limits().value_bytes_max;
         check_size("an effect's size (value_bytes_max)", bytes, max)?;
-        self.count_written(bytes)?;
+        self.txn.count_written(bytes)?;
         self.deferrals.pending.push((owner, effect));
         Ok(())
     }

@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use vnode_replica::cursor;
-use vnode_ring::{Content, Life, ObjectRef};
+use vnode_ring::{Content, Life};
 use vnode_store::{KEY_BYTES_MAX, RowKey};
 
-use super::VnodeState;
+use super::Transaction;
 use crate::Refusal;
 use crate::values::Stored;
 
@@ -25,14 +24,7 @@ pub enum Lifetime {
 /// The lifetime of each written key, omitting keys whose lifetime is unlimited.
 pub type Lifetimes = BTreeMap<Vec<u8>, Lifetime>;
 
-impl VnodeState {
-    /// Sets the current time against which reads check deadlines. It applies until the next command
-    /// begins.
-    #[inline]
-    pub fn set_time(&mut self, now_ms: u64) {
-        self.scope.now_ms = now_ms;
-    }
-
+impl Transaction {
     /// The deadline of `key`, if it has a value that expires.
     pub(crate) fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, Refusal> {
         if key.len() > KEY_BYTES_MAX {
@@ -43,7 +35,7 @@ impl VnodeState {
     }
 
     /// A row's deadline, if it has one, taking uncommitted writes into account.
-    pub fn deadline_of(&mut self, row: RowKey<'_>) -> Result<Option<u64>, Refusal> {
+    pub(super) fn deadline_of(&mut self, row: RowKey<'_>) -> Result<Option<u64>, Refusal> {
         Ok(match self.life(row)? {
             Life::Until(deadline_ms) => deadline_ms,
             Life::Absent | Life::Expired => None,
@@ -110,25 +102,4 @@ impl VnodeState {
         let (schema, value) = content.encode();
         Ok((schema, value.map(|value| Cow::Owned(value.into_owned()))))
     }
-
-    /// The lifetimes of the [pending writes](Self::pending_writes) that have a deadline.
-    pub fn pending_lifetimes(&self) -> Lifetimes {
-        let writes = self.writes.rows().iter();
-        lifetimes(writes.map(|(at, write)| (cursor::row(at).key, write.object.as_slice())))
-    }
-
-    /// The expiry deadlines of the rows that the last commit wrote. Rows without a deadline are
-    /// omitted.
-    pub fn committed_lifetimes(&self) -> Lifetimes {
-        let changes = self.replica.committed().changes();
-        lifetimes(changes.filter_map(|change| Some((change.row.key, change.object?))))
-    }
-}
-
-fn lifetimes<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Lifetimes {
-    let lifetime = |(key, object): (&[u8], &[u8])| {
-        let deadline_ms = ObjectRef::parse(object).ok()?.deadlines().max()?;
-        Some((key.to_vec(), Lifetime::Until(deadline_ms)))
-    };
-    rows.filter_map(lifetime).collect()
 }

@@ -11,9 +11,9 @@ impl VnodeState {
     /// Records the command that has just run, with its effects and the guest's version. Its
     /// arguments and reply are left out if it is sensitive.
     pub fn record(&mut self, mut call: Call) {
-        let guest = self.values.guest();
+        let guest = self.txn.values.guest();
         call.version.clone_from(&guest.descriptor().version);
-        call.now_ms = self.scope.now_ms;
+        call.now_ms = self.txn.scope.now_ms;
         call.effects = self.deferred();
         // In a transaction, a database may follow the name.
         let mut names = call
@@ -23,7 +23,9 @@ impl VnodeState {
         if names.any(|name| guest.manifest().policy(name).is_sensitive) {
             call = call.redacted();
         }
-        self.replica.note_call(call, self.writes.since_savepoint());
+        self.txn
+            .replica
+            .note_call(call, self.txn.writes.since_savepoint());
     }
 
     /// The values of a recorded object in the guest's schema, and their lifetime.
@@ -36,7 +38,7 @@ impl VnodeState {
             return Ok((Vec::new(), Lifetime::Unlimited));
         };
         let deadline_ms = ObjectRef::parse(object)?.deadlines().max();
-        let values = self.values.read_all(key, &Object::decode(object)?, 0)?;
+        let values = self.txn.values.read_all(key, &Object::decode(object)?, 0)?;
         Ok((
             values,
             deadline_ms.map_or(Lifetime::Unlimited, Lifetime::Until),
@@ -47,6 +49,6 @@ impl VnodeState {
     pub fn put_recorded(&mut self, key: &[u8], object: Option<&[u8]>) -> Result<(), Refusal> {
         let (values, lifetime) = self.recorded_values(key, object)?;
         let value = values.first().map(Vec::as_slice);
-        self.put(key, value, lifetime).map(drop)
+        self.txn.put(key, value, lifetime).map(drop)
     }
 }

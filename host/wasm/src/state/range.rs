@@ -7,7 +7,8 @@ use vnode_replica::{RangeOperation, cursor};
 use vnode_ring::Life;
 use vnode_store::{Page, RowKey, Scan};
 
-use super::VnodeState;
+use super::Transaction;
+use super::databases::Databases;
 use crate::Refusal;
 
 /// The maximum number of stored rows that one page examines, including deleted and expired ones.
@@ -65,10 +66,11 @@ fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     key
 }
 
-impl VnodeState {
+impl Transaction {
     /// Checks a guest's range, and narrows its bounds to the prefix.
     pub(crate) fn key_range(
         &mut self,
+        databases: &Databases,
         prefix: &[u8],
         (start, end): (Option<&[u8]>, Option<&[u8]>),
         reverse: bool,
@@ -83,7 +85,7 @@ impl VnodeState {
             return Err(Refusal::NoTag { prefix });
         }
         let above = after_prefix(prefix);
-        let row = self.row_key(prefix);
+        let row = databases.row_key(self, prefix);
         let database = row.strip_suffix(prefix).unwrap_or_default();
         Ok(KeyRange {
             hash: self.row(prefix)?.hash,

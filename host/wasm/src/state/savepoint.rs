@@ -42,15 +42,15 @@ impl Uncommitted {
 impl VnodeState {
     /// Sets a savepoint at the current writes and effects, replacing any earlier one.
     pub fn set_savepoint(&mut self) {
-        self.writes.set_savepoint();
-        self.uncommitted.effects_at_savepoint = Some(self.deferrals.pending.len());
+        self.txn.writes.set_savepoint();
+        self.txn.uncommitted.effects_at_savepoint = Some(self.deferrals.pending.len());
     }
 
     /// Discards the writes and effects since the savepoint.
     pub fn roll_back_to_savepoint(&mut self) {
-        if let Some(effects) = self.uncommitted.effects_at_savepoint.take() {
+        if let Some(effects) = self.txn.uncommitted.effects_at_savepoint.take() {
             self.deferrals.pending.truncate(effects);
-            self.writes.roll_back_to_savepoint();
+            self.txn.writes.roll_back_to_savepoint();
         }
     }
 
@@ -58,7 +58,7 @@ impl VnodeState {
     /// writes are counted separately against the limits.
     #[doc(hidden)]
     pub fn begin_in_turn(&mut self) {
-        self.uncommitted.earlier_bytes += std::mem::take(&mut self.written_bytes);
+        self.txn.uncommitted.earlier_bytes += std::mem::take(&mut self.txn.written_bytes);
         self.set_savepoint();
     }
 
@@ -66,7 +66,7 @@ impl VnodeState {
     /// independent commands share one commit.
     #[doc(hidden)]
     pub fn has_changes_in_turn(&self) -> bool {
-        self.writes.changed_since_savepoint() || !self.deferrals.pending.is_empty()
+        self.txn.writes.changed_since_savepoint() || !self.deferrals.pending.is_empty()
     }
 
     /// Whether a command with the timestamp `now_ms` may share a commit with the uncommitted
@@ -83,11 +83,11 @@ impl VnodeState {
     ///   separately.
     #[doc(hidden)]
     pub fn can_extend_turn(&self, now_ms: u64) -> bool {
-        let turn = &self.uncommitted;
+        let turn = &self.txn.uncommitted;
         self.deferrals.pending.is_empty()
             && !turn.saw_expired
             && turn.deadline_ms.is_none_or(|ms| now_ms < ms)
-            && turn.earlier_bytes + self.written_bytes <= TURN_BYTES_MAX
+            && turn.earlier_bytes + self.txn.written_bytes <= TURN_BYTES_MAX
             && self.replica().has_room(NO_ROW, TURN_BYTES_MAX)
     }
 }

@@ -3,7 +3,7 @@
 
 use vnode_ring::private_hash;
 
-use super::Placement;
+use crate::Placement;
 
 /// The maximum length of a cached tag. The limit bounds the memory of an idle vnode.
 const TAG_BYTES_MAX: usize = 256;

@@ -1,21 +1,74 @@
 //! The store operations of the typed interface.
 //!
-//! A command's writes are buffered until [`VnodeState::commit`], and its reads see them.
+//! A command's writes are buffered until the commit, and its reads see them.
 
 use std::borrow::Cow;
 use std::ops::Bound;
 
 use vnode_protocol::descriptor::MergePolicy;
-use vnode_replica::{Update, cursor};
+use vnode_replica::{Replica, Update, cursor};
 use vnode_ring::{ClientContext, Context, Dot, Life, Object, database_key};
 use vnode_store::{KEY_BYTES_MAX, Liveness, RowKey};
 
-use super::{Lifetime, VnodeState, Write};
-use crate::Refusal;
+use super::confinement::Confinement;
+use super::savepoint::Uncommitted;
+use super::tag_hash::TagHash;
+use super::writes::{Write, Writes};
+use super::{Lifetime, Scope};
+use crate::engine::Limits;
 use crate::scan::Rows;
 use crate::siblings::{self, SiblingsTooBig};
+use crate::values::Values;
+use crate::{Guest, Placement, Refusal};
 
-impl VnodeState {
+/// A vnode's rows as the running command sees them.
+pub(crate) struct Transaction {
+    pub(super) replica: Replica,
+    pub(crate) values: Values,
+    pub(super) placement: Placement,
+    pub(super) scope: Scope,
+    /// Size of the largest set of siblings that the running command has read.
+    pub(super) sibling_bytes: usize,
+    pub(super) writes: Writes,
+    /// Total size of the keys and objects that the running command or transaction has put into
+    /// `writes`, overwritten ones included.
+    pub(super) written_bytes: usize,
+    pub(super) last_tag: TagHash,
+    pub(crate) confinement: Confinement,
+    pub(super) uncommitted: Uncommitted,
+}
+
+impl Transaction {
+    pub(super) fn new(replica: Replica, values: Values, placement: Placement) -> Transaction {
+        Transaction {
+            scope: Scope {
+                range: replica.partition(),
+                writes: false,
+                now_ms: 0,
+                seed: 0,
+            },
+            replica,
+            values,
+            placement,
+            sibling_bytes: 0,
+            writes: Writes::default(),
+            written_bytes: 0,
+            last_tag: TagHash::default(),
+            confinement: Confinement::default(),
+            uncommitted: Uncommitted::default(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn guest(&self) -> &Guest {
+        self.values.guest()
+    }
+
+    #[inline]
+    pub(super) fn limits(&self) -> &Limits {
+        self.guest().limits()
+    }
+
     /// The value of `key`.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         // A key over the store's size limit cannot exist, so it is not even hashed.
@@ -24,10 +77,7 @@ impl VnodeState {
         }
         let row = self.row(key)?;
         let mut value = Vec::new();
-        let object = match self.writes.get(row) {
-            Some(object) => Some(object),
-            None => self.replica.get(row)?,
-        };
+        let object = self.writes.get_or_stored(row, &mut self.replica)?;
         let Some(object) = object else {
             return Ok(None);
         };
@@ -118,32 +168,16 @@ impl VnodeState {
         Ok(Ok(seen_now(&object, &seen.context, dot)))
     }
 
-    /// Visits a page of the live rows in the command's range, in ring order. `visit` gets each key,
-    /// and its value if `values` is set. Returns the cursor of the next page.
-    pub(crate) fn scan(
-        &mut self,
-        from: Option<&[u8]>,
-        limit: usize,
-        values: bool,
-        mut visit: impl FnMut(&[u8], &[u8]),
-    ) -> Result<Option<Vec<u8>>, Refusal> {
-        self.scan_rows(
-            (from, limit),
-            (Some(self.databases.current), values),
-            |row, value| {
-                visit(database_key(row).map_or(row, |(_, key)| key), value);
-            },
-        )
-    }
-
-    /// Like [`scan`](Self::scan), for one database or for all. `visit` gets the keys of the rows.
+    /// Visits a page of the live rows in the command's range, of one database or of all, in ring
+    /// order. `visit` gets each row's key, and its value if `values` is set. Returns the cursor of
+    /// the next page.
     pub(super) fn scan_rows(
         &mut self,
         (from, limit): (Option<&[u8]>, usize),
         (database, values): (Option<u8>, bool),
         visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        let (first, last) = self.ring_size().hash_range(self.scope.range);
+        let (first, last) = self.replica.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
         // Clamp the cursor to the command's range, because a guest may pass any cursor.
         let from = from
@@ -178,21 +212,12 @@ impl VnodeState {
         }
     }
 
-    /// The number of live rows in the command's range.
-    pub(crate) fn count(&mut self) -> Result<u64, Refusal> {
-        if let Some(committed) = self.committed_keys()? {
-            return Ok(committed.saturating_add_signed(self.added_keys()));
-        }
-        let mut live = 0;
-        let mut from = None;
-        loop {
-            if !self.values.has_time() {
-                return Err(Refusal::Overrun);
-            }
-            from = self.scan(from.as_deref(), usize::MAX, false, |_, _| live += 1)?;
-            if from.is_none() {
-                return Ok(live);
-            }
+    /// The size of the committed rows, without the history: evicting keys would only add to that.
+    /// It is too low until the rows have been scanned once, of which each call does one step.
+    pub(crate) fn stored_bytes(&mut self) -> u64 {
+        match self.replica.may_have_records() {
+            true => (self.replica.count_keys(self.scope.range)).map_or(0, |one| one.bytes()),
+            false => self.replica.store().stats().bytes,
         }
     }
 
@@ -203,15 +228,38 @@ impl VnodeState {
         Ok(RowKey { hash, key })
     }
 
+    /// Checks the sizes of a key and value. Call it before hashing the key, whose length may be
+    /// unbounded.
+    pub(super) fn check_sizes(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
+        let limits = self.limits();
+        if !self.scope.writes {
+            return Err(Refusal::ReadOnly);
+        }
+        self.check_key_size(database_key(key).map_or(key, |(_, key)| key).len())?;
+        let bytes = value.map_or(0, <[u8]>::len);
+        if bytes > limits.value_bytes_max {
+            return Err(Refusal::ValueTooBig {
+                bytes,
+                max: limits.value_bytes_max,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_key_size(&self, bytes: usize) -> Result<(), Refusal> {
+        let max = self.limits().key_bytes_max;
+        if bytes > max {
+            return Err(Refusal::KeyTooBig { bytes, max });
+        }
+        Ok(())
+    }
+
     fn object(&mut self, key: &[u8]) -> Result<Object, Refusal> {
         if key.len() > KEY_BYTES_MAX {
             return Ok(Object::default());
         }
         let row = self.row(key)?;
-        let object = match self.writes.get(row) {
-            Some(object) => Some(object),
-            None => self.replica.get(row)?,
-        };
+        let object = self.writes.get_or_stored(row, &mut self.replica)?;
         Ok(object.map(Object::decode).transpose()?.unwrap_or_default())
     }
 

@@ -8,14 +8,14 @@ use vnode_ring::strong::{decode, encode};
 use vnode_store::{Page, RowKey, Scan};
 use vnode_workflow::{Entry, Head, Log, Snapshot};
 
-use super::{VnodeState, Write};
+use super::{Transaction, Write};
 use crate::Refusal;
 
 /// How many rows, and how many bytes, one page of a listing examines.
 const PAGE_ROWS_MAX: usize = 4096;
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-impl VnodeState {
+impl Transaction {
     /// The head of the workflow with this id.
     pub(crate) fn workflow_head(&mut self, id: &[u8]) -> Result<Option<Head>, Refusal> {
         let head = self.workflow_row(id, None)?;
@@ -54,10 +54,6 @@ impl VnodeState {
     /// Writes the rows in which `after` differs from `before`.
     pub(crate) fn put_workflow(&mut self, before: &Snapshot, after: &Log) -> Result<(), Refusal> {
         let id = after.head.id();
-        self.deferrals.is_cancelling = after.head.is_cancelled();
-        if after.head.is_cancelled() {
-            self.replica.note_cancellation(self.scope.now_ms);
-        }
         if before.head != after.head {
             self.put_workflow_row((id, None), Some(&encode(&after.head)))?;
         }
@@ -78,9 +74,9 @@ impl VnodeState {
     pub(crate) fn scan_workflows(
         &mut self,
         after: &[u8],
-        mut visit: impl FnMut(&mut VnodeState, Head) -> Result<bool, Refusal>,
+        mut visit: impl FnMut(&mut Transaction, Head) -> Result<bool, Refusal>,
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        let (first, to_hash) = self.ring_size().hash_range(self.scope.range);
+        let (first, to_hash) = self.replica.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
         let scan = Scan {
             from: std::ops::Bound::Excluded(cursor::row(after.max(&start))),
@@ -108,10 +104,9 @@ impl VnodeState {
 
     fn workflow_row(&mut self, id: &[u8], step: Option<usize>) -> Result<Option<&[u8]>, Refusal> {
         let (hash, key) = (self.row(id)?.hash, &workflow_key(id, step));
-        let object = match self.writes.get(RowKey { hash, key }) {
-            Some(object) => Some(object),
-            None => self.replica.get(RowKey { hash, key })?,
-        };
+        let object = self
+            .writes
+            .get_or_stored(RowKey { hash, key }, &mut self.replica)?;
         Ok(object.and_then(|object| Replica::internal_value(key, object)))
     }
 

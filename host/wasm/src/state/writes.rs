@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use vnode_store::{Batch, Liveness, RowKey};
+use vnode_replica::Replica;
+use vnode_store::{Batch, Liveness, RowKey, StoreError};
 
 /// The buffer capacities that the undo log retains between commits.
 const UNDO_KEPT: usize = 16;
@@ -42,6 +43,17 @@ impl Writes {
         }
         self.seek(row);
         self.rows.get(&self.cursor).map(|write| &*write.object)
+    }
+
+    /// The uncommitted object of a row, or else its committed one.
+    #[inline]
+    pub(super) fn get_or_stored<'a>(
+        &'a mut self,
+        row: RowKey<'_>,
+        replica: &'a mut Replica,
+    ) -> Result<Option<&'a [u8]>, StoreError> {
+        self.get(row)
+            .map_or_else(|| replica.get(row), |object| Ok(Some(object)))
     }
 
     pub(super) fn put(&mut self, row: RowKey<'_>, mut write: Write) {

@@ -44,7 +44,7 @@ fn prepared<T>(state: &mut VnodeState, result: Result<T, Stop>) -> Result<Prepar
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(Stop::Refused(code, message)) => Ok(Err((code.into(), message))),
-        Err(Stop::Host(refusal)) => Ok(Err(state.refuse(refusal))),
+        Err(Stop::Host(refusal)) => Ok(Err(state.interference.refuse(refusal))),
         Err(Stop::Interrupted) => Err(GuestError::Deadline),
     }
 }
@@ -81,20 +81,22 @@ impl Workflows {
         cursor: Option<&[u8]>,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         let (mut items, mut count) = (Vec::new(), 0);
-        let next = state.scan_workflows(cursor.unwrap_or_default(), |state, mut head| {
-            let item = match Command::named(command.name) {
-                Some(Command::List) => {
-                    head.args.truncate(1);
-                    head.events.clear();
-                    encode(&head)
-                }
-                _ if head.is_finished() => return Ok(true),
-                _ => listed(state.workflow_log(head)?),
-            };
-            write::bulk(&mut items, &item);
-            count += 1;
-            Ok(items.len() < PAGE_BYTES)
-        });
+        let next = state
+            .txn
+            .scan_workflows(cursor.unwrap_or_default(), |txn, mut head| {
+                let item = match Command::named(command.name) {
+                    Some(Command::List) => {
+                        head.args.truncate(1);
+                        head.events.clear();
+                        encode(&head)
+                    }
+                    _ if head.is_finished() => return Ok(true),
+                    _ => listed(txn.workflow_log(head)?),
+                };
+                write::bulk(&mut items, &item);
+                count += 1;
+                Ok(items.len() < PAGE_BYTES)
+            });
         let page = next.map_err(Stop::from).map(|next| CoveragePage {
             items,
             count,
@@ -112,7 +114,7 @@ impl Serving<'_> {
             return Err(Stop::Refused("ERR", why.into()));
         }
         let (id, args) = command.args.split_first().ok_or(Refusal::BadRows)?;
-        let head = self.state.workflow_head(id)?;
+        let head = self.state.txn.workflow_head(id)?;
         let is_true = match (Command::named(command.name), head) {
             (None, None) => self.start(command).map(|()| true)?,
             (None, Some(head)) if head.name == command.name => false,
@@ -137,8 +139,8 @@ impl Serving<'_> {
                     .first()
                     .and_then(|at| str::from_utf8(at).ok()?.parse().ok());
                 let log = match step {
-                    Some(at) => self.state.workflow_excerpt(head, at)?,
-                    None => self.state.workflow_log(head)?,
+                    Some(at) => self.state.txn.workflow_excerpt(head, at)?,
+                    None => self.state.txn.workflow_log(head)?,
                 };
                 write::bulk(out, &encode(&log));
                 return Ok(());
@@ -193,7 +195,7 @@ impl Serving<'_> {
         let mut workflow = self.open(head)?;
         let before = workflow.execution.snapshot();
         if command == Command::Wake && workflow.execution.log.is_expired(self.now_ms) {
-            self.state.remove_workflow(&before.head)?;
+            self.state.txn.remove_workflow(&before.head)?;
             return Ok(true);
         }
         // An interruption would cost the instance, and with it a whole replay.
@@ -226,7 +228,9 @@ impl Serving<'_> {
         let has_ended = log.terminate(self.now_ms)?;
         if has_ended {
             for at in log.abandon_steps() {
-                self.state.defer(tasks::withdrawal(&log.head, at), 0)?;
+                self.state
+                    .effects()
+                    .defer(tasks::withdrawal(&log.head, at), 0)?;
             }
         }
         Ok(has_ended)
@@ -237,11 +241,14 @@ impl Serving<'_> {
     fn open(&mut self, head: Head) -> Result<Suspended, Stop> {
         if let Some(kept) = self.workflows.guest.suspended.take(&head)
             && kept.execution.log.head == head
-            && self.state.has_entries(&kept.execution.log, &kept.touched)?
+            && self
+                .state
+                .txn
+                .has_entries(&kept.execution.log, &kept.touched)?
         {
             return Ok(kept);
         }
-        Ok(Suspended::unstarted(self.state.workflow_log(head)?))
+        Ok(Suspended::unstarted(self.state.txn.workflow_log(head)?))
     }
 
     fn close(&mut self, workflow: Suspended) {
@@ -286,20 +293,23 @@ impl Serving<'_> {
     ) -> Result<(), Refusal> {
         let log = &execution.log;
         if execution.is_paused() {
-            self.state.note_pause();
+            self.state.interference.has_paused = true;
         }
-        self.state.put_workflow(before, log)?;
+        self.state.effects().note_workflow(log.head.is_cancelled());
+        self.state.txn.put_workflow(before, log)?;
         for at in attempts.withdrawn {
-            self.state.defer(tasks::withdrawal(&log.head, at), 0)?;
+            self.state
+                .effects()
+                .defer(tasks::withdrawal(&log.head, at), 0)?;
         }
         for attempt in attempts.begun {
             let task = tasks::of_attempt(log, &self.state.placement().service, attempt);
             task.into_iter()
-                .try_for_each(|task| self.state.defer(task, 0))?;
+                .try_for_each(|task| self.state.effects().defer(task, 0))?;
         }
         let timer = |head: &Head| head.wake_ms.map(|at_ms| (at_ms, head.is_stuck()));
         if lacks_timer || timer(&log.head) != timer(&before.head) {
-            self.state.defer(tasks::timer(&log.head), 0)?;
+            self.state.effects().defer(tasks::timer(&log.head), 0)?;
         }
         Ok(())
     }
