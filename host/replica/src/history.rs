@@ -58,7 +58,8 @@ impl Timeline {
         self.has_recorded.store(true, Ordering::Release);
     }
 
-    pub(crate) fn may_have_records(&self) -> bool {
+    /// Whether the store may have records, even of a history that has been turned off.
+    pub fn may_have_records(&self) -> bool {
         self.has_recorded.load(Ordering::Acquire)
     }
 

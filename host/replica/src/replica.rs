@@ -1,8 +1,9 @@
 //! The [`Replica`] type, which owns the parts of a replica and connects them.
 //!
 //! This file has the methods that a command uses to read, stage and commit rows. The others are in
-//! `exchange` (other replicas and backups), `strong` (the log), `timed` (tasks and expiry) and
-//! `past` (the history).
+//! `exchange` (other replicas and backups), `strong` (the log) and `timed` (tasks and expiry).
+//! Many of them are released, and only forward. New operations belong to a part that callers
+//! borrow, such as [`Replica::tasks`] or [`Replica::history`].
 
 mod exchange;
 mod past;
@@ -11,17 +12,17 @@ mod timed;
 
 use std::sync::Arc;
 
-use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::{Dot, Hlc, PartitionId, RingSize};
 use vnode_store::{
     Batch, Commit, Liveness, Load, Mark, Misses, Page, RowKey, Scan, Store, StoreError, Visit,
 };
 
-use self::past::History;
+use self::past::{History, Recorder};
+use crate::history::Timeline;
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
-use crate::tasks::{Chain, Publication};
+use crate::tasks::{Agenda, Lineage, Publication, Tasks};
 use crate::{
     KeyCounter, RangeCounters, RangeOperation, ReplicaError, Stamp, StorageGate, Update, internal,
 };
@@ -33,14 +34,11 @@ pub struct Replica {
     rows: RowStore,
     indexes: Indexes,
     log: StrongLog,
-    history: History,
+    recorder: Recorder,
     range_counters: Option<Arc<RangeCounters>>,
     /// The pub/sub messages that the last command published.
     published: Vec<Publication>,
-    /// The span of the running command, if it is traced.
-    trace: Option<EncodedContext>,
-    /// The chain of the task whose command is running.
-    chain: Option<Chain>,
+    lineage: Lineage,
 }
 
 impl Replica {
@@ -55,12 +53,47 @@ impl Replica {
             rows: RowStore::new(ring_size, partition, n, store)?,
             indexes: Indexes::new(ring_size, partition),
             log: StrongLog::default(),
-            history: History::default(),
+            recorder: Recorder::default(),
             range_counters: None,
             published: Vec::new(),
-            trace: None,
-            chain: None,
+            lineage: Lineage::default(),
         })
+    }
+
+    /// The timers, messages and requests.
+    #[doc(hidden)]
+    #[inline]
+    pub fn tasks(&mut self) -> Tasks<'_> {
+        Tasks {
+            store: &mut self.rows,
+            queues: &mut self.indexes.tasks,
+            lineage: &mut self.lineage,
+        }
+    }
+
+    /// The records of earlier commits.
+    #[doc(hidden)]
+    #[inline]
+    pub fn history(&mut self) -> History<'_> {
+        History {
+            recorder: &mut self.recorder,
+            rows: &mut self.rows,
+            indexes: &mut self.indexes,
+            log: &mut self.log,
+        }
+    }
+
+    /// The service's link to its task dispatcher and its node. A dry run has no node.
+    #[doc(hidden)]
+    pub fn agenda(&self) -> &Agenda {
+        self.indexes.tasks.agenda()
+    }
+
+    /// The service's era of history.
+    #[doc(hidden)]
+    #[inline]
+    pub fn timeline(&self) -> &Timeline {
+        &self.recorder.timeline
     }
 
     /// The size of the ring.
@@ -323,18 +356,17 @@ impl Replica {
     /// Discards all staged changes.
     #[inline]
     pub fn roll_back(&mut self) {
-        self.rows.roll_back();
-        self.history.calls.clear();
+        self.history().roll_back();
     }
 
     /// Applies the staged changes atomically. Returns `None` if there are none, or in a dry run.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
         if !self.rows.is_strong() || self.rows.staged().is_empty() {
-            self.history.calls.clear();
+            self.recorder.calls.clear();
             return self.commit_locally();
         }
         self.remove_expired()?;
-        self.append()
+        self.history().append()
     }
 
     /// Like [`commit`](Self::commit), but adds no log entry, even in strong mode.

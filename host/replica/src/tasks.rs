@@ -35,8 +35,8 @@ use std::ops::{Bound, ControlFlow};
 
 use bincode::{Decode, Encode};
 use vnode_protocol::trace_context::EncodedContext;
-use vnode_ring::ObjectRef;
 use vnode_ring::strong::{decode, encode};
+use vnode_ring::{ObjectRef, PartitionId};
 use vnode_store::{Batch, RowKey, Scan};
 
 pub use self::agenda::{Agenda, NodeState, Schedule};
@@ -48,8 +48,8 @@ pub use self::cleanup::{CleanupStep, Outboxes, Record, Records};
 pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
 pub(crate) use self::hold::{is_hold, keeps_delivered, stage_hold};
+pub(crate) use self::inbox::is_receipt;
 pub use self::inbox::{Receipt, Ticket};
-pub(crate) use self::inbox::{earlier_receipt, is_receipt, stage_receipt};
 pub use self::index::Listing;
 pub(crate) use self::index::TaskQueues;
 pub use self::queues::Backlog;
@@ -198,14 +198,6 @@ pub(crate) fn stored_task(
     Ok(find_task(store, id)?.map(|found| (found.stored, found.bytes)))
 }
 
-/// The identity of a task and the span that it continues; `None` if the task does not exist.
-pub(crate) fn task_lineage(
-    store: &mut RowStore,
-    id: TaskId,
-) -> Result<Option<(u64, Option<EncodedContext>)>, ReplicaError> {
-    Ok(find_task(store, id)?.map(|found| (found.identity, found.trace)))
-}
-
 fn find_task(store: &mut RowStore, id: TaskId) -> Result<Option<Found>, ReplicaError> {
     let (hash, key) = (id.hash, &id.key());
     let Some(object) = store.get(RowKey { hash, key })? else {
@@ -236,26 +228,74 @@ fn task_at(store: &mut RowStore, version: TaskVersion) -> Result<Option<Found>, 
     Ok(found.filter(|found| found.stored.version == version))
 }
 
-/// Stages changes to the rows of tasks.
-pub(crate) struct TaskWriter<'a> {
-    store: &'a mut RowStore,
-    agenda: &'a Agenda,
+/// What the tasks of the running command continue.
+#[doc(hidden)]
+#[derive(Clone, Copy, Default)]
+pub struct Lineage {
+    /// The command's span, if it is traced.
+    pub trace: Option<EncodedContext>,
+    /// The chain of the task that runs the command.
+    pub chain: Option<Chain>,
 }
 
-impl<'a> TaskWriter<'a> {
-    pub(crate) fn new(store: &'a mut RowStore, agenda: &'a Agenda) -> Self {
-        TaskWriter { store, agenda }
+/// Reads a replica's tasks, and stages changes to their rows.
+#[doc(hidden)]
+pub struct Tasks<'a> {
+    pub(crate) store: &'a mut RowStore,
+    pub(crate) queues: &'a mut TaskQueues,
+    pub lineage: &'a mut Lineage,
+}
+
+impl Tasks<'_> {
+    /// The identity of a task and the span that it continues; `None` if the task does not exist.
+    pub fn identity(
+        &mut self,
+        id: TaskId,
+    ) -> Result<Option<(u64, Option<EncodedContext>)>, ReplicaError> {
+        Ok(find_task(self.store, id)?.map(|found| (found.identity, found.trace)))
+    }
+
+    /// Whether a backup in progress needs this task to stay, although it has been delivered.
+    pub fn must_keep(&mut self, task: TaskId) -> Result<bool, ReplicaError> {
+        Ok(task.kind == Kind::Message && keeps_delivered(self.store, task.hash)?)
+    }
+
+    /// Advances the scan that indexes a range's tasks by one step. Returns the task counts, or
+    /// `None` if the index is still incomplete.
+    pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
+        self.queues.census(self.store, range)
+    }
+
+    /// Stages one step of a range's cleanup, and returns the encoded answer.
+    pub fn stage_cleanup(
+        &mut self,
+        range: PartitionId,
+        step: &CleanupStep,
+        now_ms: u64,
+    ) -> Result<Vec<u8>, ReplicaError> {
+        let rows = &mut *self.store;
+        Ok(match step {
+            CleanupStep::Outboxes(from) => encode(&self.queues.outboxes(rows, range, *from)?),
+            CleanupStep::Find { after, before_ms } => {
+                encode(&find_records(rows, (range, after), *before_ms)?)
+            }
+            CleanupStep::Remove { records, before_ms } => {
+                stage_record_removals(rows, records, (*before_ms, now_ms))?;
+                Vec::new()
+            }
+        })
     }
 
     /// Stages the tasks that a command created. If a task triggered the command, also stages that
     /// task's success.
-    pub(crate) fn stage_caused(
+    pub fn stage_caused(
         &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
-        (mut cause, trace, chain): (Option<Cause>, Option<EncodedContext>, Option<Chain>),
+        mut cause: Option<Cause>,
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
+        let Lineage { trace, chain } = *self.lineage;
         let (mut changes, mut last_seq) = (Changes::new(), None);
         if let Some(version) = ran_for
             && let Some(found) = task_at(self.store, version)?
@@ -299,11 +339,11 @@ impl<'a> TaskWriter<'a> {
             if let Some(action) = action {
                 self.check_quota(id)?;
                 if let Some(chain) = chain.and_then(|chain| chain.followed_by(action, now_ms)) {
-                    self.agenda.chains.insert(id, chain);
+                    self.queues.agenda().chains.insert(id, chain);
                 }
             }
             let mut task = action.map(|action| self.new_task(action.clone(), now_ms));
-            if let Some((task, node)) = task.as_mut().zip(self.agenda.node()) {
+            if let Some((task, node)) = task.as_mut().zip(self.queues.agenda().node()) {
                 node.encrypt_if_sensitive(id.queue, &mut task.action);
             }
             // A timer fires much later, and does not continue the trace.
@@ -322,7 +362,7 @@ impl<'a> TaskWriter<'a> {
     }
 
     /// Stages the outcome of a task, unless its row has changed since `version`.
-    pub(crate) fn stage_settlement(
+    pub fn stage_settlement(
         &mut self,
         version: TaskVersion,
         settlement: Settlement,
@@ -414,7 +454,7 @@ impl<'a> TaskWriter<'a> {
         last_seq: Option<u64>,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let stores_identities = self.agenda.stores_identities();
+        let stores_identities = self.queues.agenda().stores_identities();
         let tasks = changes.into_iter().map(|(id, row)| {
             let value = row.map(|row| {
                 match stores_identities && (row.identity != id.identity() || row.trace.is_some()) {

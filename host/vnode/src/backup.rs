@@ -104,7 +104,7 @@ fn stage(
             }
         }
         BackupRequest::Restore(rows) | BackupRequest::Import(rows) => {
-            replica.note_call(
+            replica.history().note_call(
                 Call::of_host(Source::Import, Vec::new(), now_ms),
                 Batch::new(),
             );

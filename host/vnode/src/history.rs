@@ -112,29 +112,28 @@ pub(crate) fn serve(
         runner.service().forbid_undo(hash);
     }
     runner.try_state()?.roll_back();
-    let (replica, at) = (runner.try_replica()?, (era, request.now_ms));
+    let (mut history, at) = (runner.try_replica()?.history(), (era, request.now_ms));
     let answer = match operation {
-        HistoryRequest::Summarize => replica.history_summary(at).map(encoded_answer),
+        HistoryRequest::Summarize => history.summary(at).map(encoded_answer),
         HistoryRequest::Newer(after, limit) => {
-            (replica.newer_records((span, after), limit, at)).map(encoded_answer)
+            history.newer((span, after), limit, at).map(encoded_answer)
         }
-        HistoryRequest::Older(query) => replica.older_records(query, at).map(encoded_answer),
+        HistoryRequest::Older(query) => history.older(query, at).map(encoded_answer),
         HistoryRequest::Prune(before_ms, bytes) => {
-            (replica.prune_history((before_ms, bytes), at)).map(encoded_answer)
+            history.prune((before_ms, bytes), at).map(encoded_answer)
         }
-        HistoryRequest::Starts => replica.history_starts(at).map(encoded_answer),
-        HistoryRequest::Sweep => replica.sweep_history(era).map(encoded_answer),
+        HistoryRequest::Starts => history.starts(at).map(encoded_answer),
+        HistoryRequest::Sweep => history.sweep(era).map(encoded_answer),
         HistoryRequest::Restore(rewind, call) => {
             return restore(runner, request, (era, rewind), call).map(encoded_answer);
         }
-        HistoryRequest::Erase(hash, call) => {
-            (replica.erase((hash, &Erase::Legacy(call)), request.now_ms, is_erased))
-                .map(encoded_answer)
-        }
-        HistoryRequest::EraseStep(hash, step) => {
-            (replica.erase((hash, &step), request.now_ms, is_erased)).map(encoded_answer)
-        }
-        HistoryRequest::Scrub(query) => replica.scrub_history(query, at).map(encoded_answer),
+        HistoryRequest::Erase(hash, call) => history
+            .erase((hash, &Erase::Legacy(call)), request.now_ms, is_erased)
+            .map(encoded_answer),
+        HistoryRequest::EraseStep(hash, step) => history
+            .erase((hash, &step), request.now_ms, is_erased)
+            .map(encoded_answer),
+        HistoryRequest::Scrub(query) => history.scrub(query, at).map(encoded_answer),
     };
     answer.map_err(|error| Failure::of_store(&error, partition))
 }
@@ -177,13 +176,15 @@ fn restore(
         match earlier.or(replica.get(row)?).is_some_and(is_timer) {
             // A timer that works is better than one that has lost its arguments.
             true if earlier.is_some_and(is_withheld) && replica.get(row)?.is_some() => Ok(()),
-            true => Ok(replica.stage_internal_copy(row, earlier, now_ms)?),
+            true => Ok(replica
+                .history()
+                .stage_internal_copy(row, earlier, now_ms)?),
             false if earlier.is_none() && replica.get(row)?.is_none() => Ok(()),
             false => state.put_recorded(key, earlier),
         }
     });
     staged.inspect_err(|_: &Refusal| state.roll_back())?;
-    state.replica_mut().note_call(call, Batch::new());
+    state.replica_mut().history().note_call(call, Batch::new());
     runner.commit().map(|_| Some(rewind.rows.len()))
 }
 
@@ -192,7 +193,7 @@ fn restore(
 fn catch_up(replica: &mut Replica, rewind: &mut Rewind, at: (u64, u64)) -> Result<bool, Failure> {
     for _ in 0..CATCH_UP_PAGES_MAX {
         let after = (BucketSpan::of_hash(rewind.hash), rewind.seen);
-        let page = replica.newer_records(after, CATCH_UP_RECORDS, at);
+        let page = replica.history().newer(after, CATCH_UP_RECORDS, at);
         let Some(page) = page.map_err(Refusal::from)? else {
             break;
         };

@@ -149,7 +149,7 @@ impl<'a> Job<'a> {
     #[inline]
     pub(crate) fn record(&self, instance: &mut Instance, reply: &[u8]) {
         let may_write = self.command.scope.writes || self.steps.is_some();
-        if may_write && instance.peek().replica().is_recording() {
+        if may_write && instance.peek().replica().timeline().era() != 0 {
             instance.state().record(self.call(reply));
         }
     }

@@ -32,12 +32,12 @@ impl Trigger {
     ) -> Result<Option<Vec<u8>>, Failure> {
         Ok(match self {
             Trigger::Waiter(_) | Trigger::Query(_) | Trigger::Message(None, _) => None,
-            Trigger::Task(task) if replica.must_keep(task.id)? => {
+            Trigger::Task(task) if replica.tasks().must_keep(task.id)? => {
                 return Err(Failure::NotActive("a backup has paused messages".into()));
             }
             Trigger::Task(task) => (!replica.has_task(task)?).then(|| encode_receipt(&Ok(()))),
             Trigger::Message(..) | Trigger::Step(..) | Trigger::Withdrawal(_)
-                if replica.is_stale(begun_ms) =>
+                if (replica.agenda().node()).is_some_and(|node| node.is_stale(begun_ms)) =>
             {
                 let why = "the delivery attempt is too old; check the clocks if this continues";
                 return Err(Failure::NotActive(why.into()));
@@ -46,9 +46,12 @@ impl Trigger {
                 .earlier_receipt(hash, &ticket)?
                 .as_ref()
                 .map(encode_receipt),
-            Trigger::Step(ticket, _) => replica.earlier_reply(hash, &ticket)?.map(encode_result),
+            Trigger::Step(ticket, _) => replica
+                .tasks()
+                .earlier_receipt(hash, &ticket)?
+                .map(encode_result),
             Trigger::Withdrawal(ticket) => {
-                let reply = replica.earlier_reply(hash, &ticket)?;
+                let reply = replica.tasks().earlier_receipt(hash, &ticket)?;
                 Some(encode_result(reply.ok_or_else(|| Failure::Refused {
                     code: "CANCELLED".into(),
                     message: "the workflow was cancelled".into(),
@@ -114,7 +117,9 @@ impl Trigger {
         result: Result<Vec<u8>, String>,
     ) -> Result<Vec<u8>, ReplicaError> {
         if let Trigger::Step(ticket, _) | Trigger::Withdrawal(ticket) = self {
-            replica.stage_reply((hash, &ticket), &result, now_ms)?;
+            replica
+                .tasks()
+                .stage_receipt((hash, &ticket), &result, now_ms)?;
             return Ok(encode_result(result));
         }
         let receipt = result.map(drop);

@@ -116,7 +116,7 @@ impl GuestRunner {
         replica.count_ranges_in(Arc::clone(&service.ranges));
         replica.limit_storage_by(Arc::clone(service.quota().storage_gate()));
         replica.report_tasks_to(Arc::clone(&service.agenda));
-        replica.record_on(Arc::clone(&service.timeline));
+        replica.history().record_on(Arc::clone(&service.timeline));
         state.count_keys_in(Arc::clone(&service.key_events));
         state.keep_lines_in(Arc::clone(&service.log));
         GuestRunner {

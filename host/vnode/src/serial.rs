@@ -28,7 +28,7 @@ pub(crate) fn serve(
             None,
         )),
         Serial::Tasks(asked) => runner.commit_staged(|replica| {
-            replica.observe_time(request.now_ms)?;
+            replica.history().observe_time(request.now_ms)?;
             tasks::serve(replica, request, asked)
         }),
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),

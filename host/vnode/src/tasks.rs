@@ -51,13 +51,15 @@ pub(crate) fn serve(
             .tasks
             .extend(replica.stored_task(id)?.map(|(task, _)| task)),
         TaskRequest::Settle(task, settlement) => {
-            replica.stage_settlement_with_delay(task, settlement, (now_ms, asked.delay_min_ms))?;
+            replica
+                .tasks()
+                .stage_settlement(task, settlement, (now_ms, asked.delay_min_ms))?;
         }
     }
     let mut reply = [DONE, &encode(&listing)].concat();
     if asked.with_identities {
         let tasks = listing.tasks.iter();
-        let lineages = tasks.map(|task| replica.task_lineage(task.version.id));
+        let lineages = tasks.map(|task| replica.tasks().identity(task.version.id));
         reply.extend(encode(&lineages.collect::<Result<Vec<_>, _>>()?));
     }
     Ok(reply)
@@ -65,7 +67,7 @@ pub(crate) fn serve(
 
 /// The reply to a request for the task counts of a range.
 pub(crate) fn census(replica: &mut Replica, request: &Request) -> Result<Vec<u8>, Refusal> {
-    Ok([DONE, &encode(&replica.census(request.range)?)].concat())
+    Ok([DONE, &encode(&replica.tasks().census(request.range)?)].concat())
 }
 
 /// Stages the changes of an encoded cleanup step, and returns its reply.
@@ -75,7 +77,9 @@ pub(crate) fn clean_up(
     step: &[u8],
 ) -> Result<Vec<u8>, Refusal> {
     let step = decode(step).ok_or(Refusal::BadRows)?;
-    let answer = replica.stage_cleanup(request.range, &step, request.now_ms)?;
+    let answer = replica
+        .tasks()
+        .stage_cleanup(request.range, &step, request.now_ms)?;
     Ok([DONE, &answer].concat())
 }
 

@@ -58,11 +58,11 @@ pub(crate) fn invoke(
     set_trace(runner, request, true);
     if is_of_task && let Some(replica) = runner.replica() {
         let chain = invocation.origin.and_then(|origin| origin.chain());
-        replica.set_chain(Some(chain.unwrap_or(Chain::new(request.now_ms))));
+        replica.tasks().lineage.chain = Some(chain.unwrap_or(Chain::new(request.now_ms)));
     }
     let run = || {
         if is_timed {
-            let observed = runner.try_replica()?.observe_time(request.now_ms);
+            let observed = runner.try_replica()?.history().observe_time(request.now_ms);
             observed.map_err(Refusal::from)?;
         }
         if let (Some(trigger), Some(replica)) = (trigger, runner.replica())
@@ -116,7 +116,7 @@ pub(crate) fn invoke(
     let (done, is_personal) = watch_identity(run);
     set_trace(runner, request, false);
     if is_of_task && let Some(replica) = runner.replica() {
-        replica.set_chain(None);
+        replica.tasks().lineage.chain = None;
     }
     let (reply, ended) = match done {
         Ok(done) => (Ok(done?), Ended::Ok),
@@ -147,7 +147,7 @@ fn set_trace(runner: &mut GuestRunner, request: &Request, is_running: bool) {
         .tracer()
         .map(|tracer| tracer.child(parent, request.id));
     if let Some(replica) = runner.replica() {
-        replica.set_trace(own.filter(|_| is_running).map(TraceContext::to_bytes));
+        replica.tasks().lineage.trace = own.filter(|_| is_running).map(TraceContext::to_bytes);
     }
 }
 

@@ -1,5 +1,5 @@
-//! The `Replica` methods that write, read and delete its [history](crate::history). Only the
-//! primary of a strong range calls them.
+//! Writes, reads and deletes a replica's [history](crate::history). Only the primary of a strong
+//! range does so.
 
 use std::mem;
 use std::sync::Arc;
@@ -8,71 +8,74 @@ use vnode_ring::strong::Position;
 use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, Commit, RowKey, StoreError};
 
-use super::Replica;
-use crate::ReplicaError;
 use crate::erasure::{self, Erase};
 use crate::history::{
     BucketSpan, Buckets, Call, Calls, ChangeId, NewerPage, OlderPage, OlderQuery, Source, Summary,
     Timeline, prune,
 };
+use crate::indexes::Indexes;
+use crate::log::StrongLog;
 use crate::rows::RowStore;
+use crate::{ReplicaError, internal};
 
 /// A replica's state for recording.
 #[derive(Default)]
-pub(super) struct History {
-    timeline: Arc<Timeline>,
+pub(super) struct Recorder {
+    pub(super) timeline: Arc<Timeline>,
     pub(super) calls: Calls,
     buckets: Option<Box<Buckets>>,
 }
 
-#[doc(hidden)]
-impl Replica {
+/// A replica's history, with the parts that its commits change.
+pub struct History<'a> {
+    pub(super) recorder: &'a mut Recorder,
+    pub(super) rows: &'a mut RowStore,
+    pub(super) indexes: &'a mut Indexes,
+    pub(super) log: &'a mut StrongLog,
+}
+
+impl History<'_> {
     /// Makes the replica record its commits whenever `timeline` has an era.
     pub fn record_on(&mut self, timeline: Arc<Timeline>) {
-        self.history.timeline = timeline;
+        self.recorder.timeline = timeline;
     }
 
-    /// Whether the next commit will be recorded.
     #[inline]
-    pub fn is_recording(&self) -> bool {
-        self.history.timeline.era() != 0
-    }
-
-    /// Whether the store may have records, even of a history that has been turned off.
-    pub fn may_have_records(&self) -> bool {
-        self.history.timeline.may_have_records()
+    pub(super) fn roll_back(&mut self) {
+        self.rows.roll_back();
+        self.recorder.calls.clear();
     }
 
     /// Names the cause of changes in the next commit. If another call follows in that commit,
     /// `writes` must have the rows as this call has left them.
     pub fn note_call(&mut self, call: Call, writes: Batch) {
-        self.history.calls.push(call, writes);
+        self.recorder.calls.push(call, writes);
     }
 
     /// Commits the staged changes, and their records, as the next log entry.
     #[inline]
     pub(super) fn append(&mut self) -> Result<Option<Commit>, StoreError> {
-        match self.history.timeline.era() {
-            0 => self.history.calls.clear(),
+        match self.recorder.timeline.era() {
+            0 => self.recorder.calls.clear(),
             era => return self.append_recorded(era),
         }
-        self.log.append(&mut self.rows, &mut self.indexes)
+        self.log.append(self.rows, self.indexes)
     }
 
     /// Like [`append`](Self::append), for changes that the noted calls did not make.
     pub(super) fn append_as(&mut self, source: Source) -> Result<(), StoreError> {
-        let noted = mem::take(&mut self.history.calls);
+        let noted = mem::take(&mut self.recorder.calls);
         self.note_call(Call::of_host(source, Vec::new(), 0), Batch::new());
         self.append()?;
-        self.history.calls = noted;
+        self.recorder.calls = noted;
         Ok(())
     }
 
     #[inline(never)]
     fn append_recorded(&mut self, era: u64) -> Result<Option<Commit>, StoreError> {
-        let calls = mem::take(&mut self.history.calls);
+        let calls = mem::take(&mut self.recorder.calls);
         let agenda = Arc::clone(self.indexes.tasks.agenda());
-        let committed = self.change_history((era, calls.now_ms()), |buckets, store, at| {
+        let committed = self.commit_change((era, calls.now_ms()), |buckets, store, at| {
             buckets.record((store, agenda.node()), calls, at)
         });
         committed.map(|((), commit)| commit)
@@ -82,35 +85,35 @@ impl Replica {
     fn record_time(&self, now_ms: u64) -> u64 {
         let node = self.indexes.tasks.agenda().node();
         let now_ms = node.map_or(now_ms, |node| node.now_ms());
-        self.history.timeline.time(now_ms)
+        self.recorder.timeline.time(now_ms)
     }
 
     /// Takes the buckets out of the replica, after reading them if this is a new era or term. The
     /// caller puts them back unless it fails, because they may then differ from the store.
     fn take_buckets(&mut self, (era, now_ms): (u64, u64)) -> Result<Box<Buckets>, StoreError> {
         let term = self.log.next_position().ok_or(StoreError::Closed)?.term;
-        let known = self.history.buckets.take();
+        let known = self.recorder.buckets.take();
         if let Some(buckets) = known.filter(|known| known.is_of((era, term))) {
             return Ok(buckets);
         }
         let (now_ms, staged) = (self.record_time(now_ms), mem::take(self.rows.staged_mut()));
-        let buckets = Buckets::open(&mut self.rows, (era, term), now_ms)?;
+        let buckets = Buckets::open(self.rows, (era, term), now_ms)?;
         self.append_unrecorded()?;
         *self.rows.staged_mut() = staged;
-        self.history.timeline.observe(buckets.latest_ms);
+        self.recorder.timeline.observe(buckets.latest_ms);
         Ok(Box::new(buckets))
     }
 
     fn append_unrecorded(&mut self) -> Result<Option<Commit>, StoreError> {
         match self.rows.staged().is_empty() {
             true => Ok(None),
-            false => self.log.append(&mut self.rows, &mut self.indexes),
+            false => self.log.append(self.rows, self.indexes),
         }
     }
 
     /// Calls `change` with the position and the time of the next log entry, and commits what is
     /// staged afterwards.
-    fn change_history<T>(
+    fn commit_change<T>(
         &mut self,
         (era, now_ms): (u64, u64),
         change: impl FnOnce(&mut Buckets, &mut RowStore, (Position, u64)) -> Result<T, StoreError>,
@@ -119,93 +122,82 @@ impl Replica {
             let mut buckets = self.take_buckets((era, now_ms))?;
             let position = self.log.next_position().ok_or(StoreError::Closed)?;
             let at = (position, self.record_time(now_ms));
-            let result = change(&mut buckets, &mut self.rows, at)?;
+            let result = change(&mut buckets, self.rows, at)?;
             let commit = self.append_unrecorded()?;
-            self.history.buckets = Some(buckets);
+            self.recorder.buckets = Some(buckets);
             Ok((result, commit))
         };
         attempt().inspect_err(|_| self.rows.roll_back())
     }
 
-    /// Like [`change_history`](Self::change_history), for a request that has staged nothing. `at`
+    /// Like [`commit_change`](Self::commit_change), for a request that has staged nothing. `at`
     /// is the era, which is not 0, and the request's time.
-    fn with_history<T>(
+    fn with_buckets<T>(
         &mut self,
         at: (u64, u64),
         serve: impl FnOnce(&mut Buckets, &mut RowStore) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         self.roll_back();
-        let served = self.change_history(at, |buckets, store, _| serve(buckets, store));
+        let served = self.commit_change(at, |buckets, store, _| serve(buckets, store));
         served.map(|(result, _)| result)
     }
 
     /// Makes the service's later records on this node no older than `time_ms`, nor than this
     /// range's records. Nothing may be staged.
     pub fn observe_time(&mut self, time_ms: u64) -> Result<(), StoreError> {
-        let era = self.history.timeline.era();
+        let era = self.recorder.timeline.era();
         if era == 0 {
             return Ok(());
         }
-        self.history.timeline.observe(time_ms);
-        self.with_history((era, time_ms), |_, _| Ok(()))
+        self.recorder.timeline.observe(time_ms);
+        self.with_buckets((era, time_ms), |_, _| Ok(()))
     }
 
     /// What the range's history holds.
-    pub fn history_summary(&mut self, at: (u64, u64)) -> Result<Summary, StoreError> {
-        self.with_history(at, Buckets::summary)
+    pub fn summary(&mut self, at: (u64, u64)) -> Result<Summary, StoreError> {
+        self.with_buckets(at, Buckets::summary)
     }
 
     /// Where a reader of all kept records starts in each span of the range's buckets.
-    pub fn history_starts(
-        &mut self,
-        at: (u64, u64),
-    ) -> Result<Vec<(BucketSpan, ChangeId)>, StoreError> {
-        self.with_history(at, |buckets, store| buckets.starts(store))
+    pub fn starts(&mut self, at: (u64, u64)) -> Result<Vec<(BucketSpan, ChangeId)>, StoreError> {
+        self.with_buckets(at, |buckets, store| buckets.starts(store))
     }
 
     /// Reads up to `limit` records that follow an id. Returns `None` if some have been pruned.
-    pub fn newer_records(
+    pub fn newer(
         &mut self,
         after: (BucketSpan, ChangeId),
         limit: usize,
         at: (u64, u64),
     ) -> Result<Option<NewerPage>, StoreError> {
-        self.with_history(at, |buckets, store| buckets.newer(store, after, limit))
+        self.with_buckets(at, |buckets, store| buckets.newer(store, after, limit))
     }
 
     /// Reads the next page of a query. No later record gets a time that the query excludes.
-    pub fn older_records(
-        &mut self,
-        query: OlderQuery,
-        at: (u64, u64),
-    ) -> Result<OlderPage, StoreError> {
-        (self.history.timeline).observe(query.after_ms.saturating_add(1));
-        self.with_history(at, |buckets, store| buckets.older(store, query))
+    pub fn older(&mut self, query: OlderQuery, at: (u64, u64)) -> Result<OlderPage, StoreError> {
+        (self.recorder.timeline).observe(query.after_ms.saturating_add(1));
+        self.with_buckets(at, |buckets, store| buckets.older(store, query))
     }
 
     /// Deletes some of the first records that are older than `before_ms`, until `bytes` are freed.
     /// Returns whether more of them may be left.
-    pub fn prune_history(
-        &mut self,
-        limits: (u64, u64),
-        at: (u64, u64),
-    ) -> Result<bool, StoreError> {
-        self.with_history(at, |buckets, store| buckets.prune(store, limits))
+    pub fn prune(&mut self, limits: (u64, u64), at: (u64, u64)) -> Result<bool, StoreError> {
+        self.with_buckets(at, |buckets, store| buckets.prune(store, limits))
     }
 
     /// Deletes one page of the records that a query finds, and returns the query for the rest.
-    pub fn scrub_history(
+    pub fn scrub(
         &mut self,
         query: OlderQuery,
         at: (u64, u64),
     ) -> Result<Option<OlderQuery>, StoreError> {
-        self.with_history(at, |buckets, store| buckets.scrub(store, query))
+        self.with_buckets(at, |buckets, store| buckets.scrub(store, query))
     }
 
     /// Deletes some rows of eras other than `era`. Returns whether more may be left.
-    pub fn sweep_history(&mut self, era: u64) -> Result<bool, StoreError> {
+    pub fn sweep(&mut self, era: u64) -> Result<bool, StoreError> {
         self.roll_back();
-        let has_more = prune::sweep(&mut self.rows, era)?;
+        let has_more = prune::sweep(self.rows, era)?;
         self.append_unrecorded().map(|_| has_more)
     }
 
@@ -216,7 +208,7 @@ impl Replica {
         earlier: Option<&[u8]>,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let value = earlier.and_then(|object| Replica::internal_value(row.key, object));
+        let value = earlier.and_then(|object| internal::version(row.key, object)?.value);
         self.rows.update_internal(row, value, now_ms)
     }
 
@@ -237,13 +229,13 @@ impl Replica {
             seq: number,
         };
         let version = (dot, Hlc::next(Hlc::default(), now_ms));
-        let staged = erasure::stage(&mut self.rows, (hash, step), version, is_deleted);
+        let staged = erasure::stage(self.rows, (hash, step), version, is_deleted);
         let (has_more, call) = staged.inspect_err(|_| self.rows.roll_back())?;
-        let era = self.history.timeline.era();
+        let era = self.recorder.timeline.era();
         let Some(call) = call.filter(|_| era != 0) else {
             return self.append_unrecorded().map(|_| (has_more, None));
         };
-        let (id, _) = self.change_history((era, now_ms), |buckets, store, at| {
+        let (id, _) = self.commit_change((era, now_ms), |buckets, store, at| {
             buckets.record_erasure(store, (hash, call), at)
         })?;
         Ok((has_more, Some(id)))

@@ -3,24 +3,18 @@
 use std::mem;
 use std::sync::Arc;
 
-use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::PartitionId;
-use vnode_ring::strong::encode;
 use vnode_store::{Page, RowKey, StoreError};
 
 use super::Replica;
 use crate::history::Source;
 use crate::tasks::{
-    self, Agenda, Cause, Census, Chain, CleanupStep, Deferred, HoldStep, Kind, Listing,
-    Publication, Receipt, Settlement, StoredTask, TaskId, TaskVersion, TaskWriter, Ticket,
+    self, Agenda, Deferred, HoldStep, Kind, Listing, Publication, Receipt, Settlement, StoredTask,
+    TaskId, TaskVersion, Ticket,
 };
 use crate::{ExpirySchedule, ReplicaError, Watcher};
 
 impl Replica {
-    fn task_writer(&mut self) -> TaskWriter<'_> {
-        TaskWriter::new(&mut self.rows, self.indexes.tasks.agenda())
-    }
-
     /// Sets the timer schedule that this replica notifies of the tasks it writes from now on.
     pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
         self.indexes.tasks.report_to(agenda);
@@ -35,22 +29,7 @@ impl Replica {
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        self.stage_caused(of, None, deferred, now_ms)
-    }
-
-    /// Like [`stage_deferred`](Self::stage_deferred), but also takes the identity of the message
-    /// that triggered the command, if any.
-    #[doc(hidden)]
-    pub fn stage_caused(
-        &mut self,
-        (hash, ran_for): (u64, Option<TaskVersion>),
-        cause: Option<Cause>,
-        deferred: &[Deferred],
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        let lineage = (cause, self.trace, self.chain);
-        self.task_writer()
-            .stage_caused((hash, ran_for), lineage, deferred, now_ms)
+        self.tasks().stage_caused(of, None, deferred, now_ms)
     }
 
     /// Runs `stage` as if the service had no storage quota.
@@ -62,24 +41,6 @@ impl Replica {
         staged
     }
 
-    /// Makes the dispatcher check whether the calls that workflows have begun by now are withdrawn.
-    #[doc(hidden)]
-    pub fn note_cancellation(&self, now_ms: u64) {
-        self.indexes.tasks.agenda().note_cancellation(now_ms);
-    }
-
-    /// Sets the span that the messages and requests staged from now on continue.
-    #[doc(hidden)]
-    pub fn set_trace(&mut self, trace: Option<EncodedContext>) {
-        self.trace = trace;
-    }
-
-    /// Sets the chain that the tasks staged from now on continue.
-    #[doc(hidden)]
-    pub fn set_chain(&mut self, chain: Option<Chain>) {
-        self.chain = chain;
-    }
-
     /// Stages the outcome of a task, unless its row has changed since `version`.
     pub fn stage_settlement(
         &mut self,
@@ -87,20 +48,8 @@ impl Replica {
         settlement: Settlement,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        self.stage_settlement_with_delay(version, settlement, (now_ms, 0))
-    }
-
-    /// Like [`stage_settlement`](Self::stage_settlement), with a minimum retry delay for a failed
-    /// task.
-    #[doc(hidden)]
-    pub fn stage_settlement_with_delay(
-        &mut self,
-        version: TaskVersion,
-        settlement: Settlement,
-        (now_ms, delay_min_ms): (u64, u64),
-    ) -> Result<(), ReplicaError> {
-        self.task_writer()
-            .stage_settlement(version, settlement, (now_ms, delay_min_ms))
+        self.tasks()
+            .stage_settlement(version, settlement, (now_ms, 0))
     }
 
     /// Stages the start, renewal or end of a backup's pause of message delivery. Returns false if
@@ -125,71 +74,7 @@ impl Replica {
         hash: u64,
         ticket: &Ticket,
     ) -> Result<Option<Receipt>, ReplicaError> {
-        tasks::earlier_receipt(&mut self.rows, hash, ticket)
-    }
-
-    /// Like [`earlier_receipt`](Self::earlier_receipt), for the call of a workflow.
-    #[doc(hidden)]
-    pub fn earlier_reply(
-        &mut self,
-        hash: u64,
-        ticket: &Ticket,
-    ) -> Result<Option<Result<Vec<u8>, String>>, ReplicaError> {
-        tasks::earlier_receipt(&mut self.rows, hash, ticket)
-    }
-
-    /// Like [`stage_receipt`](Self::stage_receipt), for the call of a workflow.
-    #[doc(hidden)]
-    pub fn stage_reply(
-        &mut self,
-        (hash, ticket): (u64, &Ticket),
-        reply: &Result<Vec<u8>, String>,
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        tasks::stage_receipt(&mut self.rows, (hash, ticket), reply, now_ms)
-    }
-
-    /// Whether a backup in progress needs this task to stay, although it has been delivered.
-    #[doc(hidden)]
-    pub fn must_keep(&mut self, task: TaskId) -> Result<bool, ReplicaError> {
-        Ok(task.kind == Kind::Message && tasks::keeps_delivered(&mut self.rows, task.hash)?)
-    }
-
-    /// See [`NodeState::is_stale`](tasks::NodeState::is_stale).
-    #[doc(hidden)]
-    pub fn is_stale(&self, begun_ms: u64) -> bool {
-        let node = self.indexes.tasks.agenda().node();
-        node.is_some_and(|node| node.is_stale(begun_ms))
-    }
-
-    /// See [`NodeState::is_congested`](tasks::NodeState::is_congested). Never true in a dry run.
-    #[doc(hidden)]
-    pub fn is_congested(&self, channel: &[u8]) -> bool {
-        let node = self.indexes.tasks.agenda().node();
-        node.is_some_and(|node| node.is_congested(channel))
-    }
-
-    /// Stages one step of a range's cleanup, and returns the encoded answer.
-    #[doc(hidden)]
-    pub fn stage_cleanup(
-        &mut self,
-        range: PartitionId,
-        step: &CleanupStep,
-        now_ms: u64,
-    ) -> Result<Vec<u8>, ReplicaError> {
-        let rows = &mut self.rows;
-        Ok(match step {
-            CleanupStep::Outboxes(from) => {
-                encode(&self.indexes.tasks.outboxes(rows, range, *from)?)
-            }
-            CleanupStep::Find { after, before_ms } => {
-                encode(&tasks::find_records(rows, (range, after), *before_ms)?)
-            }
-            CleanupStep::Remove { records, before_ms } => {
-                tasks::stage_record_removals(rows, records, (*before_ms, now_ms))?;
-                Vec::new()
-            }
-        })
+        self.tasks().earlier_receipt(hash, ticket)
     }
 
     /// Stages the result of an attempt to deliver a message, so that duplicates can be detected.
@@ -200,7 +85,7 @@ impl Replica {
         receipt: &Receipt,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        tasks::stage_receipt(&mut self.rows, (hash, ticket), receipt, now_ms)
+        self.tasks().stage_receipt((hash, ticket), receipt, now_ms)
     }
 
     /// Whether a task's row still has this version.
@@ -211,15 +96,6 @@ impl Replica {
     /// Returns the task with this id and the size of its row, if the task exists.
     pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
         tasks::stored_task(&mut self.rows, id)
-    }
-
-    /// The identity of a task and the span that it continues; `None` if the task does not exist.
-    #[doc(hidden)]
-    pub fn task_lineage(
-        &mut self,
-        id: TaskId,
-    ) -> Result<Option<(u64, Option<EncodedContext>)>, ReplicaError> {
-        tasks::task_lineage(&mut self.rows, id)
     }
 
     /// Whether the last commit changed a task or stored the receipt of a message.
@@ -256,13 +132,6 @@ impl Replica {
         self.indexes
             .tasks
             .take(&mut self.rows, (range, kind), now_ms, lease_ms)
-    }
-
-    /// Advances the scan that indexes a range's tasks by one step. Returns the task counts, or
-    /// `None` if the index is still incomplete.
-    #[doc(hidden)]
-    pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
-        self.indexes.tasks.census(&mut self.rows, range)
     }
 
     /// The next dead letters, in the order of their ids.
@@ -328,7 +197,7 @@ impl Replica {
             removals.len(),
             mem::replace(self.rows.staged_mut(), removals),
         );
-        self.append_as(Source::Expiry)?;
+        self.history().append_as(Source::Expiry)?;
         *self.rows.staged_mut() = staged;
         self.indexes.expiry.count(rows);
         Ok(())

@@ -94,7 +94,9 @@ impl Agenda {
         self.clean.lock().remove(&range);
     }
 
-    pub(crate) fn note_cancellation(&self, now_ms: u64) {
+    /// Makes the dispatcher check whether the calls that workflows have begun by now are withdrawn.
+    #[doc(hidden)]
+    pub fn note_cancellation(&self, now_ms: u64) {
         self.cancelled_ms.fetch_max(now_ms, Ordering::Relaxed);
     }
 

@@ -10,8 +10,8 @@ use bincode::{Decode, Encode};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::RowKey;
 
+use super::Tasks;
 use crate::ReplicaError;
-use crate::rows::RowStore;
 
 const KEY_PREFIX: &[u8] = b"\xffhost:seen:";
 
@@ -68,33 +68,39 @@ impl Ticket {
     }
 }
 
-/// Returns the result to send for a delivery attempt that must not run: the stored result for a
-/// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt has to
-/// run. `hash` is the hash of the receiver's tag.
-///
-/// `T` is `()` for a message, and the reply for the call of a workflow.
-pub(crate) fn earlier_receipt<T: Decode<()>>(
-    store: &mut RowStore,
-    hash: u64,
-    ticket: &Ticket,
-) -> Result<Option<Result<T, String>>, ReplicaError> {
-    let key = &ticket.key();
-    let last = store.get_internal(RowKey { hash, key })?.and_then(decode);
-    Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
-}
-
-/// Stages the result of a delivery attempt.
-pub(crate) fn stage_receipt<T: Encode>(
-    store: &mut RowStore,
-    (hash, ticket): (u64, &Ticket),
-    receipt: &Result<T, String>,
-    now_ms: u64,
-) -> Result<(), ReplicaError> {
-    if !store.is_strong() {
-        return Ok(());
+impl Tasks<'_> {
+    /// Returns the result to send for a delivery attempt that must not run: the stored result for a
+    /// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt has
+    /// to run. `hash` is the hash of the receiver's tag.
+    ///
+    /// `T` is `()` for a message, and the reply for the call of a workflow.
+    pub fn earlier_receipt<T: Decode<()>>(
+        &mut self,
+        hash: u64,
+        ticket: &Ticket,
+    ) -> Result<Option<Result<T, String>>, ReplicaError> {
+        let key = &ticket.key();
+        let last = self
+            .store
+            .get_internal(RowKey { hash, key })?
+            .and_then(decode);
+        Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
     }
-    let (key, value) = (&ticket.key(), encode(&(ticket, receipt)));
-    store.update_internal(RowKey { hash, key }, Some(&value), now_ms)
+
+    /// Stages the result of a delivery attempt.
+    pub fn stage_receipt<T: Encode>(
+        &mut self,
+        (hash, ticket): (u64, &Ticket),
+        receipt: &Result<T, String>,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        if !self.store.is_strong() {
+            return Ok(());
+        }
+        let (key, value) = (&ticket.key(), encode(&(ticket, receipt)));
+        self.store
+            .update_internal(RowKey { hash, key }, Some(&value), now_ms)
+    }
 }
 
 #[cfg(test)]

@@ -12,9 +12,11 @@ use crate::{ERASED_REPLY, Replica, is_internal};
 
 /// Returns whether more may be left.
 fn erase(replica: &mut Replica, step: &Erase) -> bool {
-    let erased = replica.erase((row(1).hash, step), NOW_MS, |row, object| {
-        !is_internal(row.key, object)
-    });
+    let erased = replica
+        .history()
+        .erase((row(1).hash, step), NOW_MS, |row, object| {
+            !is_internal(row.key, object)
+        });
     erased.unwrap().0
 }
 
@@ -57,7 +59,8 @@ fn the_reply_to_a_step_stays_until_its_workflow_has_recorded_it() {
         attempt: 0,
     };
     replica
-        .stage_reply((hash, &ticket), &Ok(reply.to_vec()), NOW_MS)
+        .tasks()
+        .stage_receipt((hash, &ticket), &Ok(reply.to_vec()), NOW_MS)
         .unwrap();
     replica.commit().unwrap();
     for (step, expected) in [
@@ -66,7 +69,10 @@ fn the_reply_to_a_step_stays_until_its_workflow_has_recorded_it() {
         (Erase::Replies([(1, 3)].into()), ERASED_REPLY),
     ] {
         erase(&mut replica, &step);
-        let repeated = replica.earlier_reply(hash, &ticket).unwrap();
+        let repeated = replica
+            .tasks()
+            .earlier_receipt::<Vec<u8>>(hash, &ticket)
+            .unwrap();
         assert_eq!(repeated, Some(Ok(expected.to_vec())));
     }
 }

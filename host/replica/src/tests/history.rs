@@ -22,7 +22,7 @@ type Change = (u64, u64, Option<Vec<u8>>, Option<Vec<u8>>);
 fn recording(mut replica: Replica, era: u64) -> Replica {
     let timeline = Arc::<Timeline>::default();
     timeline.set_era(era);
-    replica.record_on(timeline);
+    replica.history().record_on(timeline);
     replica
 }
 
@@ -31,7 +31,7 @@ fn span() -> BucketSpan {
 }
 
 fn write_at(replica: &mut Replica, now_ms: u64, nth: u16, value: Option<&str>) {
-    replica.note_call(
+    replica.history().note_call(
         Call::of_host(Source::Import, Vec::new(), now_ms),
         Batch::new(),
     );
@@ -59,13 +59,14 @@ fn change(entry: &Entry) -> Change {
 }
 
 fn forwards(replica: &mut Replica, limit: usize) -> Vec<Change> {
-    let [(_, mut after)] = replica.history_starts(AT).unwrap()[..] else {
+    let [(_, mut after)] = replica.history().starts(AT).unwrap()[..] else {
         panic!("one log has one start");
     };
     let mut all = Vec::new();
     loop {
         let page = replica
-            .newer_records((span(), after), limit, AT)
+            .history()
+            .newer((span(), after), limit, AT)
             .unwrap()
             .unwrap();
         all.extend(page.entries.iter().map(change));
@@ -85,7 +86,7 @@ fn backwards(replica: &mut Replica, after_ms: u64) -> Vec<Change> {
         entity: None,
     });
     while let Some(query) = next {
-        let page = replica.older_records(query, AT).unwrap();
+        let page = replica.history().older(query, AT).unwrap();
         all.extend(page.entries.iter().map(change));
         next = page.next;
     }
@@ -142,13 +143,13 @@ proptest! {
         prop_assert_eq!(&forwards(&mut replica, limit), &model);
 
         let count = model.len();
-        while replica.prune_history((NOW_MS + 1 + pruned, u64::MAX), AT).unwrap() {}
+        while replica.history().prune((NOW_MS + 1 + pruned, u64::MAX), AT).unwrap() {}
         model.retain(|change| change.0 > NOW_MS + pruned);
         prop_assert_eq!(&forwards(&mut replica, limit), &model);
         prop_assert_eq!(&backwards(&mut replica, 0), &model);
-        let from_start = replica.newer_records((span(), ChangeId::default()), 1, AT).unwrap();
+        let from_start = replica.history().newer((span(), ChangeId::default()), 1, AT).unwrap();
         prop_assert_eq!(from_start.is_none(), model.len() < count);
-        prop_assert_eq!(replica.history_summary(AT).unwrap().bytes == 0, model.is_empty());
+        prop_assert_eq!(replica.history().summary(AT).unwrap().bytes == 0, model.is_empty());
     }
 }
 
@@ -159,7 +160,7 @@ fn a_reader_starts_before_the_kept_records_of_each_log_that_has_merged() {
     for value in ["a", "b", "c"] {
         write_at(&mut busy, NOW_MS, 1000, Some(value));
     }
-    while busy.prune_history((NOW_MS + 1, u64::MAX), AT).unwrap() {}
+    while busy.history().prune((NOW_MS + 1, u64::MAX), AT).unwrap() {}
     let (rows, _) = quiet.page(&[], usize::MAX).unwrap();
     for change in rows
         .changes()
@@ -170,9 +171,10 @@ fn a_reader_starts_before_the_kept_records_of_each_log_that_has_merged() {
     }
     busy.commit_locally().unwrap();
     busy.set_term(Some(2));
-    let starts = busy.history_starts(AT).unwrap();
+    let starts = busy.history().starts(AT).unwrap();
     let read = |start| {
-        busy.newer_records(start, 9, AT)
+        busy.history()
+            .newer(start, 9, AT)
             .unwrap()
             .unwrap()
             .entries
@@ -195,10 +197,10 @@ fn a_sweep_deletes_the_rows_of_other_eras_only() {
     write_at(&mut replica, NOW_MS, 1, Some("old"));
     let mut replica = recording(replica, ERA);
     write_at(&mut replica, NOW_MS, 1, Some("new"));
-    while replica.sweep_history(ERA).unwrap() {}
+    while replica.history().sweep(ERA).unwrap() {}
     assert_eq!(forwards(&mut replica, 9).len(), 1);
     assert_eq!(stored_rows(&mut replica), span().iter().count() + 1);
-    while replica.sweep_history(0).unwrap() {}
+    while replica.history().sweep(0).unwrap() {}
     assert_eq!(stored_rows(&mut replica), 0);
     assert_eq!(super::values(&mut replica, row(1)), ["new"]);
 }

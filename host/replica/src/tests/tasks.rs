@@ -147,7 +147,8 @@ fn a_failed_task_waits_for_the_delay_that_its_endpoint_requested() {
     let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
     let failed = Settlement::Failed("later".into(), Some(3));
     replica
-        .stage_settlement_with_delay(first.version, failed, (NOW_MS, 600_000))
+        .tasks()
+        .stage_settlement(first.version, failed, (NOW_MS, 600_000))
         .unwrap();
     replica.commit().unwrap();
     assert_eq!(take(&mut replica, Kind::Message, NOW_MS), []);
@@ -182,7 +183,14 @@ fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
     replica.commit().unwrap();
     let mut identities = Vec::new();
     while let Some(sent) = take(replica, Kind::Message, now_ms).pop() {
-        identities.push(replica.task_lineage(sent.version.id).unwrap().unwrap().0);
+        identities.push(
+            replica
+                .tasks()
+                .identity(sent.version.id)
+                .unwrap()
+                .unwrap()
+                .0,
+        );
         settle(replica, &sent, Settlement::Succeeded, now_ms);
     }
     identities
@@ -372,11 +380,12 @@ fn rerunning_a_command_resends_its_message_with_the_same_task_identity_but_a_new
     let [first, second] = [(); 2].map(|()| {
         let (of, cause) = ((row(1).hash, None), Some(Cause(7)));
         replica
+            .tasks()
             .stage_caused(of, cause, &[message(1, "a")], NOW_MS)
             .unwrap();
         replica.commit().unwrap();
         let sent = take(&mut replica, Kind::Message, NOW_MS).remove(0);
-        let identity = replica.task_lineage(sent.version.id).unwrap();
+        let identity = replica.tasks().identity(sent.version.id).unwrap();
         settle(&mut replica, &sent, Settlement::Succeeded, NOW_MS);
         (identity.unwrap().0, sent.version.id.nonce)
     });
@@ -405,13 +414,18 @@ fn cleanup_removes_only_records_that_are_still_old_and_later_messages_get_higher
     receive(&mut replica, 11, NOW_MS);
 
     let after = Vec::new();
-    let found = replica.stage_cleanup(range(), &CleanupStep::Find { after, before_ms }, 0);
+    let found = replica
+        .tasks()
+        .stage_cleanup(range(), &CleanupStep::Find { after, before_ms }, 0);
     let records = decode::<Records>(&found.unwrap()).unwrap().old;
     let streams = Vec::from_iter(records.iter().map(|record| record.stream()));
     assert_eq!(streams, [None, Some(10), Some(11)]);
     receive(&mut replica, 11, before_ms);
     let remove = CleanupStep::Remove { records, before_ms };
-    replica.stage_cleanup(range(), &remove, before_ms).unwrap();
+    replica
+        .tasks()
+        .stage_cleanup(range(), &remove, before_ms)
+        .unwrap();
     replica.commit().unwrap();
     let receipts = [10, 11].map(|stream| replica.earlier_receipt(row(2).hash, &ticket(stream)));
     assert_eq!(receipts.map(Result::unwrap), [None, Some(Ok(()))]);

@@ -279,7 +279,8 @@ impl Effects<'_> {
         let (channel, message) = (publication.channel.len(), publication.message.len());
         check_size("a channel's name", channel, CHANNEL_BYTES_MAX)?;
         check_size("a published message", message, MESSAGE_BYTES_MAX)?;
-        if self.txn.replica.is_congested(&publication.channel) {
+        let node = self.txn.replica.agenda().node();
+        if node.is_some_and(|node| node.is_congested(&publication.channel)) {
             return Ok(false);
         }
         self.defer(Deferred::Publish(publication), channel + message)?;
@@ -290,7 +291,10 @@ impl Effects<'_> {
     pub(crate) fn note_workflow(&mut self, is_cancelled: bool) {
         self.deferrals.is_cancelling = is_cancelled;
         if is_cancelled {
-            self.txn.replica.note_cancellation(self.txn.scope.now_ms);
+            self.txn
+                .replica
+                .agenda()
+                .note_cancellation(self.txn.scope.now_ms);
         }
     }
 
@@ -360,7 +364,9 @@ impl Effects<'_> {
         for (owner, effects) in by_owner {
             let of = (owner, ran_for.filter(|task| task.id.hash == owner));
             let stage = |replica: &mut Replica| {
-                replica.stage_caused(of, cause, &effects, self.txn.scope.now_ms)
+                replica
+                    .tasks()
+                    .stage_caused(of, cause, &effects, self.txn.scope.now_ms)
             };
             let staged = match is_exempt {
                 true => self.txn.replica.without_quota(stage),

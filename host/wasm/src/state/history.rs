@@ -25,6 +25,7 @@ impl VnodeState {
         }
         self.txn
             .replica
+            .history()
             .note_call(call, self.txn.writes.since_savepoint());
     }
 

@@ -215,7 +215,7 @@ impl Transaction {
     /// The size of the committed rows, without the history: evicting keys would only add to that.
     /// It is too low until the rows have been scanned once, of which each call does one step.
     pub(crate) fn stored_bytes(&mut self) -> u64 {
-        match self.replica.may_have_records() {
+        match self.replica.timeline().may_have_records() {
             true => (self.replica.count_keys(self.scope.range)).map_or(0, |one| one.bytes()),
             false => self.replica.store().stats().bytes,
         }
