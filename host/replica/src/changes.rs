@@ -1,6 +1,6 @@
-//! Tracks which rows change while a resize copies them to their new partitions.
+//! Tracks which rows change while a resize or a backup copies them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::mem;
 
 use vnode_store::{Batch, StoreError};
@@ -13,30 +13,67 @@ use crate::rows::RowStore;
 const ROWS_MAX: usize = 64 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The rows that have changed since tracking began.
+/// A set of rows, in the order of their scan cursors. Each may have its last tombstone.
 #[derive(Default)]
-pub(crate) enum ChangeTracker {
-    /// Tracking is off or has overflowed, so any row may have changed.
-    #[default]
-    Unknown,
-    /// The changed rows, each identified by its scan cursor.
-    Rows {
-        /// The cursors of the changed rows that the resize has not yet taken for copying.
-        waiting: BTreeSet<Vec<u8>>,
-        /// The cursors of the changed rows that the resize is copying, and that the target has not
-        /// yet confirmed as stored.
-        taken: Vec<Vec<u8>>,
-        /// The total size of `waiting`.
-        bytes: usize,
-    },
+pub(crate) struct ChangedRows {
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    bytes: usize,
+}
+
+impl ChangedRows {
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// The total size of the cursors and tombstones.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a row, and returns whether it is new. Only another tombstone replaces a tombstone.
+    pub(crate) fn insert(&mut self, at: Vec<u8>, tombstone: Option<&[u8]>) -> bool {
+        let before = self.len();
+        let kept = self.rows.entry(at).or_insert_with_key(|at| {
+            self.bytes += at.len();
+            Vec::new()
+        });
+        if let Some(tombstone) = tombstone {
+            self.bytes = self.bytes + tombstone.len() - kept.len();
+            tombstone.clone_into(kept);
+        }
+        self.len() > before
+    }
+
+    /// Removes the first row. Returns its cursor, and its tombstone or nothing.
+    pub(crate) fn pop_first(&mut self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let (at, tombstone) = self.rows.pop_first()?;
+        self.bytes -= at.len() + tombstone.len();
+        Some((at, tombstone))
+    }
+
+    /// Removes the rows at or after a cursor.
+    pub(crate) fn truncate(&mut self, from: &[u8]) {
+        for (at, tombstone) in self.rows.split_off(from) {
+            self.bytes -= at.len() + tombstone.len();
+        }
+    }
+}
+
+/// The rows that have changed since a resize began to track them.
+#[derive(Default)]
+pub(crate) struct ChangeTracker {
+    /// The rows that the resize has not yet taken for copying. `None` if tracking is off or has
+    /// overflowed, so that any row may have changed.
+    waiting: Option<ChangedRows>,
+    /// The cursors of the rows that it is copying, and that the target has not yet confirmed.
+    taken: Vec<Vec<u8>>,
 }
 
 impl ChangeTracker {
     pub(crate) fn watch() -> ChangeTracker {
-        ChangeTracker::Rows {
-            waiting: BTreeSet::new(),
+        ChangeTracker {
+            waiting: Some(ChangedRows::default()),
             taken: Vec::new(),
-            bytes: 0,
         }
     }
 
@@ -47,17 +84,14 @@ impl ChangeTracker {
     }
 
     fn record(&mut self, cursors: impl Iterator<Item = Vec<u8>>) {
-        let ChangeTracker::Rows { waiting, bytes, .. } = self else {
+        let Some(waiting) = &mut self.waiting else {
             return;
         };
         for at in cursors {
-            let size = at.len();
-            if waiting.insert(at) {
-                *bytes += size;
-            }
+            waiting.insert(at, None);
         }
-        if waiting.len() > ROWS_MAX || *bytes > BYTES_MAX {
-            *self = ChangeTracker::Unknown;
+        if waiting.len() > ROWS_MAX || waiting.bytes() > BYTES_MAX {
+            *self = ChangeTracker::default();
         }
     }
 
@@ -71,38 +105,25 @@ impl ChangeTracker {
         &mut self,
         mut wants: impl FnMut(&[u8]) -> Result<bool, E>,
     ) -> Result<Option<bool>, E> {
-        if let ChangeTracker::Rows { taken, .. } = self {
-            let again = mem::take(taken);
-            self.record(again.into_iter());
-        }
-        let ChangeTracker::Rows {
-            waiting,
-            taken,
-            bytes,
-        } = self
-        else {
+        let again = mem::take(&mut self.taken);
+        self.record(again.into_iter());
+        let Some(waiting) = &mut self.waiting else {
             return Ok(None);
         };
         let mut wanted = 0;
-        for at in waiting.iter() {
+        for at in waiting.rows.keys() {
             if !wants(at)? {
                 break;
             }
             wanted += 1;
         }
-        while taken.len() < wanted
-            && let Some(at) = waiting.pop_first()
-        {
-            *bytes -= at.len();
-            taken.push(at);
-        }
-        Ok(Some(waiting.is_empty()))
+        let wanted = std::iter::from_fn(|| waiting.pop_first()).take(wanted);
+        self.taken.extend(wanted.map(|(at, _)| at));
+        Ok(Some(waiting.rows.is_empty()))
     }
 
     pub(crate) fn confirm(&mut self) {
-        if let ChangeTracker::Rows { taken, .. } = self {
-            taken.clear();
-        }
+        self.taken.clear();
     }
 
     /// Reads about `max_bytes` of changed rows, and marks them as taken for copying. Returns those

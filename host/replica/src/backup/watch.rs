@@ -1,7 +1,6 @@
 //! Tracks the rows of a span that have changed since a backup read them, and slows the span's
 //! writers while the backup cannot catch up with them.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_store::{Batch, Change, StoreError};
 
+use crate::changes::ChangedRows;
 use crate::cursor;
 use crate::history::keys::is_history;
 use crate::rows::RowStore;
@@ -36,10 +36,8 @@ pub(super) struct Watch {
     pub(super) reader: u64,
     pub(super) next_page: u64,
     pub(super) span: RangeInclusive<u64>,
-    /// The cursors of the changed rows. Each maps to the row's last tombstone, if any, because a
-    /// causal replica may collect the tombstone before the backup has read it.
-    changed: BTreeMap<Vec<u8>, Vec<u8>>,
-    memory_bytes: usize,
+    /// Keeps tombstones, because a causal replica may collect one before the backup has read it.
+    changed: ChangedRows,
     /// The memory of all optional watches of the node, and this watch's part of it; `None` if the
     /// backup needs the watch to finish.
     optional_bytes: Option<(Arc<AtomicUsize>, usize)>,
@@ -62,10 +60,6 @@ fn signed(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn entry_bytes(at: &[u8], tombstone: &[u8]) -> usize {
-    ENTRY_BYTES + at.len() + tombstone.len()
-}
-
 impl Watch {
     /// An optional watch gets `of_node`, in which it counts its memory.
     pub(super) fn new(
@@ -77,8 +71,7 @@ impl Watch {
             reader,
             next_page: 0,
             span,
-            changed: BTreeMap::new(),
-            memory_bytes: 0,
+            changed: ChangedRows::default(),
             optional_bytes: of_node.map(|of_node| (of_node, 0)),
             unread_changes: 0,
             unread_bytes: 0,
@@ -95,18 +88,22 @@ impl Watch {
         }
         let forgiven = self.allowance.as_ref().map_or(0, |one| one.forgiven_bytes);
         self.report_memory() <= OPTIONAL_BYTES_MAX
-            && self.memory_bytes <= MEMORY_BYTES_MAX
+            && self.memory_bytes() <= MEMORY_BYTES_MAX
             && self.unread_changes <= UNREAD_CHANGES_MAX
             && forgiven <= FORGIVEN_BYTES_MAX
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.changed.len() * ENTRY_BYTES + self.changed.bytes()
+    }
+
     /// Updates and returns the memory of all optional watches; 0 if this one is not optional.
     fn report_memory(&mut self) -> usize {
+        let bytes = self.memory_bytes();
         let Some((of_node, reported)) = &mut self.optional_bytes else {
             return 0;
         };
-        let growth =
-            (self.memory_bytes).wrapping_sub(std::mem::replace(reported, self.memory_bytes));
+        let growth = bytes.wrapping_sub(std::mem::replace(reported, bytes));
         (of_node.fetch_add(growth, Ordering::Relaxed)).wrapping_add(growth)
     }
 
@@ -114,16 +111,12 @@ impl Watch {
         self.unread_changes += 1;
         self.unread_bytes += row.key.len() + object.map_or(0, <[u8]>::len);
         let at = cursor::encode(row.hash, row.key);
-        let tombstone = self.changed.entry(at).or_insert_with_key(|at| {
-            self.memory_bytes += entry_bytes(at, &[]);
-            if let Some(allowance) = &mut self.allowance {
-                allowance.bytes -= signed(at.len() + object.map_or(0, <[u8]>::len));
-            }
-            Vec::new()
-        });
-        if let Some(object) = object.filter(|object| super::is_tombstone(object)) {
-            self.memory_bytes = self.memory_bytes + object.len() - tombstone.len();
-            object.clone_into(tombstone);
+        let bytes = at.len() + object.map_or(0, <[u8]>::len);
+        let tombstone = object.filter(|object| super::is_tombstone(object));
+        if self.changed.insert(at, tombstone)
+            && let Some(allowance) = &mut self.allowance
+        {
+            allowance.bytes -= signed(bytes);
         }
     }
 
@@ -135,18 +128,16 @@ impl Watch {
 
     /// Forgets the changes at or after a cursor, since the scan has yet to read those rows.
     pub(super) fn forget_from(&mut self, from: &[u8]) {
-        for (at, tombstone) in self.changed.split_off(from) {
-            self.memory_bytes -= entry_bytes(&at, &tombstone);
-        }
+        self.changed.truncate(from);
     }
 
     pub(super) fn has_changes(&self) -> bool {
-        !self.changed.is_empty()
+        self.changed.len() > 0
     }
 
     /// Whether changed rows must be read now, so that the watch stays within its memory limit.
     pub(super) fn is_half_full(&self) -> bool {
-        self.memory_bytes > MEMORY_BYTES_MAX / 2
+        self.memory_bytes() > MEMORY_BYTES_MAX / 2
     }
 
     /// Removes the next page of changed rows, and returns their current state.
@@ -155,7 +146,6 @@ impl Watch {
         while rows.as_bytes().len() < CHANGED_BYTES
             && let Some((at, tombstone)) = self.changed.pop_first()
         {
-            self.memory_bytes -= entry_bytes(&at, &tombstone);
             let row = cursor::row(&at);
             let is_strong = store.is_strong();
             match store.get(row)? {
@@ -190,7 +180,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.memory_bytes = 0;
+        self.changed = ChangedRows::default();
         self.report_memory();
     }
 }

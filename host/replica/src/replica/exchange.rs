@@ -133,7 +133,7 @@ impl Replica {
 
     /// Stops tracking which rows change.
     pub fn ignore_changes(&mut self) {
-        self.indexes.changes = ChangeTracker::Unknown;
+        self.indexes.changes = ChangeTracker::default();
     }
 
     /// Returns about `max_bytes` of changed rows, and whether those are all the changed rows.
