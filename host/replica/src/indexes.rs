@@ -12,6 +12,7 @@ use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
 use crate::internal::{deletes_private, is_internal_key};
 use crate::key_counts::KeyCounters;
+use crate::memo::LegacyMemos;
 use crate::rows::Observer;
 use crate::stamps::Stamps;
 use crate::tags::TagDigests;
@@ -31,6 +32,7 @@ pub(crate) struct Indexes {
     pub(crate) backups: Watches,
     pub(crate) expiry: Expiry,
     pub(crate) tasks: TaskQueues,
+    pub(crate) legacy_memos: LegacyMemos,
     watched: Watched,
     /// The number of commits that have deleted private rows.
     private_deletions: u64,
@@ -58,9 +60,13 @@ impl Observer for Indexes {
                 self.next_database_order = Some(change.object.is_some());
             }
             has_deletion |= deletes_private(&change);
-            has_task |= is_internal_key(change.row.key)
-                && (is_task(change.row)
-                    || (change.object).is_some_and(|object| is_record(change.row.key, object)));
+            if is_internal_key(change.row.key) {
+                has_task |= is_task(change.row);
+                if let Some(object) = change.object {
+                    has_task |= is_record(change.row.key, object);
+                    self.legacy_memos.note_row(change.row.key);
+                }
+            }
             self.expiry.note_change(self.partition, &change);
         }
         self.private_deletions += u64::from(has_deletion);
@@ -85,7 +91,7 @@ impl Observer for Indexes {
 }
 
 impl Indexes {
-    pub(crate) fn new(ring_size: RingSize, partition: PartitionId) -> Indexes {
+    pub(crate) fn new(ring_size: RingSize, partition: PartitionId, has_rows: bool) -> Indexes {
         Indexes {
             ring_size,
             partition,
@@ -97,6 +103,7 @@ impl Indexes {
             backups: Watches::default(),
             expiry: Expiry::default(),
             tasks: TaskQueues::default(),
+            legacy_memos: LegacyMemos::new(has_rows),
             watched: Watched::default(),
             private_deletions: 0,
             changes_tasks: false,
@@ -128,6 +135,7 @@ impl Indexes {
         mem::swap(&mut self.trees, &mut other.trees);
         mem::swap(&mut self.tags, &mut other.tags);
         mem::swap(&mut self.has_database_order, &mut other.has_database_order);
+        mem::swap(&mut self.legacy_memos, &mut other.legacy_memos);
         self.tasks.swap(&mut other.tasks);
     }
 

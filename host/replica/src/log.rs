@@ -7,7 +7,7 @@ use vnode_ring::strong::{self, Position};
 use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Commit, StoreError};
 
-use crate::memo::{Memo, Sweep};
+use crate::memo::{LegacyMemos, Memo, Sweep};
 use crate::rows::{Observer, RowStore};
 
 /// The maximum size of the value in the row that stores the log position: three integers of up to 9
@@ -80,12 +80,14 @@ impl StrongLog {
     pub(crate) fn stage_memo(
         &mut self,
         store: &mut RowStore,
+        legacy: &mut LegacyMemos,
         memo: &Memo,
         reply: &[u8],
         now: Instant,
     ) -> Result<(), StoreError> {
         let position = self.next_position().ok_or(StoreError::Closed)?;
-        self.sweep.count_memo(store, (memo, position), now)?;
+        self.sweep
+            .count_memo(store, legacy, (memo, position), now)?;
         let dot = Dot {
             actor: Actor(position.term),
             seq: position.number,

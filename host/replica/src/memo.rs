@@ -93,6 +93,30 @@ pub(crate) fn is_memo(key: &[u8]) -> bool {
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
 }
 
+/// Knows when a replica has no stored reply from before feature level 4, so that a request needs to
+/// look only into its slot.
+pub(crate) struct LegacyMemos {
+    pub(crate) may_exist: bool,
+    /// Whether one was found or written since the [`Sweep`] was last at the start of the range.
+    is_seen: bool,
+}
+
+impl LegacyMemos {
+    pub(crate) fn new(may_exist: bool) -> LegacyMemos {
+        LegacyMemos {
+            may_exist,
+            is_seen: may_exist,
+        }
+    }
+
+    /// Records that a row with this key is stored.
+    pub(crate) fn note_row(&mut self, key: &[u8]) {
+        if is_memo(key) && !key.ends_with(SLOT) {
+            *self = LegacyMemos::new(true);
+        }
+    }
+}
+
 /// Strips the kind and the digest from an unencrypted value, unless it is sensitive.
 pub(crate) fn ordinary_reply(value: &[u8]) -> &[u8] {
     let rest = value.strip_prefix(&[ORDINARY]);
@@ -159,13 +183,14 @@ impl Sweep {
     pub(crate) fn count_memo(
         &mut self,
         store: &mut RowStore,
+        legacy: &mut LegacyMemos,
         (memo, position): (&Memo, Position),
         now: Instant,
     ) -> Result<(), StoreError> {
         self.observe(position, now);
         let memos = (self.memos + 1) % SWEEP_EVERY;
         if let (0, Some(expired)) = (memos, self.expired) {
-            self.stage_expiry(store, expired, memo)?;
+            self.stage_expiry(store, legacy, expired, memo)?;
         }
         self.memos = memos;
         Ok(())
@@ -175,9 +200,11 @@ impl Sweep {
     fn stage_expiry(
         &mut self,
         store: &mut RowStore,
+        legacy: &mut LegacyMemos,
         until: Position,
         replaced: &Memo,
     ) -> Result<(), StoreError> {
+        legacy.is_seen &= !self.reached.is_empty();
         let (first, to_hash) = store.own_hashes();
         let from: Bound<RowKey<'_>> = cursor::resume(&self.reached, first);
         let scan = Scan {
@@ -189,6 +216,7 @@ impl Sweep {
         let (mut expired, mut reached) = (Batch::new(), Vec::new());
         let page = store.scan_current(&scan, &mut |row, object| {
             cursor::set(&mut reached, row);
+            legacy.note_row(row.key);
             let written = internal::version(row.key, object).map(|version| Position {
                 term: version.dot.actor.0,
                 number: version.dot.seq,
@@ -202,6 +230,7 @@ impl Sweep {
             ControlFlow::Continue(())
         })?;
         self.reached = if page == vnode_store::Page::Last {
+            legacy.may_exist = legacy.is_seen;
             Vec::new()
         } else {
             reached

@@ -50,8 +50,8 @@ impl Replica {
         store: Box<dyn Store>,
     ) -> Result<Replica, StoreError> {
         Ok(Replica {
+            indexes: Indexes::new(ring_size, partition, store.stats().bytes > 0),
             rows: RowStore::new(ring_size, partition, n, store)?,
-            indexes: Indexes::new(ring_size, partition),
             log: StrongLog::default(),
             recorder: Recorder::default(),
             range_counters: None,

@@ -20,10 +20,10 @@ use vnode_ring::strong::{self, Body};
 use vnode_store::{Changes, RowKey};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::op::codec::memos_of;
 use crate::op::{Op, ReplicaRead, ReplicaWrite};
 use crate::request::{Request, Work};
 use crate::runner::{GuestRunner, Site};
+use crate::stored_reply::Memos;
 
 /// After a command in the typed interface is interrupted by a cache miss, the vnode runs such
 /// commands on a disk thread for this long. This limits interruptions, each of which restarts the
@@ -106,9 +106,10 @@ fn visit_needs(
     request: &Request,
     site: Site<'_>,
     actor: Option<u64>,
+    has_legacy_memos: bool,
     mut visit: impl FnMut(Need<'_>),
 ) {
-    if let Some((_, memos)) = memos_of(request) {
+    if let Some(memos) = Memos::of(request, has_legacy_memos) {
         memos.iter().for_each(|memo| visit(Need::Row(memo.row())));
     }
     let mut visit_rows = |rows: &[u8]| Changes::new(rows).for_each(|one| visit(Need::Row(one.row)));
@@ -234,7 +235,8 @@ impl Cold {
         let mut groups: SmallVec<[u64; 8]> = SmallVec::new();
         let mut loads: SmallVec<[(u64, IsDone); 2]> = SmallVec::new();
         let is_loading = !earlier.is_empty() || next.is_some();
-        visit_needs(request, site, actor, |need| {
+        let has_legacy_memos = replica.may_have_legacy_memos();
+        visit_needs(request, site, actor, has_legacy_memos, |need| {
             groups.push(placement.atomic_group(need.hash()));
             let id = is_loading.then(|| need.id());
             let known = id.and_then(|id| earlier.get(&id).or(self.loads.get(&id)));

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_store::Commit;
-use vnode_wasm::{CoveragePage, TypedCommand, thread_cpu_time};
+use vnode_wasm::{CommandRef, CoveragePage, TypedCommand, thread_cpu_time};
 
 use crate::failure::Failure;
+use crate::job::Job;
 use crate::op::{Invocation, codec};
 use crate::request::Request;
 use crate::runaways::{self, Ending, Permit, Verdict};
@@ -106,7 +107,7 @@ pub(crate) fn cover(
     cursor: Option<&[u8]>,
     budget: Duration,
 ) -> Result<(CoveragePage, Option<Commit>, u16), Failure> {
-    let (version, (name, _)) = (Arc::clone(runner.version()), codec::detach(&command.name));
+    let (version, (name, caller)) = (Arc::clone(runner.version()), codec::detach(&command.name));
     let number = runner.service().command_number(name).unwrap_or(u16::MAX);
     let call = || {
         let range = command.scope.range.number().to_le_bytes();
@@ -125,7 +126,13 @@ pub(crate) fn cover(
             ),
         });
     }
-    let covered = typed::cover((runner, trial), command, number, cursor, budget);
+    let covered = command.with_ref(|command| {
+        let job = Job {
+            page: Some(cursor),
+            ..Job::plain(number, CommandRef { name, ..command }, caller.as_ref())
+        };
+        typed::cover((runner, trial), &job, budget)
+    });
     match (&covered, permit) {
         (Err(failure), _) if failure.ended() == Ended::Timeout => {
             version.runaways.note_timeout(number, call(), budget);

@@ -9,7 +9,7 @@ use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::tasks::Chain;
 use vnode_store::{Commit, StoreError};
 use vnode_wasm::app::watch_identity;
-use vnode_wasm::{CommandRef, CoveragePage, Done, Refusal, TypedCommand};
+use vnode_wasm::{CoveragePage, Done, Refusal};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
@@ -234,20 +234,11 @@ fn reject(
 /// Runs one page of a coverage command and commits its writes.
 pub(crate) fn cover(
     (runner, trial): (&mut GuestRunner, &mut Trial),
-    command: &TypedCommand,
-    number: u16,
-    cursor: Option<&[u8]>,
+    job: &Job<'_>,
     budget: Duration,
 ) -> Result<(CoveragePage, Option<Commit>), Failure> {
-    let ((name, caller), partition) = (codec::detach(&command.name), runner.partition());
-    let done = command.with_ref(|command| {
-        let job = Job {
-            page: Some(cursor),
-            ..Job::plain(number, CommandRef { name, ..command }, caller.as_ref())
-        };
-        trial.execute(runner, &job, budget)
-    });
-    match done {
+    let partition = runner.partition();
+    match trial.execute(runner, job, budget) {
         Ok(Done::Ok(mut page, commit)) => {
             if runner.has_candidate() {
                 page.version = runner.version().version().to_string();
@@ -268,8 +259,13 @@ pub(crate) fn cover(
         }
         Err(Stopped::Guest(error)) => {
             runner.drop_instance(&error, budget);
-            runner.serving().note_failure(number);
-            Err(Failure::of_guest(error, partition, name, budget))
+            runner.serving().note_failure(job.number);
+            Err(Failure::of_guest(
+                error,
+                partition,
+                job.command.name,
+                budget,
+            ))
         }
     }
 }

@@ -89,6 +89,13 @@ impl Replica {
         self.rows.get_internal(memo.row())
     }
 
+    /// Whether a stored reply may be in a row other than its [slot](Memo::slot).
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_have_legacy_memos(&self) -> bool {
+        self.indexes.legacy_memos.may_exist
+    }
+
     /// Adds the reply for an idempotency token to the next commit. `now` is the monotonic time.
     pub fn stage_memo(
         &mut self,
@@ -96,10 +103,12 @@ impl Replica {
         reply: &[u8],
         now: Instant,
     ) -> Result<(), StoreError> {
-        match self.is_dry_run() {
-            true => Ok(()),
-            false => self.log.stage_memo(&mut self.rows, memo, reply, now),
+        if self.is_dry_run() {
+            return Ok(());
         }
+        let legacy = &mut self.indexes.legacy_memos;
+        self.log
+            .stage_memo(&mut self.rows, legacy, memo, reply, now)
     }
 
     /// A span that covers this strong replica's entire hash range.

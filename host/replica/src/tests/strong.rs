@@ -101,3 +101,26 @@ fn a_reply_stored_for_idempotent_retries_is_removed_only_after_its_retention_per
     assert!(is_first_kept_after(20..40, start + MEMO_RETENTION));
     assert!(!is_first_kept_after(40..60, start + 2 * MEMO_RETENTION));
 }
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "any instant will do")]
+fn replies_outside_slots_are_looked_for_only_until_the_last_has_expired() {
+    let (mut replica, start, hash) = (primary(), Instant::now(), row(1).hash);
+    let legacy = Memo::new(hash, 7);
+    for id in 0..2000_u32 {
+        let memo = if id == 600 {
+            legacy.clone()
+        } else {
+            Memo::slot(hash, id.into())
+        };
+        replica
+            .stage_memo(&memo, b"reply", start + id / 300 * MEMO_RETENTION)
+            .unwrap();
+        replica.commit().unwrap();
+        let is_stored = replica.recall(&legacy).unwrap().is_some();
+        if is_stored || !(600..1900).contains(&id) {
+            assert_eq!(replica.may_have_legacy_memos(), is_stored, "{id}");
+        }
+    }
+    assert!(!replica.may_have_legacy_memos());
+}

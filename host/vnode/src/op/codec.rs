@@ -19,12 +19,12 @@
 
 use std::sync::Arc;
 
+use vnode_replica::Watcher;
 use vnode_replica::tasks::{Cause, Chain, Ticket};
-use vnode_replica::{Memo, Watcher};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Changes, RowKey};
 use vnode_wasm::Refusal;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Body, Invocation, Op, Origin, ReplicaRead, ReplicaWrite, Serial, Tasks, Transaction, Trigger,
@@ -167,21 +167,6 @@ fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
         origin,
         has_token,
     }
-}
-
-/// The digest of a request's arguments, and the rows that may have its stored reply: its slot, and
-/// the row from before feature level 4. `None` if the request has no idempotency token. The rows
-/// depend on the request's id, which is derived from the token.
-pub(crate) fn memos_of(request: &Request) -> Option<(u64, [Memo; 2])> {
-    let digest = |digest, word| xxh3_64_with_seed(word, digest);
-    let arguments = match request.work {
-        Work::Once => request.words.args().fold(1, digest),
-        Work::Claim => 0,
-        _ => return None,
-    };
-    let id = u128::from(request.id) << 64 | u128::from(arguments);
-    let slot = Memo::slot(request.hash, request.id);
-    Some((arguments, [slot, Memo::new(request.hash, id)]))
 }
 
 fn marked<'a>(marker: u8, encoded: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
