@@ -12,17 +12,17 @@ pub mod read;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vnode::args::CommandArgs;
+use vnode::Serial;
 use vnode::backup::{BackupAnswer, BackupRequest};
 use vnode::failure::Failure;
-use vnode::request::{Consistency, Work};
+use vnode::request::Consistency;
 use vnode::service::Service;
 pub use vnode_replica::tasks::HoldStep;
 use vnode_ring::strong::encode;
 use vnode_ring::{PartitionId, RingSize};
 use vnode_store::{Batch, Change, RowKey};
 
-use crate::router::submit::{Submission, submit};
+use crate::router::submit::Submission;
 use crate::{Runtime, join_all};
 
 /// Target size of one commit of a restore or an import, in bytes.
@@ -119,10 +119,8 @@ pub(crate) async fn call_range(
     request: &BackupRequest,
     consistency: Consistency,
 ) -> Result<BackupAnswer, Failure> {
-    let words = CommandArgs::one(encode(request).into());
-    let submission = Submission {
-        consistency,
-        ..Submission::internal(runtime, service, range, Work::Backup, words)
-    };
-    BackupAnswer::of(&submit(runtime, submission, false).await?)
+    let mut submission =
+        Submission::serial(runtime, service, range, Serial::Backup(&encode(request)));
+    submission.place.consistency = consistency;
+    BackupAnswer::of(&submission.send(runtime, false).await?)
 }

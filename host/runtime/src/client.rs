@@ -37,12 +37,10 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant;
-use vnode::request::Consistency;
 use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::{self, Args, Progress, ProtocolError};
 use vnode_protocol::resp::session::Session;
-use vnode_ring::PartitionId;
 
 use crate::Runtime;
 use crate::connection::Connection;
@@ -164,14 +162,6 @@ fn needs_client_list(words: codec::Words<'_>) -> bool {
             .is_some_and(|word| word.eq_ignore_ascii_case(text))
     };
     is(0, b"client") && (is(1, b"list") || is(1, b"kill"))
-}
-
-/// Where a command runs.
-struct Place {
-    partition: PartitionId,
-    /// The hash prefix of the command's first key.
-    hash: u64,
-    consistency: Consistency,
 }
 
 /// The result of parsing the read buffer.

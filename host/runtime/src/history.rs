@@ -13,16 +13,15 @@ pub mod past;
 pub mod retention;
 
 use bincode::Decode;
-use vnode::args::CommandArgs;
+use vnode::Serial;
 use vnode::failure::Failure;
-use vnode::history::{HISTORY, HistoryRequest};
-use vnode::request::Work;
+use vnode::history::HistoryRequest;
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_replica::history::{BucketSpan, Entry, OlderPage, OlderQuery, Record, Summary};
 use vnode_ring::strong::encode;
 
-use crate::router::submit::{Submission, submit};
+use crate::router::submit::Submission;
 use crate::{Runtime, join_all};
 
 /// Why a history cannot answer.
@@ -93,12 +92,11 @@ impl<'a> History<'a> {
         let (hash, _) = span.hashes();
         let range = self.runtime.ring_size().range_of(hash);
         let writes = matches!(request, HistoryRequest::Restore(..));
-        let words = CommandArgs::copy([HISTORY, &encode(&(self.era, span, request))]);
-        let submission = Submission {
-            hash,
-            ..Submission::internal(self.runtime, self.service, range, Work::Backup, words)
-        };
-        answer_of(&submit(self.runtime, submission, writes).await?)
+        let request = encode(&(self.era, span, request));
+        let mut submission =
+            Submission::serial(self.runtime, self.service, range, Serial::History(&request));
+        submission.place.hash = hash;
+        answer_of(&submission.send(self.runtime, writes).await?)
     }
 }
 

@@ -40,11 +40,10 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use vnode::args::CommandArgs;
+use vnode::Serial;
 use vnode::failure::Failure;
-use vnode::request::Work;
 use vnode::service::Service;
-use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
+use vnode::tasks::{TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
 use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
 use vnode_protocol::trace_context::TraceContext;
@@ -59,7 +58,7 @@ use self::attempt::Taken;
 use self::slots::Slots;
 use crate::Runtime;
 use crate::registry::is_own_name;
-use crate::router::submit::{Submission, submit_at};
+use crate::router::submit::Submission;
 
 /// The delay before a range that did not answer is polled for due tasks again.
 const RETRY_AFTER_MS: u64 = 100;
@@ -283,11 +282,11 @@ async fn request_tasks(
     what: &TaskRequest,
 ) -> Result<(Vec<Taken>, Option<u64>), Failure> {
     let (what, at_ms) = (encode(what), runtime.clock.now_ms());
-    let words: &[&[u8]] = match kind != Kind::Timer && has_identities(runtime) {
-        true => &[&what, IDENTITIES],
-        false => &[&what],
+    let op = match kind != Kind::Timer && has_identities(runtime) {
+        true => Serial::IdentifiedTasks(&what),
+        false => Serial::Tasks(&what, None),
     };
-    let reply = request(runtime, service, range, words).await?;
+    let reply = request(runtime, service, range, op).await?;
     let (listing, lineages) = identified_listing_of(&reply)?;
     let mut lineages = lineages.into_iter();
     let tasks = listing.tasks.into_iter().map(|stored| {
@@ -377,7 +376,7 @@ async fn request_listing(
     range: PartitionId,
     what: &TaskRequest,
 ) -> Result<Listing, Failure> {
-    listing_of(&request(runtime, service, range, &[&encode(what)]).await?)
+    listing_of(&request(runtime, service, range, Serial::Tasks(&encode(what), None)).await?)
 }
 
 /// Sends a task request to the vnode that runs a range's commands, whether local or remote.
@@ -385,15 +384,9 @@ async fn request(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,
-    words: &[&[u8]],
+    op: Serial<'_>,
 ) -> Result<Vec<u8>, Failure> {
-    let words = CommandArgs::copy(words.iter().copied());
-    let submission = Submission::internal(runtime, service, range, Work::Tasks, words);
-    submit_at(
-        runtime,
-        (None, time_of(runtime, service)),
-        submission,
-        false,
-    )
-    .await
+    let mut submission = Submission::serial(runtime, service, range, op);
+    submission.now_ms = Some(time_of(runtime, service));
+    submission.send(runtime, false).await
 }

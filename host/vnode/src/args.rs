@@ -17,7 +17,25 @@ pub struct CommandArgs {
     /// Stores up to four argument ranges inline, which covers most commands.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
-    trace: Option<Box<TraceContext>>,
+    extras: Option<Box<Extras>>,
+}
+
+/// What few requests have. It is kept here because the released `Request` cannot gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Extras {
+    trace: Option<TraceContext>,
+    kind: Option<Kind>,
+}
+
+/// The kinds of requests that the released `Work` lacks, with their wire tags at feature level 4.
+/// Each has one argument.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Census = 18,
+    Cleanup = 19,
+    History = 20,
+    IdentifiedTasks = 21,
+    SensitiveClaim = 22,
 }
 
 impl CommandArgs {
@@ -28,7 +46,7 @@ impl CommandArgs {
             buffer,
             ranges: ranges.iter().map(to_u32_range).collect(),
             caller: None,
-            trace: None,
+            extras: None,
         }
     }
 
@@ -69,7 +87,7 @@ impl CommandArgs {
             buffer: word,
             ranges,
             caller: None,
-            trace: None,
+            extras: None,
         }
     }
 
@@ -87,7 +105,7 @@ impl CommandArgs {
             buffer: buffer.into(),
             ranges,
             caller: None,
-            trace: None,
+            extras: None,
         }
     }
 
@@ -109,14 +127,23 @@ impl CommandArgs {
     /// Makes the command part of a distributed trace. Needs feature level 3.
     #[doc(hidden)]
     pub fn set_trace(&mut self, parent: TraceContext) {
-        self.trace = Some(Box::new(parent));
+        self.extras.get_or_insert_default().trace = Some(parent);
     }
 
     /// The span under which the command is traced.
     #[doc(hidden)]
     #[inline]
     pub fn trace(&self) -> Option<TraceContext> {
-        self.trace.as_deref().copied()
+        self.extras.as_ref()?.trace
+    }
+
+    pub(crate) fn set_kind(&mut self, kind: Kind) {
+        self.extras.get_or_insert_default().kind = Some(kind);
+    }
+
+    #[inline]
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        self.extras.as_ref()?.kind
     }
 
     /// Directs the command to a database. Call it after [`sent_by`](Self::sent_by), because the

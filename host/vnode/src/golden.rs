@@ -5,12 +5,15 @@
 mod vectors;
 
 use sha2::{Digest, Sha256};
+use vnode_cluster::features::FeatureLevel;
 use vnode_ring::{
     Actor, ClientContext, Context, Dot, HashId, Hlc, Object, ObjectRef, RingSize, Tree,
 };
 
+use crate::args::CommandArgs;
+use crate::op::{Op, Serial};
 use crate::replica::{self, Fetched, Summed};
-use crate::request::Held;
+use crate::request::{Held, Request, Work};
 
 use self::vectors::Vectors;
 
@@ -176,8 +179,8 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
 
     use vnode_replica::tasks::{Cause, Chain, Kind, TaskId, TaskVersion, Ticket};
 
-    use crate::origin::{Origin, chained};
-    use crate::tasks::{IDENTITIES, identified_listing_of};
+    use crate::origin::{Origin, Trigger};
+    use crate::tasks::identified_listing_of;
 
     let (vectors, identity) = (Vectors::load("tasks.txt"), 0x0102_0304_0506_0708);
     let id = TaskId {
@@ -187,9 +190,12 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
         seq: 12,
         nonce: 13,
     };
-    let task = Origin::Task(TaskVersion { id, digest: 14 });
-    vectors.assert_bytes("origin-task", task.words(empty()).get(0));
-    let in_chain = chained(task.words(empty()), Some(Chain::new(9)));
+    let task = Trigger::Task(TaskVersion { id, digest: 14 });
+    vectors.assert_bytes(
+        "origin-task",
+        task.words(FeatureLevel::V3, None, empty()).get(0),
+    );
+    let in_chain = task.words(FeatureLevel::V4, Some(Chain::new(9)), empty());
     vectors.assert_bytes("origin-chained", in_chain.get(0));
     let ticket = Ticket {
         stream: 1,
@@ -200,11 +206,13 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
     for (kind, ticket) in [("origin-message", None), ("origin-ticket", Some(ticket))] {
         let origin = Origin::Message(ticket);
         vectors.assert_bytes(kind, origin.words(empty()).get(0));
-        let caused = origin.caused_words(Cause(identity), empty());
+        let caused =
+            Trigger::Message(ticket, Some(Cause(identity))).words(FeatureLevel::V3, None, empty());
         vectors.assert_bytes(&format!("{kind}-cause"), caused.get(0));
     }
 
-    vectors.assert_bytes("identities-request", IDENTITIES);
+    let (_, words) = Serial::IdentifiedTasks(b"").encode(|| FeatureLevel::V3);
+    vectors.assert_bytes("identities-request", words.get(1));
     let answer = b"+\0\x01\x05\x01\x01\xfd\x08\x07\x06\x05\x04\x03\x02\x01\0";
     vectors.assert_bytes("identities-answer", answer);
     for (answer, expected) in [
@@ -213,5 +221,42 @@ fn encoded_task_origins_and_ids_match_golden_bytes() {
     ] {
         let (listing, identities) = identified_listing_of(answer).unwrap();
         assert_eq!((listing.more_at_ms, identities), (Some(5), expected));
+    }
+}
+
+#[test]
+fn serial_requests_match_golden_bytes_below_and_at_level_4() {
+    let claim = |is_sensitive| Serial::Claim {
+        reply: b"x",
+        is_sensitive,
+    };
+    for (kind, op) in [
+        ("claim", claim(false)),
+        ("sensitive", claim(true)),
+        ("watch", Serial::Watch { key: b"x" }),
+        ("tasks", Serial::Tasks(b"x", None)),
+        ("delayed", Serial::Tasks(b"x", Some(7))),
+        ("identified", Serial::IdentifiedTasks(b"x")),
+        ("census", Serial::Census),
+        ("cleanup", Serial::Cleanup(b"x")),
+        ("backup", Serial::Backup(b"x")),
+        ("history", Serial::History(b"x")),
+    ] {
+        for (number, level) in [(3, FeatureLevel::V3), (4, FeatureLevel::V4)] {
+            let mut request = Request::sample(Work::Command, &[]);
+            (request.work, request.words) = op.encode(|| level);
+            let tag = request.wire_tag();
+            let words = Vec::from_iter(request.words.iter()).join(&b' ');
+            assert_bytes(
+                &format!("serial-{kind}-{number}"),
+                &[&[tag][..], &words].concat(),
+            );
+
+            let mut received = Request::sample(Work::Command, &[]);
+            received.words = CommandArgs::copy(request.words.iter());
+            received.set_wire_tag(tag).unwrap();
+            assert_eq!(received.work, request.work);
+            assert!(matches!(Op::of(&received), Op::Serial(read) if read == op));
+        }
     }
 }

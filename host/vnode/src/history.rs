@@ -15,7 +15,6 @@ use vnode_store::{Batch, RowKey};
 use vnode_wasm::{Refusal, Scope};
 
 use crate::failure::Failure;
-pub use crate::op::codec::HISTORY;
 use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;

@@ -96,4 +96,6 @@ pub use vnode_wasm::random::seed;
 pub use self::batch::Call;
 pub use self::commit::{refuse_late, refuse_shed};
 pub use self::figures::Figures;
+#[doc(hidden)]
+pub use self::op::Serial;
 pub use self::vnode::{Ran, Vnode};

@@ -1,7 +1,8 @@
 //! The decoded operation of a [`Request`](crate::request::Request). Its arguments stay in the read
-//! buffer. Only [`codec`] depends on how a request encodes its operation.
+//! buffer. Only [`codec`] and [`legacy`] depend on how a request encodes its operation.
 
 pub(crate) mod codec;
+pub(crate) mod legacy;
 
 use bincode::{Decode, Encode};
 use vnode_replica::Watcher;
@@ -77,17 +78,23 @@ pub(crate) enum ReplicaWrite<'a> {
 }
 
 /// A request that runs no guest code, but is ordered and replicated like a command.
-#[derive(Clone, Copy)]
-pub(crate) enum Serial<'a> {
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Serial<'a> {
     /// Reserves an idempotency token and stores `reply` for it. If the token already has a stored
     /// reply, that reply is returned instead.
     Claim {
         reply: &'a [u8],
+        is_sensitive: bool,
     },
     Watch {
         key: &'a [u8],
     },
-    Tasks(Tasks<'a>),
+    /// An encoded [`TaskRequest`](crate::tasks::TaskRequest), and the minimum delay in milliseconds
+    /// until the next attempt of a task that has failed.
+    Tasks(&'a [u8], Option<u64>),
+    /// Like `Tasks`, and appends the identity of each task to the listing.
+    IdentifiedTasks(&'a [u8]),
     /// Counts the range's tasks.
     Census,
     /// An encoded [`CleanupStep`](vnode_replica::tasks::CleanupStep).
@@ -96,16 +103,6 @@ pub(crate) enum Serial<'a> {
     Backup(&'a [u8]),
     /// An encoded [`HistoryRequest`](crate::history::HistoryRequest).
     History(&'a [u8]),
-}
-
-/// An encoded [`TaskRequest`](crate::tasks::TaskRequest), with its options.
-#[derive(Clone, Copy)]
-pub(crate) struct Tasks<'a> {
-    pub(crate) request: &'a [u8],
-    /// The minimum delay until the next attempt of a failed task.
-    pub(crate) delay_min_ms: u64,
-    /// Whether the identity of each task is appended to the listing.
-    pub(crate) with_identities: bool,
 }
 
 impl Op<'_> {
@@ -120,36 +117,22 @@ impl Op<'_> {
 }
 
 impl Invocation<'_> {
-    /// Whether this is a single command that has neither an `Origin` nor an idempotency token.
+    /// Whether this is a single command that has neither a [`Trigger`] nor an idempotency token.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self.body, Body::Command) && self.origin.is_none() && !self.has_token
     }
 }
 
-/// What triggered a command. The order of the variants is part of the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Origin {
-    /// A client sent the command, and the client can be blocked if the command has to wait.
-    Waiter,
-    /// The command runs a task stored under the same tag as the command. One commit therefore
-    /// applies the writes and completes the task. The reply is a `Receipt`.
-    Task(TaskVersion),
-    /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
-    /// command may run more than once. The reply is a `Receipt`.
-    Message(Option<Ticket>),
-}
-
-/// Any [`Origin`], or one of the triggers that were added after that enum was released. The order
-/// of the variants is part of the wire format.
+/// Why the host starts or reruns a command. The order of the variants is part of the wire format.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// Like [`Origin::Waiter`], with the node on which the client waits.
+    /// A client of the given node sent the command, and can be blocked if it has to wait.
     Waiter(Watcher),
-    /// See [`Origin::Task`].
+    /// A task under the command's own tag, which the command's commit completes.
     Task(TaskVersion),
-    /// Like [`Origin::Message`], with the identity from which the command's own tasks derive.
+    /// A message, with the identity from which the command's own tasks derive.
     Message(Option<Ticket>, Option<Cause>),
     /// A workflow's call. It is deduplicated like a message, but its receipt has the command's
     /// reply.

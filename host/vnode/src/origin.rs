@@ -8,18 +8,16 @@ use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
 use vnode_replica::history::Source;
-use vnode_replica::tasks::{Kind, Receipt};
+use vnode_replica::tasks::{Cause, Kind, Receipt, Ticket};
 use vnode_replica::{Replica, ReplicaError};
 use vnode_wasm::{Refusal, VnodeState};
 
 use crate::failure::Failure;
-pub use crate::op::Origin;
 #[doc(hidden)]
 pub use crate::op::Trigger;
-pub use crate::op::codec::timeout_of_wait;
-use crate::op::codec::wait_reply;
 #[doc(hidden)]
-pub use crate::op::codec::{SENSITIVE, args_of_wait, chained, split_timed, strip_shared};
+pub use crate::op::codec::Annotated;
+pub use crate::op::legacy::{Origin, timeout_of_wait};
 
 impl Trigger {
     /// Checks whether the command must be skipped, because it has already run or its task has
@@ -75,14 +73,17 @@ impl Trigger {
                 let args = state.effects().take_wait_args();
                 let timeout_ms = state.begin_wait_for(watcher);
                 if let Some(timeout_ms) = timeout_ms {
-                    *reply = wait_reply(timeout_ms, args);
+                    *reply = Annotated::Waits(timeout_ms, args).encode();
                 }
                 return Ok(timeout_ms.is_none());
             }
             Trigger::Task(task) => state.complete_task(task),
-            Trigger::Message(_, None) | Trigger::Withdrawal(_) => {}
+            Trigger::Message(None, None) | Trigger::Withdrawal(_) => {}
+            Trigger::Message(Some(Ticket { stream, nonce, .. }), None) => {
+                state.effects().set_cause(Cause::of_message(stream, nonce));
+            }
             Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => {
-                state.effects().set_cause(cause)
+                state.effects().set_cause(cause);
             }
         }
         *reply = self.stage_receipt(

@@ -17,7 +17,7 @@ pub(crate) fn serve(
     op: Serial<'_>,
 ) -> Result<(Vec<u8>, Option<Commit>), Failure> {
     match op {
-        Serial::Claim { reply } => {
+        Serial::Claim { reply, .. } => {
             let memo = StoredReply::of(runner, request);
             let first = recall(runner, memo.as_ref())?;
             let store = || remember(runner, memo.as_ref(), reply).map(|()| reply.to_vec());
@@ -27,10 +27,12 @@ pub(crate) fn serve(
             transaction::watch_version(runner.try_state()?, key, request.now_ms)?,
             None,
         )),
-        Serial::Tasks(asked) => runner.commit_staged(|replica| {
-            replica.history().observe_time(request.now_ms)?;
-            tasks::serve(replica, request, asked)
+        Serial::Tasks(encoded, delay_ms) => runner.commit_staged(|replica| {
+            tasks::serve(replica, request, encoded, delay_ms.unwrap_or(0), false)
         }),
+        Serial::IdentifiedTasks(encoded) => {
+            runner.commit_staged(|replica| tasks::serve(replica, request, encoded, 0, true))
+        }
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
         Serial::Cleanup(step) => {
             runner.commit_staged(|replica| tasks::clean_up(replica, request, step))

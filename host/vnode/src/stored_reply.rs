@@ -12,7 +12,7 @@ use vnode_store::StoreError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::failure::Failure;
-use crate::op::codec::SENSITIVE;
+use crate::op::{Op, Serial};
 use crate::request::{Request, Work};
 use crate::runner::GuestRunner;
 
@@ -72,8 +72,8 @@ impl StoredReply {
         let (service, policy) = (runner.service(), runner.version().policy(request.command));
         Some(StoredReply {
             memos,
-            is_sensitive: match request.work {
-                Work::Claim => request.words.get(1) == SENSITIVE,
+            is_sensitive: match Op::of(request) {
+                Op::Serial(Serial::Claim { is_sensitive, .. }) => is_sensitive,
                 _ => policy.is_some_and(|policy| policy.is_sensitive),
             },
             uses_slot,

@@ -12,9 +12,6 @@ use vnode_ring::strong::{decode, encode};
 use vnode_wasm::Refusal;
 
 use crate::failure::Failure;
-use crate::op::Tasks;
-#[doc(hidden)]
-pub use crate::op::codec::{CENSUS, CLEANUP, IDENTITIES};
 use crate::replica::DONE;
 use crate::request::Request;
 
@@ -38,11 +35,14 @@ pub enum TaskRequest {
 pub(crate) fn serve(
     replica: &mut Replica,
     request: &Request,
-    asked: Tasks<'_>,
+    encoded: &[u8],
+    delay_min_ms: u64,
+    with_identities: bool,
 ) -> Result<Vec<u8>, Refusal> {
     let (range, now_ms) = (request.range, request.now_ms);
+    replica.history().observe_time(now_ms)?;
     let mut listing = Listing::default();
-    match decode(asked.request).ok_or(Refusal::BadRows)? {
+    match decode(encoded).ok_or(Refusal::BadRows)? {
         TaskRequest::Take(kind, lease_ms) => {
             listing = replica.take_tasks((range, kind), now_ms, lease_ms)?;
         }
@@ -53,11 +53,11 @@ pub(crate) fn serve(
         TaskRequest::Settle(task, settlement) => {
             replica
                 .tasks()
-                .stage_settlement(task, settlement, (now_ms, asked.delay_min_ms))?;
+                .stage_settlement(task, settlement, (now_ms, delay_min_ms))?;
         }
     }
     let mut reply = [DONE, &encode(&listing)].concat();
-    if asked.with_identities {
+    if with_identities {
         let tasks = listing.tasks.iter();
         let lineages = tasks.map(|task| replica.tasks().identity(task.version.id));
         reply.extend(encode(&lineages.collect::<Result<Vec<_>, _>>()?));
@@ -99,8 +99,8 @@ pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
 #[doc(hidden)]
 pub type Lineage = (u64, Option<EncodedContext>);
 
-/// Decodes a list of tasks and their lineages. There are none unless the request included
-/// [`IDENTITIES`] and the vnode's node supports that argument.
+/// Decodes a list of tasks and their lineages. There are none unless the request asked for them,
+/// and the vnode's node supports that.
 #[doc(hidden)]
 pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<Lineage>>), Failure> {
     match answer.strip_prefix(DONE).and_then(decode) {

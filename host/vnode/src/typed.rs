@@ -13,7 +13,7 @@ use vnode_wasm::{CoveragePage, Done, Refusal};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
-use crate::op::codec;
+use crate::op::codec::Annotated;
 use crate::op::{Body, Invocation, Trigger};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
@@ -129,7 +129,8 @@ pub(crate) fn invoke(
         Some(Trigger::Query(_)) if !is_personal => (share(reply), Some(ended)),
         _ if is_timed => {
             let time_ms = runner.service().timeline.time(request.now_ms);
-            let timed = reply.map(|(reply, commit)| (codec::timed_reply(time_ms, &reply), commit));
+            let timed =
+                reply.map(|(reply, commit)| (Annotated::Timed(time_ms, &reply).encode(), commit));
             (timed, Some(ended))
         }
         _ => (reply, Some(ended)),
@@ -154,11 +155,11 @@ fn set_trace(runner: &mut GuestRunner, request: &Request, is_running: bool) {
 /// Marks the guest's reply or error as the same for every user.
 fn share(reply: Reply) -> Reply {
     match reply {
-        Ok((reply, commit)) => Ok((codec::shared_reply(&reply), commit)),
+        Ok((reply, commit)) => Ok((Annotated::Shared(&reply).encode(), commit)),
         Err(failure) if failure.is_of_guest() => {
             let mut error = Vec::new();
             failure.write(&mut error);
-            Ok((codec::shared_reply(&error), None))
+            Ok((Annotated::Shared(&error).encode(), None))
         }
         Err(failure) => Err(failure),
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use vnode::args::CommandArgs;
-use vnode::request::{ReplyTo, Work};
+use vnode::request::ReplyTo;
 use vnode::service::Ended;
 use vnode::trace::traced;
 use vnode_access::Credentials;
@@ -18,7 +18,7 @@ use vnode_protocol::resp::session::{ClientInfo, NodeRequest};
 
 use crate::client::info_details::is_info;
 use crate::client::transaction::Taken;
-use crate::client::{Parsed, ParsedRequests, Place, Task, Time, needs_client_list, node_commands};
+use crate::client::{Parsed, ParsedRequests, Task, Time, needs_client_list, node_commands};
 use crate::connection::key_order::KeyUse;
 use crate::connection::{self, Blocking, Pending};
 use crate::executor::query_executors;
@@ -31,7 +31,7 @@ use crate::router::options::WithOptions;
 use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
 use crate::router::slots;
-use crate::router::submit::Submission;
+use crate::router::submit::{Place, Submission};
 use crate::router::waiting::Interrupt;
 use crate::scheduler::inbox::Message;
 
@@ -535,17 +535,7 @@ impl Task {
             .borrow()
             .key_order
             .is_only_one(place.hash);
-        let submission = Submission {
-            service: target.service,
-            command: target.command,
-            work: Work::Command,
-            id,
-            range: place.partition,
-            hash: place.hash,
-            words,
-            consistency: place.consistency,
-            is_traced: false,
-        };
+        let submission = Submission::command(id, target, place, words);
         let reply_to = ReplyTo::Connection {
             executor: index,
             connection: self.connection.id,

@@ -7,7 +7,7 @@
 //! ```text
 //! services  = 0:u8  end  count:u32  (name:text  count:u32  (command:text)*)*      the sender's services, first
 //! command   = 1:u8  id:u64  epoch:u64  request:u64  now_ms:u64  hash:u64
-//!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  flags:u8
+//!             service:u16  command:u16  partition:u16  range:u16  role:u8  tag:u8  flags:u8
 //!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
 //!             [caller:text]                                                  with flag 2; flag 1 is "traced"
 //!             [trace context:25 bytes]                                       with flag 8
@@ -219,14 +219,11 @@ impl<'a> Reader<'a> {
             [1] => Role::Fallback,
             _ => return Err(BadFrame("unknown role in a command frame")),
         };
-        let [work] = self.array()?;
-        let work =
-            Work::from_wire(work).ok_or(BadFrame("unknown request type in a command frame"))?;
-        let [flags] = self.array()?;
+        let [tag, flags] = self.array()?;
         let traced = flags & TRACED != 0;
-        let request = Box::new(Request {
+        let mut request = Box::new(Request {
             service,
-            work,
+            work: Work::Command,
             command,
             partition: PartitionId::from_id(partition),
             range: PartitionId::from_id(range),
@@ -244,6 +241,7 @@ impl<'a> Reader<'a> {
             arrived,
             reply_to: ReplyTo::Nobody,
         });
+        (request.set_wire_tag(tag)).ok_or(BadFrame("unknown request type in a command frame"))?;
         let witness = (flags & HAS_WITNESS != 0)
             .then(|| self.array())
             .transpose()?;
@@ -463,7 +461,7 @@ pub(crate) fn put_command(
             | caller.map_or(0, |_| HAS_CALLER)
             | context.map_or(0, |_| HAS_CONTEXT)
             | witness.map_or(0, |_| HAS_WITNESS);
-        out.extend_from_slice(&[role, request.work.to_wire(), flags]);
+        out.extend_from_slice(&[role, request.wire_tag(), flags]);
         let of = request.consistency;
         out.extend_from_slice(&[of.n, of.r, of.w, of.pr, of.pw, of.dw, of.node_confirms]);
         out.extend_from_slice(&of.timeout_ms.to_le_bytes());

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::{Consistency, Work};
@@ -26,7 +27,7 @@ use crate::router::once::{self, Token};
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
 use crate::router::route::{self, Route};
-use crate::router::submit::{Submission, submit_on};
+use crate::router::submit::{Place, Submission};
 use crate::router::trace::{self, Recorder};
 use crate::router::transaction::{self, Plan};
 use crate::router::waiting::Interrupt;
@@ -235,12 +236,12 @@ impl Running<'_> {
         let (hash, own) = (token.hash(), once::fingerprint(self.spec, words));
         let place = (self.command_table.ring_size().range_of(hash), hash);
         let is_sensitive = self.command_table.policy(self.target).is_sensitive;
-        let marker = is_sensitive.then_some(vnode::origin::SENSITIVE);
-        let claim = CommandArgs::copy([own.as_slice()].into_iter().chain(marker));
-        match self
-            .send(place, (Work::Claim, token.id(None)), claim)
-            .await?
-        {
+        let claim = Serial::Claim {
+            reply: &own,
+            is_sensitive,
+        };
+        let (work, claim) = claim.encode(|| self.runtime.cluster.feature_level());
+        match self.send(place, (work, token.id(None)), claim).await? {
             first if first == own => Ok(()),
             error if error.starts_with(b"-") => Err(Failure::of_answer(&error)),
             _ => Err(once::reused()),
@@ -388,24 +389,15 @@ impl Running<'_> {
         (work, id): (Work, u64),
         words: CommandArgs,
     ) -> Result<Vec<u8>, Failure> {
-        let submission = Submission {
-            service: self.target.service,
-            command: self.target.command,
-            work,
-            id,
-            range: partition,
+        let place = Place {
+            partition,
             hash,
-            words,
             consistency: self.consistency,
-            is_traced: self.call.recorder.is_some() && work.is_named(),
         };
-        submit_on(
-            self.runtime,
-            self.call.client.executor,
-            submission,
-            self.spec.writes(),
-        )
-        .await
+        let mut submission = Submission::command(id, self.target, place, words);
+        (submission.work, submission.executor) = (work, self.call.client.executor);
+        submission.is_traced = self.call.recorder.is_some() && work.is_named();
+        submission.send(self.runtime, self.spec.writes()).await
     }
 }
 

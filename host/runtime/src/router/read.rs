@@ -4,13 +4,13 @@
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::Trigger;
-use vnode::request::Work;
+use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::Watcher;
 
 use super::reply;
 use super::route::{self, Route};
-use super::submit::{Submission, submit_on};
+use super::submit::{Place, Submission};
 use crate::Runtime;
 use crate::pubsub::Dependencies;
 
@@ -38,20 +38,18 @@ pub(crate) async fn once(
         if let Some(dependencies) = dependencies {
             dependencies.will_read(service.placement.watched(hash));
             let trigger = Trigger::Query(Watcher::of(runtime.view().me()));
-            words = trigger.words(words.args()).sent_by(words.caller());
+            words = trigger
+                .words(FeatureLevel::V3, None, words.args())
+                .sent_by(words.caller());
         }
-        let submission = Submission {
-            service: target.service,
-            command: target.command,
-            work: Work::Command,
-            id: runtime.router.next_id(),
-            range: partition,
+        let place = Place {
+            partition,
             hash,
-            words,
             consistency,
-            is_traced: false,
         };
-        submit_on(runtime, executor, submission, false).await
+        let mut submission = Submission::command(runtime.router.next_id(), target, place, words);
+        submission.executor = executor;
+        submission.send(runtime, false).await
     };
     read.await.unwrap_or_else(|failure| reply::encode(&failure))
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::request::Work;
 use vnode::service::Service;
 use vnode::service::traffic::outcome_of;
 use vnode::transaction::{Transaction, attach_database};
@@ -18,7 +18,7 @@ use super::aggregation::Aggregation;
 use super::reply::{self, Reply};
 use super::retry;
 use super::route;
-use super::submit::{Submission, submit};
+use super::submit::{Place, Submission};
 use crate::observe::hot_keys;
 use crate::registry::command_table::CommandTable;
 use crate::{Runtime, join_all};
@@ -198,18 +198,13 @@ pub(crate) async fn execute(
         return Ok(None);
     }
     let lead = table.spec(plan.lead).ok_or_else(route::no_such_command)?;
-    let submission = Submission {
-        service: plan.lead.service,
-        command: plan.lead.command,
-        work: Work::Command,
-        id: runtime.router.next_id(),
-        range: plan.place.0,
+    let place = Place {
+        partition: plan.place.0,
         hash: plan.place.1,
-        words: plan.words,
         consistency: runtime.registry.consistency(&table, plan.lead),
-        is_traced: false,
     };
-    let reply = submit(runtime, submission, lead.writes()).await;
+    let submission = Submission::command(runtime.router.next_id(), plan.lead, place, plan.words);
+    let reply = submission.send(runtime, lead.writes()).await;
     let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
     let reply = retry::correct(lead.kind, &reply).unwrap_or(reply);
     match reply.first() {
@@ -297,15 +292,9 @@ async fn stamp(runtime: &Runtime, watch: &Watch) -> Vec<u8> {
         return reply::encode(&Failure::Usage("no such service".into()));
     };
     let hash = service.placement.hash_of(&watch.key);
-    let (range, words) = (
-        runtime.ring_size().range_of(hash),
-        CommandArgs::one(watch.row(service).into()),
-    );
-    let submission = Submission {
-        hash,
-        ..Submission::internal(runtime, service, range, Work::Watch, words)
-    };
-    let stamp = submit(runtime, submission, false).await;
+    let key = &watch.row(service);
+    let submission = Submission::for_tag(runtime, service, hash, Serial::Watch { key });
+    let stamp = submission.send(runtime, false).await;
     stamp.unwrap_or_else(|failure| reply::encode(&failure))
 }
 

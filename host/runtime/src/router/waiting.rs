@@ -11,9 +11,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, Trigger, args_of_wait, timeout_of_wait};
+use vnode::origin::{Annotated, Trigger};
 use vnode::request::Consistency;
-use vnode_cluster::FeatureLevel;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::session::Unblock;
 use vnode_replica::Watcher;
@@ -49,10 +48,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
 ) -> Vec<u8> {
     let begun = Instant::now();
     let enlist = |words: &CommandArgs| {
-        let as_waiter = match runtime.cluster.feature_level() >= FeatureLevel::V3 {
-            true => Trigger::Waiter(Watcher::of(runtime.view().me())).words(words.args()),
-            false => Origin::Waiter.words(words.args()),
-        };
+        let trigger = Trigger::Waiter(Watcher::of(runtime.view().me()));
+        let as_waiter = trigger.words(runtime.cluster.feature_level(), None, words.args());
         let identity = identity(target, words, consistency);
         (
             as_waiter.sent_by(words.caller()),
@@ -65,21 +62,21 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     let mut timeout = None;
     while !runtime.router.is_draining() {
         let reply = run(as_waiter.clone()).await;
-        // Only the first run may change the arguments, so that a guest cannot cause a busy loop.
-        if let Some(args) = args_of_wait(&reply).filter(|_| timeout.is_none()) {
-            let renewed = std::iter::once(words.get(0)).chain(args.iter().map(Vec::as_slice));
-            words = CommandArgs::copy(renewed).sent_by(words.caller());
-            (as_waiter, waiter) = enlist(&words);
-            timeout = timeout_of_wait(&reply).map(Duration::from_millis);
-            continue;
-        }
-        let pause = match timeout_of_wait(&reply) {
-            Some(ms) => {
+        let pause = match Annotated::decode(&reply) {
+            // Only the first run may change the arguments, so a guest cannot cause a busy loop.
+            Some(Annotated::Waits(ms, Some(args))) if timeout.is_none() => {
+                let renewed = std::iter::once(words.get(0)).chain(args.iter().map(Vec::as_slice));
+                words = CommandArgs::copy(renewed).sent_by(words.caller());
+                (as_waiter, waiter) = enlist(&words);
+                timeout = Some(Duration::from_millis(ms));
+                continue;
+            }
+            Some(Annotated::Waits(ms, _)) => {
                 timeout = Some(Duration::from_millis(ms));
                 RECHECK_EVERY
             }
-            None if timeout.is_some() && retry::is_retried(&reply) => RETRY_AFTER,
-            None => return reply,
+            _ if timeout.is_some() && retry::is_retried(&reply) => RETRY_AFTER,
+            _ => return reply,
         };
         // Of several identical blocked commands, only the first is rerun periodically, on behalf of
         // all of them.

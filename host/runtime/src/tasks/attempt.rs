@@ -2,10 +2,10 @@
 
 use std::pin::pin;
 
+use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Origin, chained, receipt_of, split_timed};
-use vnode::request::Work;
+use vnode::origin::{Annotated, Trigger, receipt_of};
 use vnode::service::{Service, TaskOutcome};
 use vnode::spans::{Label, SpanKind};
 use vnode::tasks::TaskRequest;
@@ -25,7 +25,7 @@ use crate::Runtime;
 use crate::observe::spans;
 use crate::router::permissions;
 use crate::router::route::{self, Route};
-use crate::router::submit::{Submission, submit_at};
+use crate::router::submit::{Place, Submission};
 
 /// The default number of failed attempts after which a task becomes a dead letter. With backoff,
 /// these attempts take about three minutes.
@@ -124,8 +124,9 @@ pub(super) async fn run(
     if let Some(settlement) = settlement {
         let range = runtime.ring_size().range_of(version.id.hash);
         let settle = encode(&TaskRequest::Settle(*version, settlement));
+        let settle = Serial::Tasks(&settle, Some(delay_ms));
         // If this request is lost, the task is retried when its lease expires.
-        drop(request(runtime, service, range, &[&settle, &encode(&delay_ms)]).await);
+        drop(request(runtime, service, range, settle).await);
     }
     outcome
 }
@@ -160,13 +161,13 @@ async fn attempt(
         return Err(Failure::NotActive("the service's effects are paused".into()).into());
     }
     let StoredTask { version, task } = &taken.stored;
-    let id = version.id;
+    let (id, level) = (version.id, runtime.cluster.feature_level());
     let complete = async |run: &Invocation| {
         let has_paused = || runtime.clock.now_ms() >= taken.at_ms + PAUSING_REQUEST_MS;
         let chain = taken
             .chain
             .filter(|_| id.kind != Kind::Http || !has_paused());
-        let words = chained(Origin::Task(*version).words(args_of(run)), chain);
+        let words = Trigger::Task(*version).words(level, chain, args_of(run));
         let (target, now_ms) = (find(runtime, service, run)?, time_of(runtime, service));
         let reply = invoke(
             runtime,
@@ -188,12 +189,8 @@ async fn attempt(
             check_receiver(runtime, service, to)?;
             let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let (ticket, cause) = taken.ticket(runtime, (service, receiver));
-            let origin = Origin::Message(task.is_sequenced.then_some(ticket));
-            let words = match cause {
-                Some(cause) => origin.caused_words(cause, args_of(run)),
-                None => origin.words(args_of(run)),
-            };
-            let words = chained(words, taken.chain);
+            let trigger = Trigger::Message(task.is_sequenced.then_some(ticket), cause);
+            let words = trigger.words(level, taken.chain, args_of(run));
             let target = find(runtime, receiver, run)?;
             permissions::check_not_reserved(runtime, target)
                 .map_err(|failure| Failed::Rejected(failure.to_string()))?;
@@ -352,19 +349,15 @@ pub(super) async fn invoke(
         }
         _ => return Err(reject("uses keys whose tag differs from the task's tag")),
     };
-    let submission = Submission {
-        service: target.service,
-        command: target.command,
-        work: Work::Command,
-        id: runtime.router.next_id(),
-        range,
+    let place = Place {
+        partition: range,
         hash,
-        words,
         consistency: runtime.registry.consistency(&commands, target),
-        is_traced: false,
     };
-    let reply = submit_at(runtime, (None, now_ms), submission, true).await?;
-    let Some((time_ms, reply)) = split_timed(&reply) else {
+    let mut submission = Submission::command(runtime.router.next_id(), target, place, words);
+    submission.now_ms = Some(now_ms);
+    let reply = submission.send(runtime, true).await?;
+    let Some(Annotated::Timed(time_ms, reply)) = Annotated::decode(&reply) else {
         return Ok(reply);
     };
     sender.timeline.observe(time_ms);

@@ -7,9 +7,10 @@ use std::fmt;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use vnode::Serial;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode::tasks::{CENSUS, answer_of};
+use vnode::tasks::answer_of;
 use vnode_protocol::descriptor::{CommandKind, Descriptor};
 pub use vnode_replica::tasks::{Call, Census};
 use vnode_ring::{PartitionId, View};
@@ -60,7 +61,7 @@ pub(super) async fn of_range(
     range: PartitionId,
 ) -> Result<Census, Failure> {
     loop {
-        if let Some(census) = answer_of(&request(runtime, service, range, &[CENSUS]).await?)? {
+        if let Some(census) = answer_of(&request(runtime, service, range, Serial::Census).await?)? {
             return Ok(census);
         }
     }

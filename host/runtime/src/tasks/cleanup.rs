@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bincode::Decode;
 use tokio::time::{Instant, sleep};
+use vnode::Serial;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode::tasks::{CLEANUP, answer_of};
+use vnode::tasks::answer_of;
 use vnode_cluster::features::FeatureLevel;
 use vnode_replica::tasks::{CleanupStep, Outboxes, Record, Records};
 use vnode_ring::service::{Mode, is_staged};
@@ -227,5 +228,5 @@ async fn call<T: Decode<()>>(
     range: PartitionId,
     step: &CleanupStep,
 ) -> Result<T, Failure> {
-    answer_of(&request(runtime, service, range, &[CLEANUP, &encode(step)]).await?)
+    answer_of(&request(runtime, service, range, Serial::Cleanup(&encode(step))).await?)
 }

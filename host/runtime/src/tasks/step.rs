@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Trigger, chained, result_of};
+use vnode::origin::{Trigger, result_of};
 use vnode::service::Service;
 use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::descriptor::CommandKind;
@@ -105,8 +105,8 @@ async fn call(
     }
     let key = found.and_then(|(target, spec)| table.keys(target, spec, &plain).next());
     let trigger = trigger(taken.ticket(runtime, (own, receiver)), withdraws);
-    let words = trigger.words(args_of(&run)).sent_by(caller.as_ref());
-    let words = chained(words, taken.chain);
+    let words = trigger.words(runtime.cluster.feature_level(), taken.chain, args_of(&run));
+    let words = words.sent_by(caller.as_ref());
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
     let target = target.map_or_else(|| find(runtime, receiver, &run), Ok)?;
     let sent_at = taken.sent_at(runtime, (own, receiver))?;

@@ -1,9 +1,8 @@
 //! How a [`Request`] encodes an [`Op`]: the wire numbers of [`Work`], the arguments of each kind,
-//! and the markers. All of it is wire format.
+//! and the markers. All of it is wire format. [`legacy`] has the encodings that it replaces.
 //!
 //! | Place | Bytes | Meaning |
 //! |---|---|---|
-//! | a command's name | `0xff`, then bincode | an [`Origin`] |
 //! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
 //! | a command's name | `0xfd`, then bincode | a [`Trigger`] |
 //! | a command's name | `0xfc`, then bincode | a [`Chain`] and a [`Trigger`] |
@@ -19,22 +18,21 @@
 
 use std::sync::Arc;
 
-use vnode_replica::Watcher;
-use vnode_replica::tasks::{Cause, Chain, Ticket};
+use vnode_cluster::features::FeatureLevel;
+use vnode_replica::tasks::Chain;
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Changes, RowKey};
 use vnode_wasm::Refusal;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Body, Invocation, Op, Origin, ReplicaRead, ReplicaWrite, Serial, Tasks, Transaction, Trigger,
+    Body, Invocation, Op, ReplicaRead, ReplicaWrite, Serial, Transaction, Trigger, legacy,
 };
-use crate::args::CommandArgs;
+use crate::args::{CommandArgs, Kind};
 use crate::failure::Failure;
 use crate::request::replies::TagDigest;
 use crate::request::{Held, Request, Work};
 
-const ORIGIN: u8 = 0xff;
 const TRANSACTION: u8 = 0xfe;
 const TRIGGER: u8 = 0xfd;
 const CHAINED: u8 = 0xfc;
@@ -43,34 +41,13 @@ const WAITS: &[u8] = b"+\r";
 const SHARED: &[u8] = b"+\n";
 const TIMED: &[u8] = b"+\t";
 
-/// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest) to get the task counts of a range.
-/// Older hosts refuse it.
-pub const CENSUS: &[u8] = b"\xffcensus";
-
-/// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest), and followed by a
-/// [`CleanupStep`](vnode_replica::tasks::CleanupStep). Older hosts refuse it.
-pub const CLEANUP: &[u8] = b"\xffcleanup";
-
-/// Sent instead of a [`BackupRequest`](crate::backup::BackupRequest), and followed by a
-/// [`HistoryRequest`](crate::history::HistoryRequest). Older hosts refuse it.
-pub const HISTORY: &[u8] = b"\xffhistory";
-
-/// An argument that follows a [`TaskRequest`](crate::tasks::TaskRequest). It asks the vnode to
-/// append each task's identity to the list of tasks in its reply. Older hosts ignore it.
-pub const IDENTITIES: &[u8] = b"\xffidentities";
-
-/// An argument that follows the fingerprint in a [`Work::Claim`] for a sensitive command. Older
-/// hosts ignore it.
-pub const SENSITIVE: &[u8] = b"\xffsensitive";
-
 macro_rules! wire_numbers {
     ($($number:literal => $work:ident,)*) => {
         impl Work {
             /// The number that stands for this kind in a frame. [`Work::Notify`] is never sent to
             /// another node, and gets a number that no node accepts.
-            #[doc(hidden)]
             #[inline]
-            pub fn to_wire(self) -> u8 {
+            fn to_wire(self) -> u8 {
                 match self {
                     $(Work::$work => $number,)*
                     Work::Notify => u8::MAX,
@@ -78,9 +55,8 @@ macro_rules! wire_numbers {
             }
 
             /// The inverse of [`to_wire`](Self::to_wire).
-            #[doc(hidden)]
             #[inline]
-            pub fn from_wire(number: u8) -> Option<Work> {
+            fn from_wire(number: u8) -> Option<Work> {
                 match number {
                     $($number => Some(Work::$work),)*
                     _ => None,
@@ -138,19 +114,101 @@ impl<'a> Op<'a> {
             Work::Merge => Op::Write(ReplicaWrite::Merge(Rows(words))),
             Work::Forget => Op::Write(ReplicaWrite::Forget(Digests(words))),
             Work::Reap => Op::Write(ReplicaWrite::Reap(Digests(words))),
-            Work::Claim => Op::Serial(Serial::Claim { reply: first }),
-            Work::Watch => Op::Serial(Serial::Watch { key: first }),
-            Work::Tasks if first == CENSUS => Op::Serial(Serial::Census),
-            Work::Tasks if first == CLEANUP => Op::Serial(Serial::Cleanup(second())),
-            Work::Tasks => Op::Serial(Serial::Tasks(Tasks {
-                request: first,
-                delay_min_ms: decode(second()).unwrap_or(0),
-                with_identities: second() == IDENTITIES,
-            })),
-            Work::Backup if first == HISTORY => Op::Serial(Serial::History(second())),
-            Work::Backup => Op::Serial(Serial::Backup(first)),
+            Work::Claim | Work::Watch | Work::Tasks | Work::Backup => {
+                Op::Serial(Serial::decode(request.work, words))
+            }
             Work::Replicate => Op::Replicate(first),
             Work::Notify => Op::Event(first),
+        }
+    }
+}
+
+impl Kind {
+    fn from_wire(tag: u8) -> Option<Kind> {
+        use Kind::{Census, Cleanup, History, IdentifiedTasks, SensitiveClaim};
+        let all = [Census, Cleanup, History, IdentifiedTasks, SensitiveClaim];
+        all.into_iter().find(|kind| *kind as u8 == tag)
+    }
+
+    /// How requests of this kind are routed and queued.
+    fn work(self) -> Work {
+        match self {
+            Kind::Census | Kind::Cleanup | Kind::IdentifiedTasks => Work::Tasks,
+            Kind::History => Work::Backup,
+            Kind::SensitiveClaim => Work::Claim,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Request {
+    /// The number that stands for the request's operation in a frame.
+    #[inline]
+    pub fn wire_tag(&self) -> u8 {
+        (self.words.kind()).map_or(self.work.to_wire(), |kind| kind as u8)
+    }
+
+    /// Sets the operation of a request that has its arguments. `None` if the tag is unknown.
+    #[inline]
+    pub fn set_wire_tag(&mut self, tag: u8) -> Option<()> {
+        self.work = Work::from_wire(tag).or_else(|| {
+            let kind = Kind::from_wire(tag)?;
+            self.words.set_kind(kind);
+            Some(kind.work())
+        })?;
+        Some(())
+    }
+}
+
+impl<'a> Serial<'a> {
+    /// The fields of a request for this operation. Calls `level` only if they depend on it.
+    pub fn encode(self, level: impl FnOnce() -> FeatureLevel) -> (Work, CommandArgs) {
+        let plain = |work, argument: &[u8]| (work, CommandArgs::copy([argument]));
+        let tagged = |kind: Kind, argument: &[u8]| {
+            if level() < FeatureLevel::V4 {
+                return (kind.work(), legacy::encode_kind(kind, argument));
+            }
+            let mut words = CommandArgs::copy([argument]);
+            words.set_kind(kind);
+            (kind.work(), words)
+        };
+        match self {
+            Serial::Claim {
+                reply,
+                is_sensitive: false,
+            } => plain(Work::Claim, reply),
+            Serial::Claim { reply, .. } => tagged(Kind::SensitiveClaim, reply),
+            Serial::Watch { key } => plain(Work::Watch, key),
+            Serial::Tasks(request, None) => plain(Work::Tasks, request),
+            Serial::Tasks(request, Some(delay_ms)) => (
+                Work::Tasks,
+                CommandArgs::copy([request, &encode(&delay_ms)]),
+            ),
+            Serial::IdentifiedTasks(request) => tagged(Kind::IdentifiedTasks, request),
+            Serial::Census => tagged(Kind::Census, b""),
+            Serial::Cleanup(step) => tagged(Kind::Cleanup, step),
+            Serial::Backup(request) => plain(Work::Backup, request),
+            Serial::History(request) => tagged(Kind::History, request),
+        }
+    }
+
+    fn decode(work: Work, words: &'a CommandArgs) -> Serial<'a> {
+        let first = words.get(0);
+        let claim = |reply, is_sensitive| Serial::Claim {
+            reply,
+            is_sensitive,
+        };
+        let tagged = words.kind().map(|kind| (kind, first));
+        match (tagged.or_else(|| legacy::decode_kind(work, words)), work) {
+            (Some((Kind::Census, _)), _) => Serial::Census,
+            (Some((Kind::Cleanup, step)), _) => Serial::Cleanup(step),
+            (Some((Kind::History, request)), _) => Serial::History(request),
+            (Some((Kind::IdentifiedTasks, request)), _) => Serial::IdentifiedTasks(request),
+            (Some((Kind::SensitiveClaim, reply)), _) => claim(reply, true),
+            (None, Work::Claim) => claim(first, false),
+            (None, Work::Watch) => Serial::Watch { key: first },
+            (None, Work::Backup) => Serial::Backup(first),
+            (None, _) => Serial::Tasks(first, decode(words.get(1))),
         }
     }
 }
@@ -158,7 +216,7 @@ impl<'a> Op<'a> {
 #[inline]
 fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     let (body, origin) = match name {
-        [ORIGIN | TRIGGER | CHAINED, ..] => (Body::Command, Some(EncodedOrigin(name))),
+        [legacy::ORIGIN | TRIGGER | CHAINED, ..] => (Body::Command, Some(EncodedOrigin(name))),
         [TRANSACTION, rest @ ..] => (Body::Transaction(EncodedTransaction(rest)), None),
         _ => (Body::Command, None),
     };
@@ -169,7 +227,11 @@ fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     }
 }
 
-fn marked<'a>(marker: u8, encoded: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+pub(super) fn marked<'a>(
+    marker: u8,
+    encoded: &[u8],
+    args: impl Iterator<Item = &'a [u8]>,
+) -> CommandArgs {
     let name = [&[marker], encoded].concat();
     let mut words = vec![name.as_slice()];
     for arg in args {
@@ -178,41 +240,24 @@ fn marked<'a>(marker: u8, encoded: &[u8], args: impl Iterator<Item = &'a [u8]>) 
     CommandArgs::copy(words)
 }
 
-impl Origin {
-    /// Builds the argument list of a command with this origin.
-    pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
-        marked(ORIGIN, &encode(&self), args)
-    }
-
-    /// Like [`words`](Self::words), but also appends a message's `cause` to the origin. Needs
-    /// feature level 3.
-    #[doc(hidden)]
-    pub fn caused_words<'a>(
+impl Trigger {
+    /// Builds the argument list of a command with this trigger, for a cluster that is at `level`
+    /// or higher. A task's chain needs level 4.
+    pub fn words<'a>(
         self,
-        cause: Cause,
+        level: FeatureLevel,
+        chain: Option<Chain>,
         args: impl Iterator<Item = &'a [u8]>,
     ) -> CommandArgs {
-        marked(ORIGIN, &encode(&(self, cause.0)), args)
+        match (chain, legacy::encode_origin(self, level)) {
+            (Some(chain), _) => marked(CHAINED, &encode(&(chain, self)), args),
+            (None, Some(origin)) => marked(legacy::ORIGIN, &origin, args),
+            (None, None) => marked(TRIGGER, &encode(&self), args),
+        }
     }
 }
 
-impl Trigger {
-    /// Builds the argument list of a command with this trigger. Releases before feature level 3 do
-    /// not know its marker.
-    pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
-        marked(TRIGGER, &encode(&self), args)
-    }
-}
-
-/// Adds a task's chain to the argument list of its command. A chain needs feature level 4.
-pub fn chained(words: CommandArgs, chain: Option<Chain>) -> CommandArgs {
-    match chain.and_then(|chain| Some((chain, EncodedOrigin(words.get(0)).decode()?))) {
-        Some(both) => marked(CHAINED, &encode(&both), words.args()).sent_by(words.caller()),
-        None => words,
-    }
-}
-
-/// An encoded [`Origin`] or [`Trigger`], with its marker.
+/// An encoded [`Trigger`], with its marker.
 #[derive(Clone, Copy)]
 pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
 
@@ -222,22 +267,11 @@ impl EncodedOrigin<'_> {
     }
 
     pub(crate) fn decode(self) -> Option<Trigger> {
-        let (marker, encoded) = self.0.split_first()?;
-        match *marker {
-            TRIGGER => return decode(encoded),
-            CHAINED => return decode::<(Chain, Trigger)>(encoded).map(|(_, trigger)| trigger),
-            _ => {}
+        match self.0.split_first()? {
+            (&TRIGGER, encoded) => decode(encoded),
+            (&CHAINED, encoded) => decode::<(Chain, Trigger)>(encoded).map(|(_, trigger)| trigger),
+            (_, encoded) => legacy::decode_origin(encoded),
         }
-        let plain = decode(encoded).map(|origin| (origin, None));
-        let with_cause = || decode(encoded).map(|(origin, cause)| (origin, Some(cause)));
-        Some(match plain.or_else(with_cause)? {
-            (Origin::Waiter, _) => Trigger::Waiter(Watcher::EVERY),
-            (Origin::Task(task), _) => Trigger::Task(task),
-            (Origin::Message(ticket), cause) => {
-                let of_ticket = |Ticket { stream, nonce, .. }| Cause::of_message(stream, nonce);
-                Trigger::Message(ticket, cause.or_else(|| ticket.map(of_ticket)))
-            }
-        })
     }
 }
 
@@ -289,46 +323,41 @@ pub fn detach_database(name: &str) -> (&str, u8) {
     parts.unwrap_or((name, 0))
 }
 
-/// The reply to a blocking command that must wait.
-pub(crate) fn wait_reply(timeout_ms: u64, args: Option<Vec<Vec<u8>>>) -> Vec<u8> {
-    let args = args.as_ref().map(encode).unwrap_or_default();
-    [WAITS, &timeout_ms.to_le_bytes(), &args].concat()
-}
-
-/// The arguments with which a blocking command wants to run again, if it has changed them.
+/// A reply to a command with a [`Trigger`], when it also tells the sender something.
 #[doc(hidden)]
-pub fn args_of_wait(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
-    decode(reply.strip_prefix(WAITS)?.get(size_of::<u64>()..)?)
+#[derive(Debug, PartialEq, Eq)]
+pub enum Annotated<'a> {
+    /// The command waits for at most this many milliseconds. It may give other arguments for its
+    /// later runs.
+    Waits(u64, Option<Vec<Vec<u8>>>),
+    /// The reply to the read of a live query is the same for every user.
+    Shared(&'a [u8]),
+    /// The time of the receiver's history, and the reply to a task's command.
+    Timed(u64, &'a [u8]),
 }
 
-/// Returns the timeout if `reply` indicates that a blocking command must wait.
-pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
-    Some(u64::from_le_bytes(
-        *reply.strip_prefix(WAITS)?.first_chunk()?,
-    ))
-}
+impl Annotated<'_> {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        match self {
+            Annotated::Waits(timeout_ms, args) => {
+                let args = args.as_ref().map(encode).unwrap_or_default();
+                [WAITS, &timeout_ms.to_le_bytes(), &args].concat()
+            }
+            Annotated::Shared(reply) => [SHARED, reply].concat(),
+            Annotated::Timed(time_ms, reply) => [TIMED, &time_ms.to_le_bytes(), reply].concat(),
+        }
+    }
 
-/// Marks the reply to the read of a live query as the same for every user.
-pub(crate) fn shared_reply(reply: &[u8]) -> Vec<u8> {
-    [SHARED, reply].concat()
-}
-
-/// The reply inside the result of [`shared_reply`].
-#[doc(hidden)]
-pub fn strip_shared(reply: &[u8]) -> Option<&[u8]> {
-    reply.strip_prefix(SHARED)
-}
-
-/// Adds the time of a service's history to the reply of a task's command.
-pub(crate) fn timed_reply(time_ms: u64, reply: &[u8]) -> Vec<u8> {
-    [TIMED, &time_ms.to_le_bytes(), reply].concat()
-}
-
-/// Splits the result of [`timed_reply`].
-#[doc(hidden)]
-pub fn split_timed(reply: &[u8]) -> Option<(u64, &[u8])> {
-    let (time_ms, reply) = reply.strip_prefix(TIMED)?.split_first_chunk()?;
-    Some((u64::from_le_bytes(*time_ms), reply))
+    /// Returns `None` for a plain reply.
+    pub fn decode(reply: &[u8]) -> Option<Annotated<'_>> {
+        let (tag, rest) = reply.split_at_checked(2)?;
+        Some(match (tag, rest.split_first_chunk()) {
+            (WAITS, Some((ms, args))) => Annotated::Waits(u64::from_le_bytes(*ms), decode(args)),
+            (SHARED, _) => Annotated::Shared(rest),
+            (TIMED, Some((ms, reply))) => Annotated::Timed(u64::from_le_bytes(*ms), reply),
+            _ => return None,
+        })
+    }
 }
 
 /// The arguments of a merge request: the rows, followed by their checksum in a bulk transfer.
@@ -404,19 +433,10 @@ pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use vnode_replica::Watcher;
+    use vnode_replica::tasks::{Cause, Ticket};
 
-    #[test]
-    fn origin_of_a_message_decodes_with_or_without_an_appended_message_id() {
-        let words = Origin::Message(None).caused_words(Cause(7), [].into_iter());
-        assert_eq!(words.get(0), [0xff, 2, 0, 7]);
-        let decoded = |name| EncodedOrigin(name).decode();
-        assert_eq!(decoded(&[0xff, 2, 0]), Some(Trigger::Message(None, None)));
-        assert_eq!(
-            decoded(words.get(0)),
-            Some(Trigger::Message(None, Some(Cause(7))))
-        );
-    }
+    use super::*;
 
     #[test]
     fn triggers_have_a_fixed_encoding() {
@@ -426,13 +446,26 @@ mod tests {
             nonce: 3,
             attempt: 4,
         };
-        for (trigger, name) in [
-            (Trigger::Waiter(Watcher::EVERY), &[0xfd, 0, 0][..]),
-            (Trigger::Step(ticket, Cause(5)), &[0xfd, 3, 1, 2, 3, 4, 5]),
-            (Trigger::Query(Watcher::EVERY), &[0xfd, 4, 0]),
-            (Trigger::Withdrawal(ticket), &[0xfd, 5, 1, 2, 3, 4]),
+        let [v2, v3, v4] = [FeatureLevel::V2, FeatureLevel::V3, FeatureLevel::V4];
+        for (level, trigger, name) in [
+            (v2, Trigger::Waiter(Watcher::EVERY), &[0xff, 0][..]),
+            (v3, Trigger::Waiter(Watcher::EVERY), &[0xfd, 0, 0]),
+            (v2, Trigger::Message(None, None), &[0xff, 2, 0]),
+            (v3, Trigger::Message(None, Some(Cause(7))), &[0xff, 2, 0, 7]),
+            (
+                v4,
+                Trigger::Message(None, Some(Cause(7))),
+                &[0xfd, 2, 0, 1, 7],
+            ),
+            (
+                v3,
+                Trigger::Step(ticket, Cause(5)),
+                &[0xfd, 3, 1, 2, 3, 4, 5],
+            ),
+            (v3, Trigger::Query(Watcher::EVERY), &[0xfd, 4, 0]),
+            (v4, Trigger::Withdrawal(ticket), &[0xfd, 5, 1, 2, 3, 4]),
         ] {
-            assert_eq!(trigger.words([].into_iter()).get(0), name);
+            assert_eq!(trigger.words(level, None, [].into_iter()).get(0), name);
             assert_eq!(EncodedOrigin(name).decode(), Some(trigger));
         }
     }
@@ -462,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_and_user_names_and_wait_replies_round_trip_in_the_released_wire_format() {
+    fn transactions_and_user_names_and_replies_round_trip_in_the_released_wire_format() {
         let words = Transaction::default().words(&CommandArgs::copy([&b"GET"[..], b"k"]));
         assert!(words.iter().eq([&[0xfe, 0, 0][..], b"k"]));
         let body = invocation(words.get(0), false).body;
@@ -470,7 +503,14 @@ mod tests {
         assert!(invocation(b"GET", false).is_plain());
         assert_eq!(attach("KEYS", Some(&"ann".into())), "KEYS ann");
         assert_eq!(detach("KEYS ann"), ("KEYS", Some("ann".into())));
-        assert_eq!(wait_reply(5, None), b"+\r\x05\0\0\0\0\0\0\0");
-        assert_eq!(timeout_of_wait(&wait_reply(5, None)), Some(5));
+        for (reply, bytes) in [
+            (Annotated::Waits(5, None), &b"+\r\x05\0\0\0\0\0\0\0"[..]),
+            (Annotated::Shared(b"x"), b"+\nx"),
+            (Annotated::Timed(5, b"x"), b"+\t\x05\0\0\0\0\0\0\0x"),
+        ] {
+            assert_eq!(Annotated::decode(bytes).unwrap(), reply);
+            assert_eq!(reply.encode(), bytes);
+        }
+        assert_eq!(legacy::timeout_of_wait(b"+\r\x05\0\0\0\0\0\0\0"), Some(5));
     }
 }

@@ -4,9 +4,8 @@
 //! of its writes derive from that seed, so each write that has happened returns its stored reply.
 //! A write whose arguments have changed meanwhile fails with `IDREUSED`.
 
-use vnode::args::CommandArgs;
+use vnode::Serial;
 use vnode::failure::Failure;
-use vnode::request::Work;
 use vnode::service::Service;
 use vnode_access::app::derive;
 use vnode_protocol::app::end_user::identity;
@@ -15,7 +14,7 @@ use vnode_ring::KeyHash;
 use super::{Input, Invoke, keys};
 use crate::Runtime;
 use crate::router::once::{self, Token};
-use crate::router::submit::{Submission, submit_on};
+use crate::router::submit::Submission;
 
 /// Reserves the client's token for this request, and returns the procedure's time and seed.
 ///
@@ -65,14 +64,13 @@ pub(super) async fn first_claim(
     executor: Option<usize>,
     (token, claim): (Token, &str),
 ) -> Result<Vec<u8>, Failure> {
-    let range = runtime.ring_size().range_of(token.hash());
-    let words = CommandArgs::copy([claim.as_bytes()]);
-    let submission = Submission {
-        id: token.id(None),
-        hash: token.hash(),
-        ..Submission::internal(runtime, service, range, Work::Claim, words)
+    let claim = Serial::Claim {
+        reply: claim.as_bytes(),
+        is_sensitive: false,
     };
-    let first = submit_on(runtime, executor, submission, true).await?;
+    let mut submission = Submission::for_tag(runtime, service, token.hash(), claim);
+    (submission.id, submission.executor) = (token.id(None), executor);
+    let first = submission.send(runtime, true).await?;
     match first.starts_with(b"-") {
         true => Err(Failure::of_answer(&first)),
         false => Ok(first),

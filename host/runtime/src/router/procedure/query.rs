@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::strip_shared;
+use vnode::origin::Annotated;
 use vnode::service::Service;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -58,11 +58,12 @@ impl QueryRun {
         command: (GuestCommand, CommandArgs),
     ) -> Vec<u8> {
         let reply = read::once(runtime, executor, command, Some(&self.dependencies)).await;
-        strip_shared(&reply).map(<[u8]>::to_vec).unwrap_or_else(|| {
-            self.note_personal(true);
-            self.note_failure(&reply);
-            reply
-        })
+        if let Some(Annotated::Shared(shared)) = Annotated::decode(&reply) {
+            return shared.to_vec();
+        }
+        self.note_personal(true);
+        self.note_failure(&reply);
+        reply
     }
 }
 
