@@ -205,22 +205,16 @@ fn find_task(store: &mut RowStore, id: TaskId) -> Result<Option<Found>, ReplicaE
     };
     let digest = ObjectRef::parse(object)?.digest();
     let version = TaskVersion { id, digest };
-    Ok(read(key, object).map(
-        |(
-            Row {
-                task,
-                identity,
-                trace,
-            },
-            written_ms,
-        )| Found {
-            stored: StoredTask { version, task },
-            identity: identity.or(id.identity()).unwrap_or(digest ^ hash),
-            trace,
-            written_ms,
-            bytes: object.len(),
+    Ok(read(key, object).map(|(row, written_ms)| Found {
+        stored: StoredTask {
+            version,
+            task: row.task,
         },
-    ))
+        identity: row.identity.or(id.identity()).unwrap_or(digest ^ hash),
+        trace: row.trace,
+        written_ms,
+        bytes: object.len(),
+    }))
 }
 
 fn task_at(store: &mut RowStore, version: TaskVersion) -> Result<Option<Found>, ReplicaError> {
@@ -378,18 +372,16 @@ impl Tasks<'_> {
         let (mut id, mut last_seq) = (version.id, None);
         let mut changes = Changes::from([(id, None)]);
         let (identity, trace) = (Some(found.identity), found.trace);
+        let row_of = |task| Row {
+            task,
+            identity,
+            trace,
+        };
         let next = match settlement {
             Settlement::Succeeded => found.succeeded(now_ms),
             Settlement::Failed(error, most) => {
-                let task = found
-                    .stored
-                    .task
-                    .failed(error, most, (now_ms, delay_min_ms));
-                Some(Row {
-                    task,
-                    identity,
-                    trace,
-                })
+                let task = (found.stored.task).failed(error, most, (now_ms, delay_min_ms));
+                Some(row_of(task))
             }
             Settlement::Discarded => None,
             Settlement::Revived => {
@@ -398,11 +390,7 @@ impl Tasks<'_> {
                 }
                 let mut task = self.new_task(found.stored.task.action, now_ms);
                 task.due_ms = task.due_ms.min(Some(now_ms));
-                Some(Row {
-                    task,
-                    identity,
-                    trace,
-                })
+                Some(row_of(task))
             }
         };
         changes.insert(id, next);

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
+use vnode::request::{Consistency, Replies, Request, Work};
 use vnode::service::Service;
 use vnode::strong::Event;
 use vnode::strong::coordination::{Conditions, Identity, Layout};
@@ -165,23 +165,12 @@ fn request(
     (work, words): (Work, CommandArgs),
     within: Duration,
 ) -> Box<Request> {
+    let consistency = Consistency::single(within);
     Box::new(Request {
         service,
-        work,
-        command: 0,
-        partition: range,
-        range,
-        hash: 0,
-        words,
-        now_ms: 0,
-        id: 0,
-        alone: false,
         role: Role::Fallback,
-        consistency: Consistency::single(within),
-        trace: None,
         tries: u8::MAX,
-        arrived: Instant::now(),
-        reply_to: ReplyTo::Nobody,
+        ..Request::internal(work, words, range, consistency, Instant::now())
     })
 }
 

@@ -347,22 +347,24 @@ impl Request {
         (self.range, self.consistency, self.work)
     }
 
-    /// Creates a request without arguments for a task on this node. Its arrival time is the current
-    /// time.
-    pub(crate) fn local(
+    /// A request of the host itself to the first replica of `range`, whose reply is discarded.
+    #[doc(hidden)]
+    #[inline]
+    pub fn internal(
         work: Work,
+        words: CommandArgs,
         range: PartitionId,
         consistency: Consistency,
-        reply_to: ReplyTo,
-    ) -> Box<Request> {
-        Box::new(Request {
+        arrived: Instant,
+    ) -> Request {
+        Request {
             service: 0,
             work,
             command: 0,
             partition: range,
             range,
             hash: 0,
-            words: CommandArgs::default(),
+            words,
             now_ms: 0,
             id: 0,
             alone: false,
@@ -370,18 +372,17 @@ impl Request {
             consistency,
             trace: None,
             tries: 0,
-            arrived: Instant::now(),
-            reply_to,
-        })
+            arrived,
+            reply_to: ReplyTo::Nobody,
+        }
     }
 
     #[cfg(test)]
     pub(crate) fn sample(work: Work, words: &[&str]) -> Box<Request> {
         let consistency = Consistency::single(Duration::from_secs(3600));
-        let mut request =
-            Request::local(work, PartitionId::from_id(0), consistency, ReplyTo::Nobody);
-        request.words = CommandArgs::copy(words.iter().map(|word| word.as_bytes()));
-        request
+        let words = CommandArgs::copy(words.iter().map(|word| word.as_bytes()));
+        let range = PartitionId::from_id(0);
+        Request::internal(work, words, range, consistency, Instant::now()).into()
     }
 
     /// The hash of the request's `nth` key. The first key's hash is precomputed.

@@ -33,10 +33,12 @@ enum Guest {
     /// The guest failed to start. The first command after [`RESTART_PAUSE`] tries to start it
     /// again.
     Down {
-        state: Option<Box<VnodeState>>,
+        state: Box<VnodeState>,
         why: String,
         since: Instant,
     },
+    /// The state has been moved out, for a change between the cases above.
+    Taken,
 }
 
 impl Guest {
@@ -44,8 +46,8 @@ impl Guest {
     fn state(&mut self) -> Option<&mut VnodeState> {
         match self {
             Guest::Running(instance) => Some(instance.state()),
-            Guest::Ended(state) => Some(state),
-            Guest::Down { state, .. } => state.as_deref_mut(),
+            Guest::Ended(state) | Guest::Down { state, .. } => Some(state),
+            Guest::Taken => None,
         }
     }
 }
@@ -146,6 +148,7 @@ impl GuestRunner {
                 Readiness::Down
             }
             Guest::Ended(_) | Guest::Down { .. } => Readiness::Stopped,
+            Guest::Taken => Readiness::Down,
         }
     }
 
@@ -173,12 +176,7 @@ impl GuestRunner {
     /// Replaces the guest versions of a vnode whose instance is stopped, and returns the previous
     /// versions.
     fn replace_versions(&mut self, (version, reference): Versions) -> Result<Versions, String> {
-        let (Guest::Ended(mut state)
-        | Guest::Down {
-            state: Some(mut state),
-            ..
-        }) = self.take_guest()
-        else {
+        let (Guest::Ended(mut state) | Guest::Down { mut state, .. }) = self.take_guest() else {
             return Err("the vnode is shutting down".into());
         };
         let candidate = reference.map(|reference| {
@@ -208,17 +206,14 @@ impl GuestRunner {
     fn start_assigned(&mut self) -> Result<(), GuestError> {
         let mut started = Ok(());
         self.guest = match self.take_guest() {
-            Guest::Ended(state)
-            | Guest::Down {
-                state: Some(state), ..
-            } => match Instance::start(*state) {
+            Guest::Ended(state) | Guest::Down { state, .. } => match Instance::start(*state) {
                 Ok(instance) => Guest::Running(Box::new(instance)),
                 Err(failed) => {
                     let (state, error) = *failed;
                     let why = error.to_string();
                     started = Err(error);
                     Guest::Down {
-                        state: Some(Box::new(state)),
+                        state: Box::new(state),
                         why,
                         since: Instant::now(),
                     }
@@ -260,13 +255,9 @@ impl GuestRunner {
     pub(crate) fn withhold(&mut self, why: &str) {
         self.candidate = None;
         self.stop();
-        if let Guest::Ended(state)
-        | Guest::Down {
-            state: Some(state), ..
-        } = self.take_guest()
-        {
+        if let Guest::Ended(state) | Guest::Down { state, .. } = self.take_guest() {
             self.guest = Guest::Down {
-                state: Some(state),
+                state,
                 why: why.to_owned(),
                 since: Instant::now(),
             };
@@ -383,9 +374,9 @@ impl GuestRunner {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),
             // During a guarded rollout, the new version may have served commands while the old
             // version was down. The next command restarts both versions.
-            Guest::Down {
-                state: Some(state), ..
-            } if self.candidate.is_some() && !self.withheld => Guest::Ended(state),
+            Guest::Down { state, .. } if self.candidate.is_some() && !self.withheld => {
+                Guest::Ended(state)
+            }
             other => other,
         };
         if let Some(candidate) = &mut self.candidate {
@@ -408,21 +399,14 @@ impl GuestRunner {
 
     /// Overwrites `figures` with the vnode's current status.
     pub(crate) fn note(&mut self, figures: &mut Figures) {
-        let (down, memory_bytes, store) = match &mut self.guest {
-            Guest::Running(instance) => {
-                let memory_bytes = instance.memory_bytes();
-                (None, memory_bytes, instance.rows().stats())
-            }
-            Guest::Ended(state) => (None, 0, state.replica().store().stats()),
-            Guest::Down { state, why, .. } => {
-                let store = state.as_ref().map(|state| state.replica().store().stats());
-                (Some(why.as_str().into()), 0, store.unwrap_or_default())
-            }
-        };
         // During a guarded rollout, report the status and memory use of the new version's instance.
-        let candidate = self.candidate();
-        let (down, memory_bytes) =
-            candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));
+        let instance = self.candidate().or(self.peek());
+        figures.memory_bytes = instance.map_or(0, Instance::memory_bytes);
+        figures.down = match (&self.guest, instance) {
+            (Guest::Down { why, .. }, None) => Some(why.as_str().into()),
+            _ => None,
+        };
+        figures.store = (self.replica().map(|rows| rows.store().stats())).unwrap_or_default();
         let (version, digest) = (self.version.version(), self.version.digest());
         // Clone these `Arc`s only if they have changed. All vnodes share them, so cloning after
         // every call would make the threads contend on the reference counts.
@@ -431,9 +415,6 @@ impl GuestRunner {
             figures.digest = Arc::clone(digest);
         }
         figures.withheld = self.withheld;
-        figures.down = down;
-        figures.memory_bytes = memory_bytes;
-        figures.store = store;
         figures.traps = self.traps;
         figures.restarts = self.restarts;
         figures.overruns = self.overruns;
@@ -441,11 +422,6 @@ impl GuestRunner {
 
     /// Moves the guest out, leaving a placeholder that the caller must replace.
     fn take_guest(&mut self) -> Guest {
-        let none = Guest::Down {
-            state: None,
-            why: "starting".into(),
-            since: Instant::now(),
-        };
-        std::mem::replace(&mut self.guest, none)
+        std::mem::replace(&mut self.guest, Guest::Taken)
     }
 }

@@ -11,7 +11,7 @@ use crate::optional_exports::{
     CommandsExportIndices, Consistency, ServerExportIndices, ServiceExportIndices,
     server_types as wit,
 };
-use crate::{Engine, GuestError, LoadError, bindings};
+use crate::{Engine, LoadError, bindings};
 
 #[derive(Clone, Default)]
 pub(crate) struct Declared {
@@ -41,8 +41,7 @@ impl Declared {
         if service.is_none() && commands.is_none() && server.is_none() {
             return Ok(declared);
         }
-        let mut scratch = Scratch::store(engine, engine.load_budget());
-        let mut call = |store: &mut wasmtime::Store<Scratch>| -> wasmtime::Result<()> {
+        let read = Scratch::run_once(engine, engine.load_budget(), |store| {
             let instance = pre.instantiate(&mut *store)?;
             if let Some(indices) = &service {
                 let exports = indices.load(&mut *store, &instance)?;
@@ -80,17 +79,9 @@ impl Declared {
                     declared.server = Some(server.into());
                 }
             }
-            Ok(())
-        };
-        match call(&mut scratch) {
-            Ok(()) => Ok(declared),
-            Err(error) => {
-                let stderr = scratch.into_data().into_stderr();
-                Err(LoadError::Describe(GuestError::from_wasmtime(
-                    &error, stderr,
-                )))
-            }
-        }
+            Ok(declared)
+        });
+        read.map_err(LoadError::Describe)
     }
 }
 

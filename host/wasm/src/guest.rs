@@ -208,7 +208,11 @@ impl Guest {
         )?;
         let scratch = bindings::GuestEffectsPre::new(scratch).map_err(types)?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
-        let mut descriptor = describe(engine, &scratch)?;
+        let described = Scratch::run_once(engine, engine.load_budget(), |store| {
+            let guest = scratch.instantiate(&mut *store)?;
+            guest.vnode_host_vnode().call_describe(store)
+        });
+        let mut descriptor: Descriptor = described.map_err(LoadError::Describe)?.into();
         let app = App::read(engine, (&scratch, has), bytes, &mut descriptor)?;
         descriptor.check()?;
         let batch = has(interface::BATCH)
@@ -515,16 +519,9 @@ impl Guest {
         match (self.descriptor.merge, values) {
             (MergePolicy::Custom, [_, _, ..]) => {
                 let values: Vec<Vec<u8>> = values.iter().map(|v| v.to_vec()).collect();
-                let mut scratch = Scratch::store(&self.engine, budget);
-                let mut call = || {
-                    let guest = self.scratch.instantiate(&mut scratch)?;
-                    guest
-                        .vnode_host_vnode()
-                        .call_merge(&mut scratch, key, &values)
-                };
-                let joined = call();
-                joined.map_err(|error| {
-                    GuestError::from_wasmtime(&error, scratch.into_data().into_stderr())
+                Scratch::run_once(&self.engine, budget, |store| {
+                    let guest = self.scratch.instantiate(&mut *store)?;
+                    guest.vnode_host_vnode().call_merge(store, key, &values)
                 })
             }
             (_, [latest, ..]) => Ok(latest.to_vec()),
@@ -623,24 +620,4 @@ fn link<T: wasi::WasiState>(
         .define_unknown_imports_as_traps(component)
         .map_err(types)?;
     linker.instantiate_pre(component).map_err(types)
-}
-
-fn describe(
-    engine: &Engine,
-    pre: &bindings::GuestEffectsPre<Scratch>,
-) -> Result<Descriptor, LoadError> {
-    let mut scratch = Scratch::store(engine, engine.load_budget());
-    let call = |scratch: &mut Store<Scratch>| {
-        let guest = pre.instantiate(&mut *scratch)?;
-        guest.vnode_host_vnode().call_describe(&mut *scratch)
-    };
-    match call(&mut scratch) {
-        Ok(descriptor) => Ok(descriptor.into()),
-        Err(error) => {
-            let stderr = scratch.into_data().into_stderr();
-            Err(LoadError::Describe(GuestError::from_wasmtime(
-                &error, stderr,
-            )))
-        }
-    }
 }

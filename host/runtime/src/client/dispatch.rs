@@ -18,7 +18,9 @@ use vnode_protocol::resp::session::{ClientInfo, NodeRequest};
 
 use crate::client::info_details::is_info;
 use crate::client::transaction::Taken;
-use crate::client::{Parsed, ParsedRequests, Task, Time, needs_client_list, node_commands};
+use crate::client::{
+    Parsed, ParsedRequests, Task, Time, needs_client_list, node_commands, requests,
+};
 use crate::connection::key_order::KeyUse;
 use crate::connection::{self, Blocking, Pending};
 use crate::executor::query_executors;
@@ -264,7 +266,10 @@ impl Task {
                 Box::pin(timer.run(&self.runtime, Box::pin(self.exec(silent)), |()| b"")).await;
                 return self.stop_timer(*timer);
             }
-            Waits::Request(request) => self.meanwhile(Box::pin(self.serve_request(*request))).await,
+            Waits::Request(request) => {
+                let served = requests::serve(&self.runtime, &*self.info, *request);
+                self.meanwhile(Box::pin(served)).await
+            }
             Waits::Login(credentials) => {
                 return Box::pin(self.log_in(&credentials, &words, silent)).await;
             }

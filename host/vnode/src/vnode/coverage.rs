@@ -5,11 +5,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_store::Commit;
 use vnode_wasm::TypedCommand;
 
 use super::Vnode;
+use crate::args::CommandArgs;
 use crate::contained;
 use crate::failure::Failure;
 use crate::request::{Consistency, Given, Replies, ReplyTo, Request, Work};
@@ -54,7 +56,11 @@ impl Vnode {
         replies: &mut Replies,
     ) -> oneshot::Receiver<Vec<u8>> {
         let (ack, receiver) = oneshot::channel();
-        let request = Request::local(Work::Tasks, range, consistency, ReplyTo::Task(ack));
+        let (none, now) = (CommandArgs::default(), Instant::now());
+        let request = Box::new(Request {
+            reply_to: ReplyTo::Task(ack),
+            ..Request::internal(Work::Tasks, none, range, consistency, now)
+        });
         let (runner, _, mut out) = self.parts(replies, &[]);
         out.conclude_one(runner, request, Ok((b"+OK\r\n".to_vec(), commit)), None);
         receiver

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::output::{GuestOutput, Origin};
 use super::procedure::{Context, Procedures};
 use super::{Level, MemoryLimiter, contract};
+use crate::GuestError;
 use crate::budget::{self, Budget};
 use crate::wasi::{Stream, WasiState};
 use crate::{Engine, Guest, random};
@@ -36,6 +37,17 @@ impl Scratch {
         store.limiter(|state| &mut state.allowance);
         budget::enforce(&mut store, Scratch::budget);
         store
+    }
+
+    /// Runs `call` in a store that is dropped afterwards.
+    pub(crate) fn run_once<T>(
+        engine: &Engine,
+        budget: Duration,
+        call: impl FnOnce(&mut wasmtime::Store<Scratch>) -> wasmtime::Result<T>,
+    ) -> Result<T, GuestError> {
+        let mut store = Scratch::store(engine, budget);
+        let result = call(&mut store);
+        result.map_err(|error| GuestError::from_wasmtime(&error, store.into_data().into_stderr()))
     }
 
     pub(crate) fn budget(&self) -> &Budget {

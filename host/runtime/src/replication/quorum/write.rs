@@ -21,7 +21,7 @@ use vnode::request::{ReplyTo, Request, Work, Written};
 use vnode::trace::with_steps;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_ring::quorum::{Answer, Outcome};
-use vnode_ring::{Holder, PartitionId, Role};
+use vnode_ring::{Holder, PartitionId};
 use vnode_store::Verdict;
 
 use super::barrier::Progress;
@@ -428,23 +428,11 @@ fn is_witnessed(port: &mut impl Port, request: &Request, witness: Option<u64>) -
 
 /// Moves the rows of a write into a request that makes a replica merge them.
 fn take_rows(written: &mut Written) -> Request {
-    let rows = Bytes::from(std::mem::take(&mut written.rows));
+    let rows = CommandArgs::one(Bytes::from(std::mem::take(&mut written.rows)));
+    let (range, consistency) = (written.range, written.consistency);
     Request {
         service: written.service,
-        work: Work::Merge,
-        command: 0,
         partition: written.partition,
-        range: written.range,
-        hash: 0,
-        words: CommandArgs::one(rows),
-        now_ms: 0,
-        id: 0,
-        alone: false,
-        role: Role::Primary,
-        consistency: written.consistency,
-        trace: None,
-        tries: 0,
-        arrived: written.arrived,
-        reply_to: ReplyTo::Nobody,
+        ..Request::internal(Work::Merge, rows, range, consistency, written.arrived)
     }
 }

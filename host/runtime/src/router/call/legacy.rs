@@ -20,10 +20,8 @@ pub async fn run(
     options: RequestOptions,
 ) -> Vec<u8> {
     let command = WithOptions {
-        target,
-        words,
         wishes: options,
-        traced: false,
+        ..WithOptions::plain(target, words)
     };
     execute(runtime, command).await.0.into_bytes()
 }
