@@ -14,6 +14,10 @@ use crate::descriptor::Descriptor;
 const ROUTES_MAX: usize = 512;
 /// The methods that a route may have. The host answers `HEAD` with the `GET` route.
 const METHODS: [&str; 6] = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+/// In place of a method, declares a route for the host's own 401, 404 and 405 under its path.
+const ERROR: &str = "ERROR";
+/// In place of a method, declares a `POST` route that pages of any site may submit a form to.
+const CROSS_SITE_POST: &str = "CROSS_SITE_POST";
 
 /// Who may call a command or a procedure, from the fewest callers to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +53,27 @@ pub struct Route {
     pub procedure: String,
     /// Whether a request needs no signed-in user.
     pub is_anonymous: bool,
+    /// Whether a page of any origin may send the request.
+    pub is_cross_site: bool,
+}
+
+impl Route {
+    /// A route as a guest has declared it.
+    pub fn new(method: &str, path: Pattern, procedure: String, is_anonymous: bool) -> Route {
+        let is_cross_site = method == CROSS_SITE_POST;
+        Route {
+            method: if is_cross_site { "POST" } else { method }.to_owned(),
+            path,
+            procedure,
+            is_anonymous,
+            is_cross_site,
+        }
+    }
+
+    /// Whether it shapes the host's refusals instead of answering a method.
+    pub fn is_for_errors(&self) -> bool {
+        self.method == ERROR
+    }
 }
 
 /// The declarations of one guest. It is empty for a guest that is not a web application.
@@ -60,6 +85,8 @@ pub struct Manifest {
     pub policies: BTreeMap<String, Policy>,
     /// The routes. After [`Manifest::finish`], a more specific route comes first.
     pub routes: Vec<Route>,
+    /// The routes for the host's refusals, which [`Manifest::finish`] takes out of `routes`.
+    pub error_routes: Vec<Route>,
     /// The static files.
     pub files: Files,
     /// The HTTP status of each error code.
@@ -121,7 +148,7 @@ impl Manifest {
         self.routes.sort_by(|a, b| a.path.precedence(&b.path));
         let mut seen = BTreeSet::new();
         for route in &self.routes {
-            let why = if !METHODS.contains(&route.method.as_str()) {
+            let why = if !METHODS.contains(&route.method.as_str()) && !route.is_for_errors() {
                 format!("needs one of the methods {}", METHODS.join(", "))
             } else if !self.procedures.contains(&route.procedure) {
                 format!("names the unknown procedure {:?}", route.procedure)
@@ -132,6 +159,7 @@ impl Manifest {
             };
             return Err(format!("the route {:?} {} {why}", route.method, route.path));
         }
+        (self.error_routes, self.routes) = self.routes.into_iter().partition(Route::is_for_errors);
         Ok(self)
     }
 }

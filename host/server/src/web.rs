@@ -150,6 +150,10 @@ impl WebListener {
                     }),
             );
         }
+        for (limit, hint) in self.web.reached_limits() {
+            let text = format!("the web listener refuses clients at its limit {limit}");
+            problems.push(Problem::new("web_full", text, hint).about(limit));
+        }
         for (issuer, why) in self.web.failing_issuers() {
             let text = format!("the keys of {issuer} cannot be fetched: {why}");
             let hint =

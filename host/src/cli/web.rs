@@ -1,6 +1,6 @@
 //! Applies and describes the web options of `host service` and `host guest`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -33,20 +33,42 @@ pub(super) fn change(
             list.clone()
         }
     };
-    let issuers = web.issuers.as_ref().map(entries);
-    let count = issuers.as_ref().map_or(0, Vec::len);
-    if web.audiences.len() != count && (web.audiences.len() != 1 || count == 0) {
-        return Err(Failure::usage("--issuer and --audience do not match")
-            .next("give one --audience for all issuers, or one for each"));
-    }
-    let audiences = web.audiences.iter().cloned().cycle();
+    let issuers = web
+        .issuers
+        .as_ref()
+        .map(|urls| with_audiences(&entries(urls), &web.audiences));
     let change = WebServiceChange {
         mount,
         cors: web.cors.as_ref().map(entries).map(BTreeSet::from_iter),
-        issuers: issuers.map(|urls| urls.into_iter().zip(audiences).collect()),
+        issuers: issuers.transpose()?,
         may_call: web.may_call.as_ref().map(entries).map(BTreeSet::from_iter),
     };
     Ok((change != WebServiceChange::default()).then_some(change))
+}
+
+/// Pairs issuers with audiences. An issuer that is in several pairs accepts each audience.
+fn with_audiences(
+    urls: &[String],
+    audiences: &[String],
+) -> Result<BTreeMap<String, String>, Failure> {
+    let count = urls.len().max(audiences.len());
+    if urls.len() != audiences.len() && urls.len().min(audiences.len()) != 1 {
+        return Err(Failure::usage("--issuer and --audience do not match")
+            .next("give one --audience for all issuers, or one for each; an issuer may repeat"));
+    }
+    let mut all = BTreeMap::<_, Vec<&str>>::new();
+    for (url, audience) in urls
+        .iter()
+        .cycle()
+        .zip(audiences.iter().cycle())
+        .take(count)
+    {
+        all.entry(url).or_default().push(audience);
+    }
+    Ok(all
+        .into_iter()
+        .map(|(url, audiences)| (url.clone(), audiences.join("\n")))
+        .collect())
 }
 
 /// Appends the files of `--static` to a component.
@@ -124,7 +146,7 @@ pub(super) fn settings_text(service: &WebService) -> String {
     let issuers = service
         .issuers
         .iter()
-        .map(|(url, audience)| format!("{url} for {audience}"));
+        .map(|(url, audience)| format!("{url} for {}", audience.replace('\n', " or ")));
     let counts = format!(
         "{} ({} routes, {} public commands, {} files)",
         service.mount,

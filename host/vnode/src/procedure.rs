@@ -163,6 +163,11 @@ impl Execution {
         Ok(step)
     }
 
+    /// Frees the procedure's memory in the guest. Its next step replays its log.
+    pub fn unload(&mut self) {
+        self.leave();
+    }
+
     /// Removes the procedure from a shared instance, or returns its private one.
     fn leave(&mut self) -> Option<Box<ProcedureInstance>> {
         /// Dropping a suspended procedure only runs its destructors.

@@ -1,6 +1,8 @@
 //! The instances in which one guest version runs its procedures, and the bounds on those.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -17,6 +19,11 @@ const PRIVATE_MAX: usize = 8;
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 /// The memory of all unfinished procedures, as their [`Reservation`]s count it.
 const BYTES_MAX: usize = 256 << 20;
+/// Further memory for the clients that hold little, so that one client cannot lock the others out.
+const SPARE_BYTES: usize = 32 << 20;
+const LITTLE_BYTES: usize = 2 << 20;
+/// Clients are counted in this many groups, by a hash of their address, which needs no lock.
+const GROUPS: usize = 256;
 
 /// See the module's description.
 pub struct ProcedurePool {
@@ -26,7 +33,20 @@ pub struct ProcedurePool {
     clients: Lanes,
     /// Until when each procedure, by number, gets an instance of its own.
     isolated: Mutex<BTreeMap<u16, Instant>>,
-    bytes: Arc<AtomicUsize>,
+    usage: Arc<Usage>,
+}
+
+/// The reserved bytes.
+struct Usage {
+    all: AtomicUsize,
+    groups: [AtomicUsize; GROUPS],
+}
+
+impl Usage {
+    #[expect(clippy::indexing_slicing, reason = "every `u8` is below `GROUPS`")]
+    fn of(&self, group: u8) -> &AtomicUsize {
+        &self.groups[usize::from(group)]
+    }
 }
 
 #[derive(Default)]
@@ -38,7 +58,8 @@ pub(crate) struct Slot {
 
 /// The memory that one procedure holds.
 pub struct Reservation {
-    all: Arc<AtomicUsize>,
+    usage: Arc<Usage>,
+    group: u8,
     bytes: usize,
 }
 
@@ -51,7 +72,10 @@ impl ProcedurePool {
             private: Arc::new(Semaphore::new(PRIVATE_MAX)),
             clients: Lanes::default(),
             isolated: Mutex::default(),
-            bytes: Arc::default(),
+            usage: Arc::new(Usage {
+                all: AtomicUsize::new(0),
+                groups: [const { AtomicUsize::new(0) }; GROUPS],
+            }),
         }
     }
 
@@ -75,6 +99,11 @@ impl ProcedurePool {
         Arc::clone(&self.private).acquire_owned().await.ok()
     }
 
+    /// Whether a procedure that needs an instance of its own has to wait.
+    pub fn is_crowded(&self) -> bool {
+        self.private.available_permits() == 0
+    }
+
     /// Keeps a procedure away from the shared instances for a while, so that one that is slow or
     /// traps neither blocks the executors nor makes the other procedures replay.
     pub fn isolate(&self, number: u16) {
@@ -91,10 +120,14 @@ impl ProcedurePool {
             .is_some_and(|until| Instant::now() < *until)
     }
 
-    /// An empty reservation.
-    pub fn reserve(&self) -> Reservation {
+    /// An empty reservation, for a web client if it has an address.
+    pub fn reserve(&self, address: Option<IpAddr>) -> Reservation {
+        let [group, ..] = BuildHasherDefault::<DefaultHasher>::new()
+            .hash_one(address)
+            .to_le_bytes();
         Reservation {
-            all: Arc::clone(&self.bytes),
+            usage: Arc::clone(&self.usage),
+            group,
             bytes: 0,
         }
     }
@@ -110,12 +143,29 @@ impl Reservation {
     #[must_use]
     pub fn grow(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
-        self.all.fetch_add(bytes, Relaxed) + bytes <= BYTES_MAX
+        let own = self.usage.of(self.group).fetch_add(bytes, Relaxed) + bytes;
+        let spare = if own <= LITTLE_BYTES { SPARE_BYTES } else { 0 };
+        self.usage.all.fetch_add(bytes, Relaxed) + bytes <= BYTES_MAX + spare
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Relaxed);
+        self.usage.of(self.group).fetch_sub(self.bytes, Relaxed);
+        self.usage.all.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_fills_the_pool_leaves_room_for_the_small_procedures_of_others() {
+        let pool = ProcedurePool::new(1);
+        let reserve = |host| pool.reserve(Some(IpAddr::from([192, 0, 2, host])));
+        let mut large = reserve(1);
+        assert!(large.grow(BYTES_MAX) && !reserve(1).grow(1));
+        assert!(reserve(2).grow(LITTLE_BYTES) && !reserve(2).grow(LITTLE_BYTES + 1));
     }
 }

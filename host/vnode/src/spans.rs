@@ -136,6 +136,8 @@ pub struct Tracer {
     /// The interval between the traces that this node starts; 0 if it starts none.
     interval_ns: AtomicU64,
     debt: Mutex<Debt<Instant>>,
+    /// The same for the traces that web clients ask for.
+    untrusted_debt: Mutex<Debt<Instant>>,
     slow_ns: AtomicU64,
     slow: Mutex<VecDeque<(u64, Stages)>>,
 }
@@ -146,6 +148,7 @@ impl Default for Tracer {
             export: OnceLock::new(),
             interval_ns: AtomicU64::new(0),
             debt: Mutex::default(),
+            untrusted_debt: Mutex::default(),
             slow_ns: AtomicU64::new(u64::MAX),
             slow: Mutex::default(),
         }
@@ -171,6 +174,23 @@ impl Tracer {
     #[inline]
     pub fn wants_trace(&self, now: Instant) -> bool {
         self.interval_ns.load(Ordering::Relaxed) > 0 && self.debt.lock().at(now) < BURST
+    }
+
+    /// Counts a trace that anybody may have asked for, if the rate allows one. Those have a budget
+    /// of their own, so that the node's new traces do not crowd them out.
+    #[doc(hidden)]
+    pub fn admit_untrusted(&self, now: Instant) -> bool {
+        /// Applies on a node that starts no traces.
+        const DEFAULT_INTERVAL: Duration = Duration::from_millis(10);
+        let interval = match self.interval_ns.load(Ordering::Relaxed) {
+            0 => DEFAULT_INTERVAL,
+            interval_ns => Duration::from_nanos(interval_ns),
+        };
+        self.export.get().is_none()
+            || self
+                .untrusted_debt
+                .lock()
+                .try_charge(interval, Duration::from_secs(1), now)
     }
 
     /// Counts a new trace against the rate, if the rate allows one.

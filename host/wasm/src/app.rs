@@ -126,12 +126,13 @@ fn convert(described: wit::Manifest, descriptor: &mut Descriptor) -> Result<Mani
         }
     }
     for route in described.routes {
-        manifest.routes.push(Route {
-            path: Pattern::parse(&route.path)?,
-            method: route.method,
-            procedure: route.procedure,
-            is_anonymous: route.anonymous,
-        });
+        let path = Pattern::parse(&route.path)?;
+        manifest.routes.push(Route::new(
+            &route.method,
+            path,
+            route.procedure,
+            route.anonymous,
+        ));
     }
     for file in described.files {
         manifest.files.insert(&file.path, file.content.into())?;

@@ -1,19 +1,19 @@
 //! The limits on each client: its connections, its watches, its requests and their rate, and the
-//! memory that their bodies and responses hold.
+//! memory that their bodies, responses and values hold.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::HeaderMap;
-use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vnode_ring::rate::Debt;
 
 use crate::Settings;
+use crate::limits::Limit;
+use crate::refusal::Refusal;
 
 /// The burst that a client may send, as a duration at its rate limit.
 const BURST: Duration = Duration::from_secs(1);
@@ -22,7 +22,11 @@ const BURST: Duration = Duration::from_secs(1);
 const BODIES_BYTES_MAX: usize = 256 << 20;
 const CLIENT_SHARE: usize = 8;
 /// The memory that every request is granted, so that large bodies cannot starve small ones.
-const SMALL_BYTES: usize = 16 << 10;
+pub(crate) const SMALL_BYTES: usize = 16 << 10;
+/// The size of the distinct values that one address may watch.
+const VALUES_BYTES_MAX: usize = 64 << 20;
+/// The connections that a full node still accepts, to tell them that it is full.
+const SPARE_CONNECTIONS: usize = 16;
 /// An address's limit on watches, as a multiple of its limit on connections.
 const WATCHES_PER_CONNECTION: usize = 16;
 /// The number of clients at which idle ones are first removed.
@@ -44,6 +48,8 @@ struct State {
     usage: BTreeMap<Client, Usage>,
     sweep_at: usize,
     connections: usize,
+    /// The connections that are open only to be refused.
+    refused: usize,
     watches: usize,
     body_bytes: usize,
 }
@@ -60,30 +66,50 @@ struct Usage {
     watches: usize,
     requests: usize,
     body_bytes: usize,
+    /// The number of watches that hold each large value.
+    values: BTreeMap<Value, usize>,
+    value_bytes: usize,
     debt: Debt<Instant>,
+}
+
+/// A live value, which all its watchers share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Value {
+    address: usize,
+    bytes: usize,
+}
+
+/// Where an address's usage is recorded.
+#[derive(Clone)]
+struct Account {
+    clients: Arc<Clients>,
+    address: IpAddr,
 }
 
 /// An open connection.
 pub(crate) struct Connection {
     clients: Arc<Clients>,
-    client: Option<Client>,
+    /// Its place among those of its address, or the limit for which its requests are refused.
+    admission: Result<Option<Place>, Limit>,
 }
+
+/// One of an address's connections.
+pub(crate) struct Place(Account);
 
 /// An open watch.
 pub(crate) struct Counted {
-    clients: Arc<Clients>,
-    client: Option<Client>,
+    account: Account,
+    value: Option<Value>,
+}
+
+/// The memory of one request or socket.
+pub(crate) struct Memory {
+    account: Account,
+    bytes: usize,
 }
 
 /// A request in progress.
-pub(crate) struct Ticket {
-    clients: Arc<Clients>,
-    /// `None` if the client has no limits.
-    client: Option<Client>,
-    /// The unused part of [`SMALL_BYTES`].
-    free_bytes: usize,
-    body_bytes: usize,
-}
+pub(crate) struct Ticket(Memory);
 
 impl Clients {
     pub(crate) fn new(settings: &Settings) -> Clients {
@@ -106,46 +132,104 @@ impl Clients {
         self.state.lock().watches
     }
 
-    /// The client whose limits an address counts against; `None` if it has none.
-    fn client(&self, address: IpAddr) -> Option<Client> {
-        (self.limits_loopback || !address.is_loopback()).then(|| Client::Address(network(address)))
+    fn account(self: &Arc<Self>, address: IpAddr) -> Account {
+        Account {
+            clients: Arc::clone(self),
+            address,
+        }
     }
 
-    /// Admits a connection. `address` is `None` for a proxy, which connects for many clients.
-    pub(crate) fn connect(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Connection> {
-        let (client, mut state) = (address.and_then(|one| self.client(one)), self.state.lock());
-        if state.connections >= self.connections_max {
-            return None;
+    /// Counts a connection. `address` is `None` for a proxy, which connects for many clients.
+    /// Fails only if there is no room even to refuse the connection's request.
+    pub(crate) fn connect(self: &Arc<Self>, address: Option<IpAddr>) -> Result<Connection, Limit> {
+        let place = address.map(|address| self.place(address)).transpose();
+        let admission = self
+            .count_connection(place.as_ref().err().copied())?
+            .map_or(place, Err);
+        Ok(Connection {
+            clients: Arc::clone(self),
+            admission,
+        })
+    }
+
+    /// Returns the limit that a new connection exceeds, be it the address's or the node's.
+    fn count_connection(&self, exceeded: Option<Limit>) -> Result<Option<Limit>, Limit> {
+        let (mut state, max) = (self.state.lock(), self.connections_max);
+        let has_room = state.connections + state.refused < max + SPARE_CONNECTIONS;
+        let is_full = state.connections >= max || !has_room;
+        let exceeded = exceeded.or(is_full.then_some(Limit::NodeConnections));
+        let may_refuse = has_room && state.refused < max / CLIENT_SHARE + SPARE_CONNECTIONS;
+        match exceeded {
+            None => state.connections += 1,
+            Some(_) if may_refuse => state.refused += 1,
+            Some(limit) => return Err(limit),
         }
-        if let Some(client) = &client {
-            let usage = state.usage_of(client);
-            if usage.connections >= self.client_connections_max {
-                return None;
-            }
-            usage.connections += 1;
-        }
-        state.connections += 1;
-        let clients = Arc::clone(self);
-        Some(Connection { clients, client })
+        Ok(exceeded)
+    }
+
+    /// Counts a connection, or a lasting response through a proxy, against an address.
+    pub(crate) fn place(self: &Arc<Self>, address: IpAddr) -> Result<Place, Limit> {
+        let account = self.account(address);
+        account.charge(|usage| {
+            add(
+                &mut usage.connections,
+                1,
+                self.client_connections_max,
+                Limit::Connections,
+            )
+        })?;
+        Ok(Place(account))
     }
 
     /// Admits a request, unless its address sends too many.
-    pub(crate) fn begin(self: &Arc<Self>, address: IpAddr) -> Option<Ticket> {
-        let client = self.client(address);
-        if let Some(client) = &client {
-            let mut state = self.state.lock();
-            let usage = state.usage_of(client);
-            if usage.requests >= self.client_connections_max || !usage.pay(self.interval) {
-                return None;
-            }
-            usage.requests += 1;
+    pub(crate) fn begin(self: &Arc<Self>, address: IpAddr) -> Result<Ticket, Refusal> {
+        let memory = self.memory(address);
+        let admitted = memory
+            .account
+            .charge(|usage| match usage.pay(self.interval) {
+                true => add(
+                    &mut usage.requests,
+                    1,
+                    self.client_connections_max,
+                    Limit::Requests,
+                ),
+                false => Err(Limit::Rate),
+            });
+        admitted.map_err(|limit| Refusal::over(limit, address))?;
+        Ok(Ticket(memory))
+    }
+
+    /// An empty reservation.
+    pub(crate) fn memory(self: &Arc<Self>, address: IpAddr) -> Memory {
+        Memory {
+            account: self.account(address),
+            bytes: 0,
         }
-        Some(Ticket {
-            clients: Arc::clone(self),
-            client,
-            free_bytes: SMALL_BYTES,
-            body_bytes: 0,
-        })
+    }
+}
+
+/// Adds to a count, unless that would exceed `max`.
+fn add(count: &mut usize, amount: usize, max: usize, limit: Limit) -> Result<(), Limit> {
+    *count = Some(*count + amount)
+        .filter(|sum| *sum <= max)
+        .ok_or(limit)?;
+    Ok(())
+}
+
+impl Account {
+    fn has_limits(&self) -> bool {
+        self.clients.limits_loopback || !self.address.is_loopback()
+    }
+
+    /// Changes the address's usage, if it has limits.
+    fn update<T>(&self, change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
+        let client = Client::Address(network(self.address));
+        self.has_limits()
+            .then(|| change(self.clients.state.lock().usage_of(&client)))
+    }
+
+    fn charge(&self, take: impl FnOnce(&mut Usage) -> Result<(), Limit>) -> Result<(), Limit> {
+        self.update(take).unwrap_or(Ok(()))
     }
 }
 
@@ -154,7 +238,8 @@ impl State {
         if self.usage.len() >= self.sweep_at {
             let now = Instant::now();
             (self.usage).retain(|_, one| {
-                one.connections + one.watches + one.requests > 0 || !one.debt.at(now).is_zero()
+                one.connections + one.watches + one.requests + one.body_bytes > 0
+                    || !one.debt.at(now).is_zero()
             });
             self.sweep_at = SWEEP_MIN.max(2 * self.usage.len());
         }
@@ -169,34 +254,44 @@ impl Usage {
     }
 }
 
+impl Connection {
+    /// The limit that the connection exceeds, if it is open only to be refused.
+    pub(crate) fn exceeded(&self) -> Option<Limit> {
+        self.admission.as_ref().err().copied()
+    }
+}
+
 impl Ticket {
-    /// Counts the request against the rate of its user too. Returns false if that is exceeded.
-    pub(crate) fn admit_user(&self, identity: &str) -> bool {
-        self.client.is_none() || {
-            let (user, mut state) = (Client::User(identity.to_owned()), self.clients.state.lock());
-            state.usage_of(&user).pay(self.clients.interval)
+    /// The refusal of this request at a limit.
+    pub(crate) fn over(&self, limit: Limit) -> Refusal {
+        Refusal::over(limit, self.0.account.address)
+    }
+
+    /// Counts the request against the rate of its user too.
+    pub(crate) fn admit_user(&self, identity: &str) -> Result<(), Refusal> {
+        let (account, user) = (&self.0.account, || Client::User(identity.to_owned()));
+        let Clients {
+            state, interval, ..
+        } = &*account.clients;
+        match !account.has_limits() || state.lock().usage_of(&user()).pay(*interval) {
+            true => Ok(()),
+            false => Err(self.over(Limit::UserRate)),
         }
     }
 
     /// Admits a watch, unless the request's address has too many.
-    pub(crate) fn count_watch(&self) -> Option<Counted> {
-        let mut state = self.clients.state.lock();
-        if let Some(client) = &self.client {
-            let usage = state.usage_of(client);
-            if usage.watches
-                >= self
-                    .clients
-                    .client_connections_max
-                    .saturating_mul(WATCHES_PER_CONNECTION)
-            {
-                return None;
-            }
-            usage.watches += 1;
-        }
-        state.watches += 1;
-        Some(Counted {
-            clients: Arc::clone(&self.clients),
-            client: self.client.clone(),
+    pub(crate) fn count_watch(&self) -> Result<Counted, Refusal> {
+        let account = self.0.account.clone();
+        let max = account
+            .clients
+            .client_connections_max
+            .saturating_mul(WATCHES_PER_CONNECTION);
+        let counted = account.charge(|usage| add(&mut usage.watches, 1, max, Limit::Watches));
+        counted.map_err(|limit| self.over(limit))?;
+        account.clients.state.lock().watches += 1;
+        Ok(Counted {
+            account,
+            value: None,
         })
     }
 
@@ -214,71 +309,132 @@ impl Ticket {
         Bytes::from_owner(Attached(body, self))
     }
 
-    /// Reserves memory for a body. Returns false if a memory limit would be exceeded.
-    pub(crate) fn hold(&mut self, bytes: usize) -> bool {
-        if let Some(left) = self.free_bytes.checked_sub(bytes) {
-            self.free_bytes = left;
-            return true;
-        }
-        let mut state = self.clients.state.lock();
-        if state.body_bytes + bytes > BODIES_BYTES_MAX {
-            return false;
-        }
-        if let Some(client) = &self.client {
-            let usage = state.usage_of(client);
-            if usage.body_bytes + bytes > self.clients.client_bytes_max {
-                return false;
+    /// Reserves more memory, for a body or a response.
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.0
+            .resize(self.0.bytes + bytes)
+            .map_err(|limit| self.over(limit))
+    }
+
+    /// Gives back the memory of the request's body, which is then free for its response.
+    pub(crate) fn release(&mut self) {
+        self.0.shrink(0);
+    }
+}
+
+impl Memory {
+    /// The part of a reservation that counts against the limits.
+    fn counted(bytes: usize) -> usize {
+        bytes.saturating_sub(SMALL_BYTES)
+    }
+
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Limit> {
+        self.shrink(bytes.min(self.bytes));
+        let (more, clients) = (
+            Memory::counted(bytes) - Memory::counted(self.bytes),
+            &self.account.clients,
+        );
+        if more > 0 {
+            let max = clients.client_bytes_max;
+            self.account
+                .charge(|usage| add(&mut usage.body_bytes, more, max, Limit::Memory))?;
+            let added = add(
+                &mut clients.state.lock().body_bytes,
+                more,
+                BODIES_BYTES_MAX,
+                Limit::NodeMemory,
+            );
+            if added.is_err() {
+                self.account.update(|usage| usage.body_bytes -= more);
+                return added;
             }
-            usage.body_bytes += bytes;
         }
-        state.body_bytes += bytes;
-        self.body_bytes += bytes;
-        true
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    fn shrink(&mut self, bytes: usize) {
+        let freed = Memory::counted(self.bytes) - Memory::counted(bytes);
+        self.bytes = bytes;
+        if freed > 0 {
+            self.account.update(|usage| usage.body_bytes -= freed);
+            self.account.clients.state.lock().body_bytes -= freed;
+        }
+    }
+}
+
+impl Counted {
+    /// Counts the value that the watch now keeps in memory, in place of its last one. A value counts
+    /// once for an address, however many of its watches share it.
+    pub(crate) fn hold(&mut self, text: &str) -> Result<(), Refusal> {
+        self.release();
+        if text.len() <= SMALL_BYTES {
+            return Ok(());
+        }
+        let value = Value {
+            address: text.as_ptr().addr(),
+            bytes: text.len(),
+        };
+        let counted = self.account.charge(|usage| {
+            if !usage.values.contains_key(&value) {
+                add(
+                    &mut usage.value_bytes,
+                    value.bytes,
+                    VALUES_BYTES_MAX,
+                    Limit::WatchedValues,
+                )?;
+            }
+            *usage.values.entry(value).or_default() += 1;
+            Ok(())
+        });
+        counted.map_err(|limit| Refusal::over(limit, self.account.address))?;
+        self.value = Some(value);
+        Ok(())
+    }
+
+    fn release(&mut self) {
+        if let Some(value) = self.value.take() {
+            self.account
+                .update(|usage| match usage.values.remove(&value) {
+                    Some(watches @ 2..) => drop(usage.values.insert(value, watches - 1)),
+                    _ => usage.value_bytes -= value.bytes,
+                });
+        }
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.shrink(0);
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if self.client.is_none() && self.body_bytes == 0 {
-            return;
-        }
-        let mut state = self.clients.state.lock();
-        state.body_bytes -= self.body_bytes;
-        if let Some(usage) = self
-            .client
-            .as_ref()
-            .and_then(|one| state.usage.get_mut(one))
-        {
-            usage.requests -= 1;
-            usage.body_bytes -= self.body_bytes;
-        }
+        self.0.account.update(|usage| usage.requests -= 1);
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut state = self.clients.state.lock();
-        state.watches -= 1;
-        if let Some(usage) = self
-            .client
-            .as_ref()
-            .and_then(|one| state.usage.get_mut(one))
-        {
-            usage.watches -= 1;
-        }
+        self.release();
+        self.account.update(|usage| usage.watches -= 1);
+        self.account.clients.state.lock().watches -= 1;
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.update(|usage| usage.connections -= 1);
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
         let mut state = self.clients.state.lock();
-        state.connections -= 1;
-        if let Some(usage) = self
-            .client
-            .as_ref()
-            .and_then(|one| state.usage.get_mut(one))
-        {
-            usage.connections -= 1;
+        match self.admission {
+            Ok(_) => state.connections -= 1,
+            Err(_) => state.refused -= 1,
         }
     }
 }
@@ -291,113 +447,5 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-pub(crate) fn is_proxy(proxies: &[IpNet], address: IpAddr) -> bool {
-    proxies.iter().any(|network| network.contains(&address))
-}
-
-/// The address of a request's client. Each proxy appends the address that it saw, so the header is
-/// read from its end, and only as far as trusted proxies have written it.
-pub(crate) fn client_address(proxies: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> IpAddr {
-    let mut client = peer;
-    let lines = headers.get_all("x-forwarded-for").into_iter().rev();
-    let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
-    while is_proxy(proxies, client)
-        && let Some(entry) = entries.next().and_then(|entry| str::from_utf8(entry).ok())
-        && let Ok(address) = (entry.trim().parse::<IpAddr>()).or_else(|_| {
-            entry
-                .trim()
-                .parse::<SocketAddr>()
-                .map(|with_port| with_port.ip())
-        })
-    {
-        client = address.to_canonical();
-    }
-    client
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn ip(text: &str) -> IpAddr {
-        text.parse().unwrap()
-    }
-
-    fn clients(limits_loopback: bool) -> Arc<Clients> {
-        Arc::new(Clients::new(&Settings {
-            tls: None,
-            proxies: Vec::new(),
-            body_bytes_max: 1,
-            read_timeout: BURST,
-            connections_max: 3,
-            client_connections_max: 2,
-            client_rate_max: 10,
-            limits_loopback,
-        }))
-    }
-
-    #[test]
-    fn x_forwarded_for_is_trusted_only_from_configured_proxies() {
-        let proxies = ["10.0.0.0/8".parse().unwrap()];
-        let client = |peer, header: &str| {
-            let headers = [("x-forwarded-for".parse().unwrap(), header.parse().unwrap())];
-            client_address(&proxies, ip(peer), &HeaderMap::from_iter(headers))
-        };
-        assert_eq!(client("192.0.2.1", "192.0.2.9"), ip("192.0.2.1"));
-        assert_eq!(
-            client("10.0.0.1", "192.0.2.9, 192.0.2.2:81, 10.0.0.2"),
-            ip("192.0.2.2")
-        );
-        assert_eq!(client("10.0.0.1", "192.0.2.9, junk"), ip("10.0.0.1"));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_response_counts_against_its_address_until_it_is_dropped() {
-        let (clients, address) = (clients(false), ip("192.0.2.1"));
-        let mut ticket = clients.begin(address).unwrap();
-        assert!(ticket.hold(BODIES_BYTES_MAX / CLIENT_SHARE));
-        let unsent = ticket.attach(Bytes::from_static(b"body")).split_off(2);
-        let mut next = clients.begin(address).unwrap();
-        assert!(!next.hold(SMALL_BYTES + 1));
-        drop(unsent);
-        assert!(next.hold(SMALL_BYTES + 1));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn connection_rate_and_memory_limits_apply_per_network() {
-        let (clients, one, other) = (clients(false), ip("2001:db8::1"), ip("192.0.2.1"));
-        let open =
-            [one, ip("2001:db8::2"), one, other, other].map(|one| clients.connect(Some(one)));
-        assert_eq!(
-            open.each_ref().map(Option::is_some),
-            [true, true, false, true, false]
-        );
-        drop(open);
-        assert_eq!(clients.connections(), 0);
-
-        let admitted = |address| (0..100).filter_map(|_| clients.begin(address)).count();
-        assert_eq!([one, other, ip("127.0.0.1")].map(admitted), [10, 10, 100]);
-        tokio::time::advance(BURST / 2).await;
-        assert_eq!(admitted(one), 5);
-
-        let mut ticket = clients.begin(other).unwrap();
-        assert!(
-            ticket.hold(BODIES_BYTES_MAX / CLIENT_SHARE)
-                && ticket.hold(SMALL_BYTES)
-                && !ticket.hold(1)
-        );
-        assert_eq!((0..100).filter(|_| ticket.admit_user("ada")).count(), 10);
-        drop(ticket);
-        assert!(clients.begin(other).unwrap().hold(SMALL_BYTES + 1));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn clients_that_have_left_are_forgotten() {
-        let clients = clients(true);
-        for address in 0..100_000_u32 {
-            clients.begin(address.to_be_bytes().into()).unwrap();
-            tokio::time::advance(Duration::from_millis(1)).await;
-        }
-        assert!(clients.state.lock().usage.len() <= SWEEP_MIN);
-    }
-}
+mod tests;

@@ -7,6 +7,7 @@ use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 
 use crate::Response;
+use crate::headers::{set, text};
 use crate::refusal::Refusal;
 
 const ANY: &str = "*";
@@ -28,11 +29,7 @@ pub fn parse_origin(text: &str) -> Result<String, String> {
         Some((scheme, host))
             if origin == format!("{scheme}://{host}") && !origin.contains(['@', '*']) =>
         {
-            let default_port = if scheme == "https" { ":443" } else { ":80" };
-            Ok(origin
-                .strip_suffix(default_port)
-                .unwrap_or(&origin)
-                .to_owned())
+            Ok(without_default_port(scheme, &origin).to_owned())
         }
         _ => Err(format!(
             "{text:.80?} is not an origin; write it like https://app.example or \
@@ -63,13 +60,9 @@ impl Grant {
         Grant { varies, origin }
     }
 
-    /// Refuses a write from an origin that is not allowed. CORS alone would not stop it, because
-    /// browsers submit forms, with cookies, without a preflight request.
-    pub(crate) fn check(&self, request: &Parts) -> Result<(), Refusal> {
-        match !request.method.is_safe() && self.origin.is_none() && is_foreign(request) {
-            true => Err(forbidden()),
-            false => Ok(()),
-        }
+    /// Whether the service names the request's origin, or allows all.
+    pub(crate) fn is_given(&self) -> bool {
+        self.origin.is_some()
     }
 
     /// Answers a preflight request for `method`.
@@ -97,21 +90,22 @@ impl Grant {
         let Some(origin) = self.origin else {
             return;
         };
+        // With cookies, `*` is no wildcard, so the headers must be named.
+        let names = headers.keys().filter(|name| *name != header::SET_COOKIE);
+        let exposed = names.fold(ANY.to_owned(), |all, name| all + ", " + name.as_str());
+        set(headers, header::ACCESS_CONTROL_EXPOSE_HEADERS, &exposed);
         // Only an origin that the operator has named may send cookies.
         if origin != ANY {
-            let yes = HeaderValue::from_static("true");
-            headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, yes);
+            set(headers, header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true");
         }
-        let exposed = HeaderValue::from_static("*");
-        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
 }
 
-/// The origin of a cross-origin request.
-pub(crate) fn foreign_origin(request: &Parts) -> Option<HeaderValue> {
+/// The origin of a cross-origin request. `original_host` comes from a trusted proxy.
+pub(crate) fn foreign_origin(request: &Parts, original_host: Option<&str>) -> Option<HeaderValue> {
     let origin = request.headers.get(header::ORIGIN).cloned();
-    is_foreign(request).then(|| origin.unwrap_or(HeaderValue::from_static("null")))
+    is_foreign(request, original_host).then(|| origin.unwrap_or(HeaderValue::from_static("null")))
 }
 
 /// Refuses a WebSocket from an origin that is not allowed. Browsers do not apply CORS to those.
@@ -126,19 +120,29 @@ pub(crate) fn check_origin(
 
 /// Whether a page of another origin has sent the request. Browsers send `Sec-Fetch-Site` only over
 /// HTTPS and to localhost.
-fn is_foreign(request: &Parts) -> bool {
+fn is_foreign(request: &Parts, original_host: Option<&str>) -> bool {
     if let Some(site) = request.headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }
-    let text = |name| Some(request.headers.get(name)?.to_str().unwrap_or_default());
-    let host = request.uri.authority().map(|host| host.as_str());
-    let host = host.or_else(|| text(header::HOST)).unwrap_or_default();
-    let is_own = |origin: &str| {
-        origin
-            .split_once("://")
-            .is_some_and(|(_, own)| own.eq_ignore_ascii_case(host))
+    let Some(origin) = request.headers.get(header::ORIGIN) else {
+        return false;
     };
-    text(header::ORIGIN).is_some_and(|origin| !is_own(origin))
+    let Some((scheme, page)) = origin.to_str().ok().and_then(|one| one.split_once("://")) else {
+        return true;
+    };
+    let host = request.uri.authority().map(|host| host.as_str());
+    let hosts = [
+        host.or_else(|| text(&request.headers, header::HOST)),
+        original_host,
+    ];
+    let page = without_default_port(scheme, page);
+    let is_own = |host| without_default_port(scheme, host).eq_ignore_ascii_case(page);
+    !hosts.into_iter().flatten().any(is_own)
+}
+
+fn without_default_port<'a>(scheme: &str, address: &'a str) -> &'a str {
+    let port = if scheme == "https" { ":443" } else { ":80" };
+    address.strip_suffix(port).unwrap_or(address)
 }
 
 /// The method that a request asks about, if it is a preflight request.
@@ -147,7 +151,7 @@ pub(crate) fn preflight_method(request: &Parts) -> Option<&HeaderValue> {
     method.filter(|_| request.method == Method::OPTIONS)
 }
 
-fn forbidden() -> Refusal {
+pub(crate) fn forbidden() -> Refusal {
     let message = "this origin may not call the service; the operator can allow it with --cors";
     Refusal::new(StatusCode::FORBIDDEN, "FORBIDDEN", message)
 }

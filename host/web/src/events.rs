@@ -1,16 +1,19 @@
 //! Streams one live query as server-sent events, for clients without a WebSocket.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use http::HeaderValue;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use serde::Deserialize;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
-use crate::refusal::{Refusal, Shown};
+use crate::clients::SMALL_BYTES;
+use crate::live::Answer;
+use crate::refusal::Refusal;
 use crate::watch::{Client, Watch};
 use crate::{Response, exchange};
 
@@ -50,35 +53,51 @@ pub(crate) fn stream(
     watch: Watch<()>,
     stop: watch::Receiver<bool>,
 ) -> impl Stream<Item = Bytes> {
-    futures_util::stream::unfold(Some((client, watch, stop)), async |state| {
+    let events = futures_util::stream::unfold(Some((client, watch, stop)), async |state| {
         let (client, mut watch, mut stop) = state?;
+        let keep_alive = Instant::now() + KEEP_ALIVE;
         let event = loop {
             match watch.poll(&client).await {
                 Ok(None) => {}
-                Ok(Some(answer)) => break event(&answer.result),
+                Ok(Some(answer)) => break event(answer),
                 Err(refusal) => {
                     let error = refusal.show(&client.web, Some(watch.service())).to_json();
                     let last = format!("data: {{\"error\":{error},\"end\":true}}\n\n");
-                    return Some((last.into(), None));
+                    return Some((vec![last.into()], None));
                 }
             }
             let left_ms = watch
                 .expires_ms()
                 .saturating_sub(client.web.runtime.clock.now_ms());
+            let expires = Instant::now() + KEEP_ALIVE.min(Duration::from_millis(left_ms));
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return None,
                 () = client.wake.notified() => {}
-                () = sleep(KEEP_ALIVE.min(Duration::from_millis(left_ms))) => break ":\n\n".into(),
+                () = sleep_until(keep_alive.min(expires)) => break vec![":\n\n".into()],
             }
         };
-        Some((event.into(), Some((client, watch, stop))))
-    })
+        Some((event, Some((client, watch, stop))))
+    });
+    events.flat_map(futures_util::stream::iter)
 }
 
-fn event(result: &Result<String, Shown>) -> String {
-    match result {
-        Ok(value) => format!("data: {{\"value\":{value}}}\n\n"),
-        Err(error) => format!("data: {{\"error\":{}}}\n\n", error.to_json()),
+/// The parts of an event. A long value is not copied, because many streams may share it.
+fn event(answer: Arc<Answer>) -> Vec<Bytes> {
+    struct Shared(Arc<Answer>);
+    impl AsRef<[u8]> for Shared {
+        fn as_ref(&self) -> &[u8] {
+            self.0.result.as_deref().unwrap_or_default().as_bytes()
+        }
+    }
+    let (before, after) = ("data: {\"value\":", "}\n\n");
+    match &answer.result {
+        Ok(value) if value.len() <= SMALL_BYTES => vec![[before, value, after].concat().into()],
+        Ok(_) => vec![
+            before.into(),
+            Bytes::from_owner(Shared(answer)),
+            after.into(),
+        ],
+        Err(error) => vec![format!("data: {{\"error\":{}{after}", error.to_json()).into()],
     }
 }

@@ -16,6 +16,7 @@ use vnode_runtime::router::once::Token;
 use vnode_runtime::router::procedure::{HttpResponse, Outcome};
 
 use crate::clients::Ticket;
+use crate::limits::Limit;
 use crate::refusal::{Refusal, json_response};
 use crate::{Response, Settings, Sites, Web};
 
@@ -40,12 +41,16 @@ pub(crate) async fn read_body(
     ticket: &mut Ticket,
 ) -> Result<Vec<u8>, Refusal> {
     let (max, mut bytes) = (settings.body_bytes_max, Vec::new());
-    let too_large = || Refusal::too_big(format!("the body is longer than {max} bytes"));
+    let too_large = |ticket: &Ticket| {
+        ticket
+            .over(Limit::BodySize)
+            .saying(format!("the body is longer than {max} bytes"))
+    };
     if body.is_end_stream() {
         return Ok(bytes);
     }
     if body.size_hint().lower() > max as u64 {
-        return Err(too_large());
+        return Err(too_large(ticket));
     }
     let read = async {
         while let Some(frame) = body.frame().await {
@@ -53,23 +58,15 @@ pub(crate) async fn read_body(
                 frame.map_err(|_| Refusal::invalid("the body is incomplete or malformed"))?;
             let data = frame.into_data().unwrap_or_default();
             if bytes.len() + data.len() > max {
-                return Err(too_large());
+                return Err(too_large(ticket));
             }
-            if !ticket.hold(data.len()) {
-                return Err(Refusal::too_many());
-            }
+            ticket.hold(data.len())?;
             bytes.extend_from_slice(&data);
         }
         Ok(bytes)
     };
-    let too_slow = |_| {
-        Refusal::new(
-            StatusCode::REQUEST_TIMEOUT,
-            "TIMEOUT",
-            "the request body did not arrive in time",
-        )
-    };
-    (tokio::time::timeout(settings.read_timeout, read).await).map_err(too_slow)?
+    let read = tokio::time::timeout(settings.read_timeout, read).await;
+    read.map_err(|_| ticket.over(Limit::ReadTime))?
 }
 
 /// Decodes `{"args": […]}`.
@@ -146,13 +143,22 @@ pub(crate) fn headers_of(request: &Parts) -> Vec<(String, String)> {
     let pairs = request
         .headers
         .iter()
+        .filter(|(name, _)| *name != header::COOKIE)
         .map(|(name, value)| (name.as_str().to_owned(), text(value)));
+    // HTTP/2 may split the cookies into several lines (RFC 9113, 8.2.3).
+    let cookies = request
+        .headers
+        .get_all(header::COOKIE)
+        .into_iter()
+        .map(text);
+    let cookies = cookies.reduce(|all, line| all + "; " + &line);
     // HTTP/2 carries the host in the request's target.
     let host = request
         .uri
         .authority()
         .filter(|_| !request.headers.contains_key(header::HOST));
     pairs
+        .chain(cookies.map(|all| ("cookie".to_owned(), all)))
         .chain(host.map(|host| ("host".to_owned(), host.to_string())))
         .collect()
 }
@@ -178,7 +184,7 @@ pub(crate) fn value(outcome: Outcome, manifest: &Manifest) -> Result<String, Ref
             Err(Refusal::of_reply(&error, manifest))
         }
         Outcome::Reply(reply) => match Value::parse(&reply, &ReplyLimits::default()) {
-            Ok(value) => Ok(value.to_json().to_string()),
+            Ok(value) => Ok(value.to_web_json().to_string()),
             Err(error) => Err(Refusal::internal(error.to_string())),
         },
     }

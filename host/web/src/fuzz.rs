@@ -17,12 +17,17 @@ use vnode_protocol::app::files::{Files, append};
 use vnode_protocol::app::pattern::Pattern;
 use vnode_protocol::app::sections;
 
-use crate::{Mount, clients, events, exchange, files, identity, parse_origin, path, socket};
+use crate::socket::frames::{Decoder, Received, Violation};
+use crate::{
+    Mount, compression, conditional, cookies, cors, events, exchange, identity, parse_origin, path,
+    proxies, socket,
+};
 
 /// Gives the input to every parser, and panics if an invariant is violated.
 pub fn check(input: &[u8]) {
     drop(exchange::arguments(input));
     drop(socket::message::parse(input));
+    assert_eq!(decode_frames(input, 1), decode_frames(input, usize::MAX));
     assert!(input.starts_with(sections::code_of(input)));
     drop(Files::default().insert_appended(input));
     if let Ok(text) = str::from_utf8(input) {
@@ -31,6 +36,23 @@ pub fn check(input: &[u8]) {
     if let Ok(value) = HeaderValue::from_bytes(input) {
         check_header(&value);
     }
+}
+
+/// What a socket receives if its input arrives in pieces of this size.
+fn decode_frames(input: &[u8], piece_bytes: usize) -> (Vec<Received>, Option<Violation>) {
+    const BYTES_MAX: usize = 300;
+    let (mut decoder, mut all) = (Decoder::new(BYTES_MAX), Vec::new());
+    for piece in input.chunks(piece_bytes) {
+        decoder.input().extend(piece);
+        while let Some(decoded) = decoder.decode().transpose() {
+            match decoded {
+                Ok(received) => all.push(received),
+                Err(violation) => return (all, Some(violation)),
+            }
+        }
+        assert!(decoder.buffered() < 2 * BYTES_MAX);
+    }
+    (all, None)
 }
 
 fn check_text(text: &str) {
@@ -61,7 +83,16 @@ fn check_text(text: &str) {
 }
 
 fn check_header(value: &HeaderValue) {
-    let names = ["x-forwarded-for", "authorization", "accept-encoding"];
+    let names = [
+        "x-forwarded-for",
+        "authorization",
+        "accept-encoding",
+        "range",
+        "if-none-match",
+        "origin",
+        "x-forwarded-host",
+        "set-cookie",
+    ];
     let headers =
         HeaderMap::from_iter(names.map(|name| (HeaderName::from_static(name), value.clone())));
     let (proxies, stranger) = (
@@ -69,12 +100,22 @@ fn check_header(value: &HeaderValue) {
         IpAddr::from([192, 0, 2, 1]),
     );
     assert_eq!(
-        clients::client_address(&proxies, stranger, &headers),
+        proxies::client_address(&proxies, stranger, &headers),
         stranger
     );
-    clients::client_address(&proxies, [10, 0, 0, 1].into(), &headers);
+    proxies::client_address(&proxies, [10, 0, 0, 1].into(), &headers);
     identity::token_of(&headers).unwrap();
-    files::accepts_gzip(&headers);
+    compression::is_accepted(&headers);
+    assert_eq!(proxies::original_host(&proxies, stranger, &headers), None);
+    for length in [0, 100, u64::MAX] {
+        let part = conditional::respond(&headers, "\"a\"", length).into_body();
+        assert!(part.is_none_or(|part| part.start <= part.end && part.end <= length));
+    }
+    let (mut request, ()) = http::Request::new(()).into_parts();
+    request.headers = headers.clone();
+    assert!(cors::foreign_origin(&request, None).is_some());
+    cookies::adapt_to_localhost(&headers, &mut request.headers);
+    assert_eq!(request.headers, headers);
 }
 
 /// Valid inputs for the fuzzer to mutate.
@@ -87,15 +128,19 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "shop.example/v1",
         "https://app.example:8443",
         "192.0.2.7, [2001:db8::1]:80, 10.0.0.2",
+        "bytes=10-199",
+        "bytes=-5",
+        "http://localhost:5173",
         "br, gzip;q=0.5",
         "Bearer e30.e30.e30",
         "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJ2bm9kZTphIn0.AAAA",
         r#"{"args": ["a", 1, {"base64": "/w=="}, [null]]}"#,
     ];
+    let frames = b"\x01\x83\x01\x02\x03\x04Hel\x89\x80\0\0\0\0\x80\xfe\0\x02\0\0\0\0lo";
     texts
         .into_iter()
         .map(Vec::from)
-        .chain([component])
+        .chain([component, frames.into()])
         .collect()
 }
 

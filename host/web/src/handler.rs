@@ -1,5 +1,6 @@
 //! Answers one request.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,28 +13,47 @@ use vnode_protocol::app::pattern::RESERVED;
 use vnode_protocol::app::{Route, Visibility};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_runtime::observe::spans;
+use vnode_runtime::router::once::Token;
 use vnode_runtime::router::procedure::{self, HttpRequest, Input, Invoke, Liveness};
 
-use crate::clients::{self, Ticket};
+use crate::clients::{self, Place, Ticket};
 use crate::cors::{self, Grant};
+use crate::headers::text;
+use crate::limits::Limit;
 use crate::live::Question;
-use crate::refusal::{Refusal, json_response};
+use crate::refusal::{Refusal, Shown, json_response};
 use crate::sites::{Found, Lookup};
 use crate::watch::{Client, Watch};
-use crate::{Response, Site, Sites, Web, events, exchange, files, identity, path, socket};
+use crate::{
+    Response, Site, Sites, Web, compression, cookies, events, exchange, files, identity, path,
+    proxies, socket,
+};
+
+/// The connection on which a request has arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Source {
+    pub(crate) peer: IpAddr,
+    pub(crate) executor: usize,
+    /// The limit that the connection exceeds, for which its requests are refused.
+    pub(crate) exceeded: Option<Limit>,
+}
 
 /// The state of a request that is being handled.
 struct Handler<'a> {
     web: &'a Arc<Web>,
     sites: &'a Sites,
     request: &'a Parts,
+    /// The decoded segments of its path, unless that is invalid.
+    path: Option<Vec<Cow<'a, str>>>,
     client: IpAddr,
-    executor: usize,
+    source: Source,
     /// The site that the request is for, once that is known.
     site: Option<&'a Site>,
     grant: Grant,
     /// Whether the response is a static file, whose memory all clients share.
     is_file: bool,
+    /// Whether the guest has been called, so that a refusal may be its own.
+    has_run: bool,
     sequel: Sequel,
 }
 
@@ -42,9 +62,9 @@ pub(crate) enum Sequel {
     /// An ordinary body.
     Body,
     /// A WebSocket.
-    Socket(Box<Client>),
+    Socket(Box<(Client, Option<Place>)>),
     /// The events of a live query.
-    Events(Box<(Client, Watch<()>)>),
+    Events(Box<(Client, Watch<()>, Option<Place>)>),
 }
 
 /// The kind of resource that a request addresses.
@@ -56,10 +76,10 @@ enum Target<'a> {
     Description,
 }
 
-/// Answers a request that came from `peer` to `executor`.
+/// Answers a request.
 pub(crate) async fn handle(
     web: &Arc<Web>,
-    (peer, executor): (IpAddr, usize),
+    source: Source,
     request: Request<Incoming>,
 ) -> (Response, Sequel) {
     let ((request, body), sites) = (request.into_parts(), web.sites());
@@ -67,17 +87,17 @@ pub(crate) async fn handle(
         web,
         sites: &sites,
         request: &request,
-        client: clients::client_address(&web.settings.proxies, peer, &request.headers),
-        executor,
+        path: path::segments(request.uri.path()),
+        client: proxies::client_address(&web.settings.proxies, source.peer, &request.headers),
+        source,
         site: None,
         grant: Grant::default(),
         is_file: false,
+        has_run: false,
         sequel: Sequel::Body,
     };
-    let mut response = match web.clients.begin(handler.client) {
-        Some(ticket) => handler.respond(body, ticket).await,
-        None => handler.refuse(Refusal::too_many()),
-    };
+    let responded = handler.respond(body).await;
+    let mut response = responded.unwrap_or_else(|refusal| handler.refuse(refusal).0);
     if request.method == Method::HEAD {
         let length = std::mem::take(response.body_mut()).len();
         response
@@ -89,6 +109,7 @@ pub(crate) async fn handle(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),
     );
+    cookies::adapt_to_localhost(&request.headers, headers);
     handler.grant.add_to(headers);
     let class = usize::from(response.status().as_u16() / 100).saturating_sub(2);
     if let Some(count) = web.responses.get(class) {
@@ -99,43 +120,61 @@ pub(crate) async fn handle(
 
 impl<'a> Handler<'a> {
     /// The response, which counts against its client until the connection has sent it.
-    async fn respond(&mut self, body: Incoming, mut ticket: Ticket) -> Response {
-        let answered = self.answer(body, &mut ticket).await;
-        let response = answered.unwrap_or_else(|refusal| self.refuse(refusal));
+    async fn respond(&mut self, body: Incoming) -> Result<Response, Refusal> {
+        // CORS comes before the limits, or a page would see their refusals as network errors.
+        let (request, target) = (self.request, self.find());
+        if let Some(site) = self.site {
+            self.grant = Grant::of(&site.settings.cors, &request.headers);
+            if let Some(method) = cors::preflight_method(request) {
+                return self.grant.preflight(method, request);
+            }
+        }
+        if let Some(limit) = self.source.exceeded {
+            return Err(Refusal::over(limit, self.client));
+        }
+        let mut ticket = self.web.clients.begin(self.client)?;
+        let mut response = match self.answer(target, body, &mut ticket).await {
+            Ok(response) => response,
+            Err(refusal) => Box::pin(self.shape(refusal)).await,
+        };
         if !matches!(self.sequel, Sequel::Body) {
-            return response;
+            return Ok(response);
         }
-        if self.is_file || ticket.hold(response.body().len()) {
-            return response.map(|body| ticket.attach(body));
+        if !self.is_file {
+            ticket.release();
+            match ticket.hold(response.body().len()) {
+                Err(refusal) if !request.method.is_safe() => return Err(refusal.after_write()),
+                held => held?,
+            }
+            if compression::applies_to(&response) && !self.may_probe_secrets() {
+                Box::pin(compression::apply(
+                    self.web,
+                    &request.headers,
+                    &mut response,
+                ))
+                .await;
+            }
         }
-        self.refuse(match self.request.method.is_safe() {
-            true => Refusal::too_many(),
-            false => Refusal::response_dropped(),
-        })
+        Ok(response.map(|body| ticket.attach(body)))
     }
 
-    async fn answer(&mut self, body: Incoming, ticket: &mut Ticket) -> Result<Response, Refusal> {
-        let (request, preflight) = (self.request, cors::preflight_method(self.request));
-        if request
-            .uri
-            .path()
-            .strip_prefix('/')
-            .and_then(|path| path.strip_prefix(RESERVED))
-            == Some("/socket")
-        {
-            return self.open_socket();
-        }
-        let method = match preflight.map_or(Ok(request.method.as_str()), HeaderValue::to_str) {
-            Ok("HEAD") => "GET",
-            method => method.unwrap_or_default(),
+    async fn answer(
+        &mut self,
+        target: Option<Target<'a>>,
+        body: Incoming,
+        ticket: &mut Ticket,
+    ) -> Result<Response, Refusal> {
+        let request = self.request;
+        let (site, target) = match (self.site, target) {
+            _ if self.path.is_none() => return Err(Refusal::invalid("the path is invalid")),
+            (Some(site), Some(target)) => (site, target),
+            _ if self.is_for_socket() => return self.open_socket(),
+            _ => return Err(Refusal::not_found()),
         };
-        let (site, target) = self.find(method)?;
-        self.site = Some(site);
-        self.grant = Grant::of(&site.settings.cors, &request.headers);
-        if let Some(method) = preflight {
-            return self.grant.preflight(method, request);
+        let is_open = matches!(&target, Target::Mounted(Found::Route(one, _)) if one.is_cross_site);
+        if !is_open && self.is_forged() {
+            return Err(cors::forbidden());
         }
-        self.grant.check(request)?;
         match target {
             Target::Mounted(Found::File(file, path)) => {
                 self.is_file = true;
@@ -153,7 +192,7 @@ impl<'a> Handler<'a> {
             }
             Target::Events(name) => self.open_events((site, name), ticket).await,
             Target::Description => Ok(json_response(StatusCode::OK, site.describe().to_string())),
-            Target::Public(..) if method != "POST" => Err(other_methods("POST")),
+            Target::Public(..) if request.method != Method::POST => Err(other_methods("POST")),
             Target::Public(command, visibility) => {
                 self.run_public(site, (command, visibility), (body, ticket))
                     .await
@@ -161,45 +200,103 @@ impl<'a> Handler<'a> {
         }
     }
 
-    fn find(&self, method: &str) -> Result<(&'a Site, Target<'a>), Refusal> {
-        let (uri, headers) = (&self.request.uri, &self.request.headers);
-        let path =
-            path::segments(uri.path()).ok_or_else(|| Refusal::invalid("the path is invalid"))?;
-        let found = match path.as_slice() {
-            [first, call, service, name] if first == RESERVED && call == "call" => {
-                let found = self.sites.public(service, name);
-                found.map(|(site, command, visibility)| (site, Target::Public(command, visibility)))
+    /// Finds the request's target, and its site, which may be known even without a target.
+    fn find(&mut self) -> Option<Target<'a>> {
+        let (site, target) = match self.path.as_deref()? {
+            [first, kind, service, rest @ ..] if first == RESERVED => {
+                let public = |name: &str| self.sites.public(service, name);
+                let target = match (&**kind, rest) {
+                    ("call", [name]) => public(name)
+                        .map(|(_, command, visibility)| Target::Public(command, visibility)),
+                    ("watch", [name]) => public(name).map(|_| Target::Events(name.to_string())),
+                    ("openapi", []) => Some(Target::Description),
+                    _ => None,
+                };
+                (self.sites.named(service), target)
             }
-            [first, watch, service, name] if first == RESERVED && watch == "watch" => {
-                let found = self.sites.public(service, name);
-                found.map(|(site, ..)| (site, Target::Events(name.to_string())))
-            }
-            [first, openapi, service] if first == RESERVED && openapi == "openapi" => self
-                .sites
-                .named(service)
-                .map(|site| (site, Target::Description)),
-            [first, ..] if first == RESERVED => None,
-            path => {
-                let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-                let host = uri.host().or_else(|| text(header::HOST)?.split(':').next());
-                let found = self.sites.find(&Lookup {
-                    method,
-                    host: host.unwrap_or_default().trim_end_matches('.'),
-                    path,
-                    ends_with_slash: uri.path().ends_with('/'),
-                    wants_page: text(header::ACCEPT).is_some_and(|one| one.contains("text/html")),
-                });
-                found.map(|(site, found)| (site, Target::Mounted(found)))
+            _ => {
+                let lookup = self.lookup()?;
+                let (site, found) = self.sites.find(&lookup).unzip();
+                (
+                    site.or_else(|| self.sites.nearest(&lookup)),
+                    found.map(Target::Mounted),
+                )
             }
         };
-        found.ok_or_else(Refusal::not_found)
+        self.site = site;
+        target
+    }
+
+    /// Returns `None` if the path is invalid or belongs to the host.
+    fn lookup(&self) -> Option<Lookup<'_>> {
+        let (Parts { uri, headers, .. }, path) = (self.request, self.path.as_deref()?);
+        let host = uri
+            .host()
+            .or_else(|| text(headers, header::HOST)?.split(':').next());
+        path.first()
+            .is_none_or(|first| first != RESERVED)
+            .then(|| Lookup {
+                method: self.method(),
+                host: host.unwrap_or_default().trim_end_matches('.'),
+                path,
+                ends_with_slash: uri.path().ends_with('/'),
+                wants_page: text(headers, header::ACCEPT)
+                    .is_some_and(|one| one.contains("text/html")),
+            })
+    }
+
+    /// The method by which the request is routed.
+    fn method(&self) -> &str {
+        let preflight = cors::preflight_method(self.request);
+        match preflight.map_or(Ok(self.request.method.as_str()), HeaderValue::to_str) {
+            Ok("HEAD") => "GET",
+            method => method.unwrap_or_default(),
+        }
+    }
+
+    fn is_for_socket(&self) -> bool {
+        self.path
+            .as_ref()
+            .is_some_and(|path| *path == [RESERVED, "socket"])
+    }
+
+    fn foreign_origin(&self) -> Option<HeaderValue> {
+        let (trusted, headers) = (&self.web.settings.proxies, &self.request.headers);
+        cors::foreign_origin(
+            self.request,
+            proxies::original_host(trusted, self.source.peer, headers),
+        )
+    }
+
+    /// Whether a page of an origin that is not allowed has sent the request.
+    fn is_from_stranger(&self) -> bool {
+        !self.grant.is_given() && self.foreign_origin().is_some()
+    }
+
+    /// CORS alone does not stop such a write, because browsers submit forms, with cookies, without a
+    /// preflight request.
+    fn is_forged(&self) -> bool {
+        !self.request.method.is_safe() && self.is_from_stranger()
+    }
+
+    /// Whether another site could guess at a user's secrets from compressed sizes (BREACH).
+    fn may_probe_secrets(&self) -> bool {
+        self.request.headers.contains_key(header::COOKIE) && self.is_from_stranger()
+    }
+
+    /// Counts a lasting response through a proxy as a connection of its real client.
+    fn place(&self) -> Result<Option<Place>, Refusal> {
+        let place = (self.client != self.source.peer).then(|| self.web.clients.place(self.client));
+        place
+            .transpose()
+            .map_err(|limit| Refusal::over(limit, self.client))
     }
 
     fn client(&self, foreign_origin: Option<HeaderValue>) -> Result<Client, Refusal> {
         Ok(Client {
             web: Arc::clone(self.web),
             address: self.client,
-            executor: self.executor,
+            executor: self.source.executor,
             token: identity::token_of(&self.request.headers)?.map(str::to_owned),
             foreign_origin,
             wake: Arc::default(),
@@ -208,10 +305,7 @@ impl<'a> Handler<'a> {
 
     /// A socket serves all services, so each of its messages is checked against its origin too.
     fn open_socket(&mut self) -> Result<Response, Refusal> {
-        let (response, origin) = (
-            socket::accept(self.request)?,
-            cors::foreign_origin(self.request),
-        );
+        let (response, origin) = (socket::accept(self.request)?, self.foreign_origin());
         if let Some(origin) = &origin {
             let allowed = self
                 .sites
@@ -219,7 +313,7 @@ impl<'a> Handler<'a> {
                 .flat_map(|site| site.settings.cors.iter().cloned());
             cors::check_origin(&allowed.collect(), origin)?;
         }
-        self.sequel = Sequel::Socket(Box::new(self.client(origin)?));
+        self.sequel = Sequel::Socket(Box::new((self.client(origin)?, self.place()?)));
         Ok(response)
     }
 
@@ -233,32 +327,49 @@ impl<'a> Handler<'a> {
             name,
             args: events::arguments(self.request.uri.query().unwrap_or_default())?,
         };
-        let client = self.client(None)?;
+        let (client, place) = (self.client(None)?, self.place()?);
         let watch = Box::pin(Watch::open(&client, question, ticket)).await?;
-        self.sequel = Sequel::Events(Box::new((client, watch)));
+        self.sequel = Sequel::Events(Box::new((client, watch, place)));
         Ok(events::response())
     }
 
     async fn run_route(
-        &self,
+        &mut self,
         site: &Site,
         (route, params): (&Route, Vec<(String, String)>),
         (body, ticket): (Incoming, &mut Ticket),
     ) -> Result<Response, Refusal> {
         let caller = self.authenticate(site, route.is_anonymous, ticket).await?;
+        let body = exchange::read_body(body, &self.web.settings, ticket).await?;
+        self.has_run = true;
+        self.call_route(site, (route, params), body, caller).await
+    }
+
+    async fn call_route(
+        &self,
+        site: &Site,
+        (route, params): (&Route, Vec<(String, String)>),
+        body: Vec<u8>,
+        caller: Option<Arc<str>>,
+    ) -> Result<Response, Refusal> {
         let target = site
             .command(&self.sites.table, &route.procedure)
             .ok_or_else(Refusal::not_found)?;
         let request = HttpRequest {
-            body: exchange::read_body(body, &self.web.settings, ticket).await?,
-            method: route.method.clone(),
+            body,
+            method: self.method().to_owned(),
             path: self.request.uri.path().to_owned(),
             params,
             query: self.request.uri.query().unwrap_or_default().to_owned(),
             headers: exchange::headers_of(self.request),
             client: self.client.to_string(),
         };
-        self.invoke(site, target, Input::Request(request), caller)
+        // A refused request must not use up the key with which its client will retry it.
+        let token = match route.is_for_errors() {
+            true => None,
+            false => exchange::idempotency_token(self.request)?,
+        };
+        self.invoke(site, target, Input::Request(request), (caller, token))
             .await
     }
 
@@ -274,7 +385,9 @@ impl<'a> Handler<'a> {
         let args =
             exchange::arguments(&exchange::read_body(body, &self.web.settings, ticket).await?)?;
         exchange::check_arity(self.web, self.sites, target, args.len())?;
-        self.invoke(site, target, Input::Args(args), caller).await
+        let token = exchange::idempotency_token(self.request)?;
+        self.invoke(site, target, Input::Args(args), (caller, token))
+            .await
     }
 
     async fn authenticate(
@@ -293,15 +406,15 @@ impl<'a> Handler<'a> {
         site: &Site,
         target: GuestCommand,
         input: Input,
-        caller: Option<Arc<str>>,
+        (caller, token): (Option<Arc<str>>, Option<Token>),
     ) -> Result<Response, Refusal> {
         let invoke = Invoke {
             target,
             input,
             caller,
             address: Some(clients::network(self.client)),
-            token: exchange::idempotency_token(self.request)?,
-            executor: Some(self.executor),
+            token,
+            executor: Some(self.source.executor),
             liveness: Liveness::None,
         };
         let trace = self
@@ -310,7 +423,12 @@ impl<'a> Handler<'a> {
             .get(spans::HEADER)
             .map(HeaderValue::as_bytes);
         exchange::respond(
-            spans::continuing(trace, procedure::serve(&self.web.runtime, invoke)).await,
+            spans::continuing_untrusted(
+                &self.web.runtime,
+                trace,
+                procedure::serve(&self.web.runtime, invoke),
+            )
+            .await,
             site.manifest(),
         )
     }
@@ -330,9 +448,35 @@ impl<'a> Handler<'a> {
         Ok(response)
     }
 
-    fn refuse(&self, refusal: Refusal) -> Response {
+    /// Lets an error route answer in place of the host's own 401, 404 or 405.
+    async fn shape(&self, refusal: Refusal) -> Response {
+        let (own, shown) = self.refuse(refusal);
+        let may_shape =
+            matches!(own.status().as_u16(), 401 | 404 | 405) && !self.has_run && !self.is_forged();
+        let site = self.site.filter(|_| may_shape);
+        let route = site.and_then(|site| site.error_route(&self.lookup()?));
+        let Some((site, route)) = site.zip(route) else {
+            return own;
+        };
+        let params = shown.to_params(own.status());
+        let called = self
+            .call_route(site, (route, params), Vec::new(), None)
+            .await;
+        // Refusing logs a fault of the route. The client is better served by the first refusal.
+        let Ok(mut shaped) = called.map_err(|failure| self.refuse(failure)) else {
+            return own;
+        };
+        for name in [header::ALLOW, header::WWW_AUTHENTICATE] {
+            if let Some(value) = own.headers().get(&name) {
+                shaped.headers_mut().entry(name).or_insert(value.clone());
+            }
+        }
+        shaped
+    }
+
+    fn refuse(&self, refusal: Refusal) -> (Response, Shown) {
         let shown = refusal.show(self.web, self.site.map(|site| site.service.name()));
-        refusal.into_response(&shown)
+        (refusal.into_response(&shown), shown)
     }
 }
 

@@ -11,7 +11,7 @@ use vnode_ring::map::web::{Secret, TOKEN_KEY};
 use vnode_runtime::secrets::{self, Unusable};
 
 use crate::clients::Ticket;
-use crate::issuers::Proof;
+use crate::issuers::{self, Proof};
 use crate::refusal::Refusal;
 use crate::{Site, Web};
 
@@ -39,7 +39,7 @@ pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<&str>, Refusal> {
     let token = parts
         .filter(|(scheme, _)| is_bearer(scheme))
         .map(|(_, token)| token.trim());
-    Ok(token.filter(|token| token.split('.').count() == 3))
+    Ok(token.filter(|token| tokens::is_jwt(token)))
 }
 
 /// A signed-in user.
@@ -79,12 +79,12 @@ pub(crate) async fn authenticate(
         )?;
         (verified, None)
     } else {
-        let audience = site
-            .settings
+        let trusted = issuers::find(&site.settings.issuers, &issuer);
+        let (url, audience) = trusted.ok_or(TokenError::Issuer)?;
+        let (verified, proof) = web
             .issuers
-            .get(&issuer)
-            .ok_or(TokenError::Issuer)?;
-        let (verified, proof) = web.issuers.verify(web, token, expect(audience)).await?;
+            .verify(web, url, token, expect(audience))
+            .await?;
         (verified, Some(proof))
     };
     let user = EndUser {
@@ -101,10 +101,12 @@ pub(crate) async fn authenticate(
 
 /// Counts a request against the rate of its user, and returns the user as a caller.
 pub(crate) fn admit(user: Option<&User>, ticket: &Ticket) -> Result<Option<Arc<str>>, Refusal> {
-    match user {
-        Some(user) if !ticket.admit_user(identity(&user.caller)) => Err(Refusal::too_many()),
-        user => Ok(user.map(|user| Arc::clone(&user.caller))),
-    }
+    let admit = |user: &User| {
+        ticket
+            .admit_user(identity(&user.caller))
+            .map(|()| Arc::clone(&user.caller))
+    };
+    user.map(admit).transpose()
 }
 
 /// The service's key. Another node may have just created it, so a missing key is awaited briefly.

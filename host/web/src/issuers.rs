@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use ureq::Agent;
 use ureq::tls::TlsConfig;
-use vnode_access::app::tokens::{Expected, KeySet, TokenError, Verified};
+use vnode_access::app::tokens::{self, Expected, KeySet, TokenError, Verified};
 
 use crate::Web;
 use crate::refusal::Refusal;
@@ -36,10 +36,6 @@ pub fn check_issuer(url: &str) -> Result<(), String> {
         .parse::<Uri>()
         .ok()
         .filter(|_| url.len() <= 512 && !url.contains(['@', '#', '|']));
-    let is_loopback = |host: &str| {
-        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-        host == "localhost" || address.is_ok_and(|address| address.is_loopback())
-    };
     match uri
         .as_ref()
         .and_then(|uri| uri.scheme_str().zip(uri.host()))
@@ -51,6 +47,36 @@ pub fn check_issuer(url: &str) -> Result<(), String> {
              for a loopback address"
         )),
     }
+}
+
+pub(crate) fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+}
+
+/// The URL and the audiences of the trusted issuer whose keys must verify a token of `claimed`.
+pub(crate) fn find<'a>(
+    trusted: &'a BTreeMap<String, String>,
+    claimed: &str,
+) -> Option<(&'a String, &'a String)> {
+    let similar = |is_tenant: fn(&str) -> bool| {
+        trusted
+            .iter()
+            .find(|(url, _)| stands_for(url, claimed, is_tenant))
+    };
+    (trusted.get_key_value(claimed))
+        .or_else(|| similar(|_| false))
+        .or_else(|| similar(|_| true))
+}
+
+/// Whether a trusted URL stands for an issuer. A closing slash does not matter, and Microsoft
+/// Entra's `common` and `organizations` stand for a tenant.
+fn stands_for(url: &str, issuer: &str, is_tenant: fn(&str) -> bool) -> bool {
+    let [own, other] = [url, issuer].map(|one| one.trim_end_matches('/').split('/'));
+    let agrees = |(own, other)| {
+        own == other || matches!(own, "common" | "organizations") && is_tenant(other)
+    };
+    own.clone().count() == other.clone().count() && own.zip(other).all(agrees)
 }
 
 /// The cached keys of trusted issuers, by URL.
@@ -122,14 +148,15 @@ impl Issuers {
         self.0.lock().iter().filter_map(failure).collect()
     }
 
-    /// Verifies a token of `expected.issuer`. An unknown key makes it fetch the keys again.
+    /// Verifies a token of the issuer at `url`. An unknown key makes it fetch the keys again.
     pub(crate) async fn verify(
         &self,
         web: &Web,
+        url: &str,
         token: &str,
         expected: Expected<'_>,
     ) -> Result<(Verified, Proof), Refusal> {
-        let (url, arrived) = (expected.issuer, Instant::now());
+        let arrived = Instant::now();
         let issuer = Arc::clone(self.0.lock().entry(url.to_owned()).or_default());
         let refresh = |turn| {
             web.control
@@ -222,15 +249,18 @@ fn fetch_keys(issuer: &str) -> Result<KeySet, String> {
     let base = issuer.trim_end_matches('/');
     let discovery = get(&format!("{base}/.well-known/openid-configuration"))?;
     let text = |name| discovery.get(name).and_then(Value::as_str);
-    if text("issuer") != Some(issuer) {
-        return Err("its discovery document names another issuer; the URLs must be equal".into());
+    let published = text("issuer").unwrap_or_default();
+    if !stands_for(issuer, published, |tenant| tenant == tokens::ANY_TENANT) {
+        return Err(format!(
+            "its discovery document names another issuer, {published:.200?}; the URLs must be equal"
+        ));
     }
     let keys_url = text("jwks_uri").ok_or("its discovery document has no jwks_uri")?;
     check_issuer(keys_url)?;
     if issuer.starts_with("https:") && !keys_url.starts_with("https:") {
         return Err("its jwks_uri does not use HTTPS".into());
     }
-    KeySet::parse(&get(keys_url)?).ok_or_else(|| format!("{keys_url} is not a key set"))
+    KeySet::parse(&get(keys_url)?, published).ok_or_else(|| format!("{keys_url} is not a key set"))
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 //!
 //! `listener` accepts a connection and serves it on an executor. For each request, `handler`
 //!
-//! 1. counts it against the limits of its client (`clients`),
-//! 2. decodes its `path`, and finds what serves it (`sites`),
+//! 1. decodes its `path`, and finds what serves it (`sites`),
+//! 2. counts it against the `limits` of its client (`clients`, `proxies`),
 //! 3. checks its origin (`cors`) and its token (`identity`, `issuers`),
-//! 4. answers with a static file (`files`), or reads the body and runs a procedure or a command
-//!    (`exchange`).
+//! 4. answers with a static file (`files`, `conditional`), or reads the body and runs a procedure
+//!    or a command (`exchange`, `compression`).
 //!
 //! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
 //! one of the node's `live` queries. `openapi` describes a service to its clients.
@@ -15,6 +15,9 @@
 //! `refusal` turns every failure into a response that reveals no internals.
 
 mod clients;
+mod compression;
+mod conditional;
+mod cookies;
 mod cors;
 mod events;
 mod exchange;
@@ -22,16 +25,20 @@ mod files;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handler;
+mod headers;
 mod identity;
 mod issuers;
+mod limits;
 mod listener;
 mod live;
 mod mount;
 pub mod openapi;
 mod path;
+mod proxies;
 mod refusal;
 mod sites;
 mod socket;
+mod transport;
 mod watch;
 
 use std::sync::Arc;
@@ -42,6 +49,7 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use vnode_cluster::tls::ClientTls;
 use vnode_runtime::Runtime;
 
@@ -49,6 +57,7 @@ use self::clients::Clients;
 pub use self::cors::parse_origin;
 use self::issuers::Issuers;
 pub use self::issuers::check_issuer;
+use self::limits::Tally;
 pub use self::listener::serve;
 use self::live::Live;
 pub use self::mount::Mount;
@@ -60,7 +69,7 @@ type Response = http::Response<Bytes>;
 pub struct Settings {
     /// The certificate. With one, the listener accepts only TLS.
     pub tls: Option<Arc<ClientTls>>,
-    /// The proxies whose `X-Forwarded-For` header is trusted.
+    /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Host` headers are trusted.
     pub proxies: Vec<IpNet>,
     /// The maximum size of a request's body.
     pub body_bytes_max: usize,
@@ -84,6 +93,8 @@ pub struct Web {
     settings: Settings,
     sites: RwLock<Arc<Sites>>,
     clients: Arc<Clients>,
+    refusals: Tally,
+    compressors: Semaphore,
     issuers: Issuers,
     live: Live,
     /// The number of responses by the first digit of their status, from 2 to 5.
@@ -96,6 +107,8 @@ impl Web {
         Web {
             sites: RwLock::new(Arc::new(Sites::of(&runtime))),
             clients: Arc::new(Clients::new(&settings)),
+            refusals: Tally::default(),
+            compressors: Semaphore::new(compression::THREADS_MAX),
             issuers: Issuers::default(),
             live: Live::default(),
             responses: Default::default(),
@@ -137,6 +150,18 @@ impl Web {
     pub fn responses(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.responses.iter().map(|count| count.load(Relaxed));
         ["2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts)
+    }
+
+    /// The number of refusals at each limit that has been exceeded.
+    #[doc(hidden)]
+    pub fn refusals(&self) -> Vec<(&'static str, u64)> {
+        self.refusals.counts()
+    }
+
+    /// The limits of the whole node at which clients have just been refused, each with a hint.
+    #[doc(hidden)]
+    pub fn reached_limits(&self) -> Vec<(&'static str, &'static str)> {
+        self.refusals.reached()
     }
 
     /// The trusted issuers whose keys could not be fetched last time, with the reasons.

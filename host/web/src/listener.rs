@@ -2,11 +2,13 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,35 +19,38 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 use vnode_cluster::net::next_connection;
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::scheduler::load::first_with_time;
 
-use crate::handler::{self, Sequel};
+use crate::clients::Place;
+use crate::handler::{self, Sequel, Source};
+use crate::limits::Limit;
+use crate::transport::Transport;
 use crate::watch::Client;
-use crate::{Web, clients, events, socket};
+use crate::{Web, clients, events, proxies, socket};
 
 /// The limit on a request's target and headers.
 const HEAD_BYTES_MAX: u32 = 32 << 10;
 /// The concurrent requests of an HTTP/2 connection, and the body bytes that it may send ahead.
 const STREAMS_MAX: u32 = 100;
 const WINDOW_BYTES: u32 = 256 << 10;
-/// A connection that has no request for this long is closed.
-const IDLE_FOR: Duration = Duration::from_secs(60);
+/// A connection that has no request for this long is closed. Load balancers commonly keep theirs
+/// for 60 s, and answer 502 if their target closes one first.
+const IDLE_FOR: Duration = Duration::from_secs(75);
+/// How long a connection beyond a limit may take to fetch its refusal.
+const REFUSED_FOR: Duration = Duration::from_secs(5);
 /// The rate at which a client must read a long response, in bytes per second.
 const READ_RATE_MIN: u64 = 16 << 10;
 /// The number of consecutive connections that go to one executor, where they share its passes. It
 /// is small because a route's own work usually outweighs what sharing saves.
 const GROUP_SIZE: usize = 4;
-/// The kernel probes a connection that is silent for this long, which finds vanished clients.
-const PROBE_AFTER: Duration = Duration::from_secs(60);
 
 /// Becomes true when the listener stops. Each connection holds one until it has closed.
 type Stop = watch::Receiver<bool>;
@@ -74,27 +79,28 @@ pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Outpu
     open.closed().await;
 }
 
-/// Moves a connection to an executor, or closes it if it exceeds a limit.
+/// Moves a connection to an executor, or closes it if there is no room even to refuse it.
 fn hand_over(web: &Arc<Web>, socket: TcpStream, peer: IpAddr, stop: Stop) -> io::Result<()> {
-    let is_proxy = clients::is_proxy(&web.settings.proxies, peer);
-    let Some(counted) = web.clients.connect((!is_proxy).then_some(peer)) else {
+    let is_proxy = proxies::is_proxy(&web.settings.proxies, peer);
+    let counted = web.clients.connect((!is_proxy).then_some(peer));
+    let Ok(counted) = counted.inspect_err(|limit| web.refusals.note(*limit, Some(peer))) else {
         return Ok(());
     };
     let inboxes = web.runtime.scheduler.inboxes();
     let preferred = first_with_time(inboxes)
         .and_then(|one| inboxes.iter().position(|inbox| Arc::ptr_eq(inbox, one)));
-    let executor = (preferred.unwrap_or(0) + (web.connections() - 1) / GROUP_SIZE) % inboxes.len();
+    let executor =
+        (preferred.unwrap_or(0) + web.connections().saturating_sub(1) / GROUP_SIZE) % inboxes.len();
     let (web, socket) = (Arc::clone(web), socket.into_std()?);
-    let task = Connection {
-        web,
+    let source = Source {
         peer,
         executor,
-        stop,
-    }
-    .serve(socket, counted);
+        exceeded: counted.exceeded(),
+    };
+    let connection = Connection { web, source, stop };
     if let Some(inbox) = inboxes.get(executor) {
         inbox.send(Message::Inspect(Box::new(move |_| {
-            drop(spawn_local(task()))
+            drop(spawn_local(connection.serve(socket, counted)))
         })));
     }
     Ok(())
@@ -103,63 +109,70 @@ fn hand_over(web: &Arc<Web>, socket: TcpStream, peer: IpAddr, stop: Stop) -> io:
 #[derive(Clone)]
 struct Connection {
     web: Arc<Web>,
-    peer: IpAddr,
-    executor: usize,
+    source: Source,
     stop: Stop,
 }
 
 impl Connection {
-    /// Returns a function that creates the connection's task, which cannot move between threads.
-    fn serve(
-        self,
-        socket: std::net::TcpStream,
-        counted: clients::Connection,
-    ) -> impl FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send {
-        move || {
-            Box::pin(async move {
-                let stop = self.stop.clone();
-                // Boxing frees the state of HTTP once the connection has become a socket.
-                let upgraded = match Box::pin(self.negotiate(socket)).await {
-                    Ok(Some((client, upgrade))) => upgrade
-                        .await
-                        .map(|stream| Some((client, stream)))
-                        .map_err(io::Error::other),
-                    other => other.map(|_| None),
-                };
-                match upgraded {
-                    Ok(Some((client, stream))) => {
-                        Box::pin(socket::serve(*client, TokioIo::new(stream), stop)).await
-                    }
-                    Ok(None) => {}
-                    Err(error) => tracing::debug!(%error, "a web connection failed"),
-                }
-                drop(counted);
-            })
+    async fn serve(self, socket: std::net::TcpStream, counted: clients::Connection) {
+        let served = match counted.exceeded() {
+            None => self.run(socket).await,
+            Some(_) => Box::pin(timeout(REFUSED_FOR, self.run(socket)))
+                .await
+                .unwrap_or(Ok(())),
+        };
+        if let Err(error) = served {
+            tracing::debug!(%error, "a web connection failed");
         }
     }
 
-    async fn negotiate(self, socket: std::net::TcpStream) -> io::Result<Option<Upgrade>> {
-        let socket = TcpStream::from_std(socket)?;
-        socket.set_nodelay(true)?;
-        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER))?;
+    async fn run(self, socket: std::net::TcpStream) -> io::Result<()> {
+        let (transport, read_timeout) = (Transport::new(socket)?, self.web.settings.read_timeout);
+        let served = self.serve_protocols(&transport).await;
+        drop(Box::pin(timeout(read_timeout, transport.close())).await);
+        served
+    }
+
+    /// Serves HTTP, and then the WebSocket that a request may have opened.
+    async fn serve_protocols(self, transport: &Transport) -> io::Result<()> {
+        let stop = self.stop.clone();
+        // Boxing frees the state of HTTP once the connection has become a socket.
+        if let Some((opened, upgrade)) = Box::pin(self.negotiate(transport.clone())).await? {
+            let ((client, _place), stream) = (*opened, upgrade.await.map_err(io::Error::other)?);
+            Box::pin(socket::serve(client, TokioIo::new(stream), stop)).await;
+        }
+        Ok(())
+    }
+
+    async fn negotiate(self, socket: Transport) -> io::Result<Option<Upgrade>> {
+        let transport = socket.clone();
         let Some(tls) = &self.web.settings.tls else {
-            return self.speak(socket, false).await;
+            return self.speak(socket, transport, false).await;
         };
         let mut config = rustls::ServerConfig::clone(&tls.config());
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let handshake = Box::pin(TlsAcceptor::from(Arc::new(config)).accept(socket));
         let stream = Box::new(timeout(self.web.settings.read_timeout, handshake).await??);
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        self.speak(stream, is_http2).await
+        self.speak(stream, transport, is_http2).await
     }
 
     /// Serves requests until the connection closes, or one of them upgrades it.
-    async fn speak<S>(self, stream: S, is_http2: bool) -> io::Result<Option<Upgrade>>
+    async fn speak<S>(
+        self,
+        stream: S,
+        transport: Transport,
+        is_http2: bool,
+    ) -> io::Result<Option<Upgrade>>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (read_timeout, stop) = (self.web.settings.read_timeout, self.stop.clone());
-        let activity = Rc::new(Activity::new(read_timeout));
+        // HTTP/2 also sends frames between requests.
+        let activity = Rc::new(Activity::new(
+            self.clone(),
+            (!is_http2).then_some(transport),
+        ));
+        let is_admitted = self.source.exceeded.is_none();
         let seen = Rc::clone(&activity);
         // A task of its own lets a procedure finish even if its client leaves.
         let service =
@@ -175,18 +188,19 @@ impl Connection {
                 .initial_connection_window_size(WINDOW_BYTES);
             let connection = builder.serve_connection(stream, service);
             return activity
-                .watch(connection, |open| open.graceful_shutdown(), stop)
+                .watch(connection, |open| open.graceful_shutdown())
                 .await;
         }
         let mut builder = http1::Builder::new();
         builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(read_timeout)
+            .keep_alive(is_admitted)
+            // This timer would also run while the connection is idle.
+            .header_read_timeout(None)
             .max_header_size(HEAD_BYTES_MAX as usize)
             .max_buf_size(HEAD_BYTES_MAX as usize);
         let connection = builder.serve_connection(stream, service).with_upgrades();
         activity
-            .watch(connection, |open| open.graceful_shutdown(), stop)
+            .watch(connection, |open| open.graceful_shutdown())
             .await
     }
 
@@ -196,15 +210,17 @@ impl Connection {
         busy: Busy,
     ) -> http::Response<Body> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-        let (response, sequel) =
-            handler::handle(&self.web, (self.peer, self.executor), request).await;
+        let (response, sequel) = handler::handle(&self.web, self.source, request).await;
         busy.0.expect_to_send(response.body().len());
         match sequel {
             Sequel::Body => {}
             Sequel::Socket(client) => busy.0.upgrade.set(upgrade.map(|upgrade| (client, upgrade))),
             Sequel::Events(watched) => {
-                let events = events::stream(watched.0, watched.1, self.stop).map(move |event| {
-                    busy.0.expect_to_send(event.len());
+                // Only its events keep the connection open, so it closes if they are not read.
+                let ((client, watch, place), activity) = (*watched, Rc::clone(&busy.0));
+                let events = events::stream(client, watch, self.stop).map(move |event| {
+                    let _held = &place;
+                    activity.expect_to_send(event.len());
                     Ok(Frame::data(event))
                 });
                 return response
@@ -216,10 +232,15 @@ impl Connection {
 }
 
 /// A connection that is becoming a socket.
-type Upgrade = (Box<Client>, OnUpgrade);
+type Upgrade = (Box<(Client, Option<Place>)>, OnUpgrade);
 
-/// Decides when a connection that is idle, or reads too slowly, is closed.
+/// Decides when a connection that is idle, or sends or reads too slowly, is closed.
 struct Activity {
+    connection: Connection,
+    /// The connection's socket, if any input after a request begins the next one.
+    transport: Option<Transport>,
+    /// How many bytes had arrived when the last request ended.
+    received: Cell<Option<usize>>,
     requests: Cell<usize>,
     closes_at: Cell<Instant>,
     upgrade: Cell<Option<Upgrade>>,
@@ -231,15 +252,21 @@ struct Busy(Rc<Activity>);
 impl Drop for Busy {
     fn drop(&mut self) {
         self.0.requests.update(|requests| requests - 1);
+        self.0
+            .received
+            .set(self.0.transport.as_ref().map(Transport::received));
     }
 }
 
 impl Activity {
-    fn new(first_request_within: Duration) -> Activity {
+    fn new(connection: Connection, transport: Option<Transport>) -> Activity {
         Activity {
             requests: Cell::new(0),
-            closes_at: Cell::new(Instant::now() + first_request_within),
+            closes_at: Cell::new(Instant::now() + connection.web.settings.read_timeout),
             upgrade: Cell::new(None),
+            received: Cell::new(None),
+            connection,
+            transport,
         }
     }
 
@@ -253,11 +280,33 @@ impl Activity {
             .update(|at| at.max(Instant::now() + time_to_read(bytes)));
     }
 
+    /// Completes when the headers of a later request have begun, but not ended in time. It must be
+    /// polled after the connection, whose input wakes the task.
+    async fn late_headers(&self) {
+        let mut timer = None;
+        poll_fn(|cx| {
+            let since = self.received.get().filter(|_| self.requests.get() == 0);
+            let input = since.zip(self.transport.as_ref());
+            if input.is_none_or(|(since, transport)| transport.received() == since) {
+                timer = None;
+                return Poll::Pending;
+            }
+            let start = || Box::pin(sleep(self.connection.web.settings.read_timeout));
+            timer.get_or_insert_with(start).as_mut().poll(cx)
+        })
+        .await;
+        self.note(Limit::ReadTime);
+    }
+
+    fn note(&self, limit: Limit) {
+        let Connection { web, source, .. } = &self.connection;
+        web.refusals.note(limit, Some(source.peer));
+    }
+
     async fn watch<C>(
         &self,
         connection: C,
         shut_down: fn(Pin<&mut C>),
-        mut stop: Stop,
     ) -> io::Result<Option<Upgrade>>
     where
         C: Future<Output = hyper::Result<()>>,
@@ -273,18 +322,25 @@ impl Activity {
                 .await;
             }
         });
-        let mut is_stopping = false;
-        loop {
+        let (mut late, mut stop) = (pin!(self.late_headers()), self.connection.stop.clone());
+        let mut is_closing = false;
+        let ended = loop {
             tokio::select! {
                 biased;
-                ended = &mut connection => return ended.map(|()| self.upgrade.take()).map_err(io::Error::other),
+                ended = &mut connection => break ended,
                 () = &mut expires => return Ok(None),
-                _ = stop.changed(), if !is_stopping => {
-                    is_stopping = true;
-                    shut_down(connection.as_mut());
-                }
+                () = &mut late, if !is_closing => {}
+                _ = stop.changed(), if !is_closing => {}
             }
+            is_closing = true;
+            shut_down(connection.as_mut());
+        };
+        if ended.as_ref().is_err_and(hyper::Error::is_parse_too_large) {
+            self.note(Limit::HeadSize);
         }
+        ended
+            .map(|()| self.upgrade.take())
+            .map_err(io::Error::other)
     }
 }
 

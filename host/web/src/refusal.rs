@@ -2,12 +2,14 @@
 //! the request's id.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 
 use http::StatusCode;
 use http::header::{self, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 use vnode_protocol::app::Manifest;
 
+use crate::limits::Limit;
 use crate::{Response, Web};
 
 /// Maps the host's error codes to an HTTP status and a public message.
@@ -25,10 +27,10 @@ const HOST_ERRORS: [(&[&str], StatusCode, &str); 5] = [
 const INTERNAL_ERRORS: [&str; 5] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT", "INDEXING"];
 
 /// Why a request is not served.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Refusal(Box<Inner>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Inner {
     status: StatusCode,
     code: Cow<'static, str>,
@@ -36,6 +38,8 @@ struct Inner {
     header: Option<(HeaderName, HeaderValue)>,
     /// The cause, for the log only.
     detail: Option<String>,
+    /// The limit that was exceeded, and by whom.
+    excess: Option<(Limit, Option<IpAddr>)>,
 }
 
 /// What a client sees of a refusal.
@@ -47,6 +51,19 @@ pub(crate) struct Shown {
 }
 
 impl Shown {
+    /// The parameters of an error route.
+    pub(crate) fn to_params(&self, status: StatusCode) -> Vec<(String, String)> {
+        let params = [
+            ("status", status.as_str()),
+            ("code", &self.code),
+            ("message", &self.message),
+            ("request_id", &self.request_id),
+        ];
+        params
+            .map(|(name, value)| (name.into(), value.into()))
+            .into()
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         json!({"code": self.code, "message": self.message, "request_id": self.request_id})
     }
@@ -64,6 +81,7 @@ impl Refusal {
             message: message.into(),
             header: None,
             detail: None,
+            excess: None,
         }))
     }
 
@@ -75,17 +93,16 @@ impl Refusal {
         Refusal::new(StatusCode::NOT_FOUND, "NOTFOUND", "not found")
     }
 
-    pub(crate) fn too_many() -> Refusal {
-        Refusal::new(
-            StatusCode::TOO_MANY_REQUESTS,
-            "BUSY",
-            "too many requests; slow down",
-        )
+    /// A refusal at a limit. The operator learns of it when it is [shown](Self::show).
+    pub(crate) fn over(limit: Limit, client: impl Into<Option<IpAddr>>) -> Refusal {
+        let described = limit.describe();
+        let mut refusal = Refusal::new(described.status, described.code, described.message);
+        refusal.0.excess = Some((limit, client.into()));
+        refusal
     }
 
     pub(crate) fn busy() -> Refusal {
-        let message = "this node has too many live queries; retry with backoff";
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", message)
+        Refusal::over(Limit::NodeQueries, None)
     }
 
     pub(crate) fn unavailable() -> Refusal {
@@ -104,9 +121,15 @@ impl Refusal {
         Refusal::unauthorized("sign in, and send the token as `Authorization: Bearer TOKEN`")
     }
 
-    pub(crate) fn response_dropped() -> Refusal {
-        let message = "the request has run, but too many unread responses are ahead of this one";
-        Refusal::new(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", message)
+    /// Refuses only the response to a write, for which `BUSY` would promise that nothing happened.
+    pub(crate) fn after_write(mut self) -> Refusal {
+        (self.0.status, self.0.code) = (StatusCode::GATEWAY_TIMEOUT, "TIMEOUT".into());
+        self.saying("the request has run, but too many unread responses are ahead of this one")
+    }
+
+    pub(crate) fn saying(mut self, message: impl Into<Cow<'static, str>>) -> Refusal {
+        self.0.message = message.into();
+        self
     }
 
     pub(crate) fn unauthorized(message: impl Into<Cow<'static, str>>) -> Refusal {
@@ -159,8 +182,11 @@ impl Refusal {
         (&self.0.code, &self.0.message) == (&earlier.code, &earlier.message)
     }
 
-    /// Logs the hidden cause under the request id that the client gets.
+    /// Counts an exceeded limit, and logs the hidden cause under the id that the client gets.
     pub(crate) fn show(&self, web: &Web, service: Option<&str>) -> Shown {
+        if let Some((limit, client)) = self.0.excess {
+            web.refusals.note(limit, client);
+        }
         let id = format!("{:016x}", vnode::seed(web.runtime.router.next_id()));
         let service = service.and_then(|name| web.runtime.registry.service(name));
         match self.hidden_cause().zip(service) {

@@ -151,14 +151,35 @@ impl Sites {
         })
     }
 
-    /// Routes a request among the services of the most specific mount that matches it.
-    pub(crate) fn find<'a>(&'a self, request: &Lookup<'_>) -> Option<(&'a Site, Found<'a>)> {
+    /// The services of the most specific mount that matches a request, and the rest of its path.
+    fn mounted<'a, 'p>(
+        &'a self,
+        request: &Lookup<'p>,
+    ) -> Option<(impl Iterator<Item = &'a Site> + Clone, &'p [Cow<'p, str>])> {
         let strip =
             |site: &'a Site| Some((&site.mount, site.mount.strip(request.host, request.path)?));
         let (mount, path) = self.iter().find_map(strip)?;
-        let sites = || self.iter().filter(|site| site.mount == *mount);
+        Some((
+            self.sites.iter().filter(move |site| site.mount == *mount),
+            path,
+        ))
+    }
+
+    /// The service that answers for a path that none has: that of its error route, or else one that
+    /// allows other origins.
+    pub(crate) fn nearest(&self, request: &Lookup<'_>) -> Option<&Site> {
+        let (sites, _) = self.mounted(request)?;
+        sites.min_by_key(|site| {
+            let depth = site.error_route(request).map(|route| route.path.depth());
+            (Reverse(depth), site.settings.cors.is_empty())
+        })
+    }
+
+    /// Routes a request among the services of its mount.
+    pub(crate) fn find<'a>(&'a self, request: &Lookup<'_>) -> Option<(&'a Site, Found<'a>)> {
+        let (sites, path) = self.mounted(request)?;
         let first = |find: &dyn Fn(&'a Site) -> Option<Found<'a>>| {
-            sites().find_map(|site| Some((site, find(site)?)))
+            sites.clone().find_map(|site| Some((site, find(site)?)))
         };
         let reads = request.method == "GET";
         first(&|site| site.route(request.method, path))
@@ -242,6 +263,14 @@ impl Site {
     /// The command or procedure of this name, whatever its visibility.
     pub(crate) fn command(&self, table: &CommandTable, name: &str) -> Option<GuestCommand> {
         table.find(self.service.index.into(), name)
+    }
+
+    /// The route that shapes the host's refusals of a request: the one with the longest prefix.
+    pub(crate) fn error_route(&self, request: &Lookup<'_>) -> Option<&Route> {
+        let path = self.mount.strip(request.host, request.path)?;
+        let routes = self.manifest().error_routes.iter();
+        let routes = routes.filter(|route| route.path.is_prefix_of(path));
+        routes.min_by_key(|route| Reverse(route.path.depth()))
     }
 
     fn route(&self, method: &str, path: &[Cow<'_, str>]) -> Option<Found<'_>> {

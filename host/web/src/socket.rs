@@ -1,50 +1,41 @@
-//! Serves one WebSocket: its calls and its watches. `message` has the wire format.
+//! Serves one WebSocket: its calls and its watches. `message` has their format, and `wire` and
+//! `frames` carry them.
 
+pub(crate) mod frames;
 pub(crate) mod message;
+mod wire;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{SinkExt, StreamExt};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Version, header};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tokio_tungstenite::WebSocketStream;
+use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Error, Message};
 use vnode_runtime::router::once::Token;
 use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness};
 
+use self::frames::Received;
 use self::message::{Id, Request};
+use self::wire::{End, Wire};
 use crate::clients::{self, Ticket};
-use crate::listener::time_to_read;
 use crate::live::Question;
 use crate::refusal::Refusal;
 use crate::watch::{Client, Watch};
-use crate::{Response, exchange, identity};
+use crate::{Response, exchange, headers, identity};
 
 /// The limits of one socket. It reads no message while this many calls are unanswered.
 const WATCHES_MAX: usize = 256;
 const CALLS_MAX: usize = 64;
-/// The buffer is small, because most sockets are idle and most messages are short.
-const READ_BUFFER_BYTES: usize = 512;
-/// How long a closing socket waits for its client to read the last message.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Answers the opening handshake (RFC 6455, 4.2).
 pub(crate) fn accept(request: &Parts) -> Result<Response, Refusal> {
-    let has = |name, token: &str| {
-        let lines = request.headers.get_all(name).into_iter();
-        let mut tokens = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
-        tokens.any(|one| one.trim().eq_ignore_ascii_case(token))
-    };
+    let has = |name, token| headers::has(&request.headers, name, token);
     let is_upgrade = (request.method == Method::GET && request.version == Version::HTTP_11)
         && has(header::UPGRADE, "websocket")
         && has(header::CONNECTION, "upgrade")
@@ -77,33 +68,26 @@ pub(crate) async fn serve<S>(client: Client, stream: S, mut stop: watch::Receive
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let bytes_max = Some(client.web.settings.body_bytes_max);
-    let config = WebSocketConfig::default()
-        .read_buffer_size(READ_BUFFER_BYTES)
-        .max_message_size(bytes_max)
-        .max_frame_size(bytes_max);
     let mut socket = Socket {
-        stream: WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await,
+        wire: Wire::new(stream, &client.web, client.address),
         client,
         watches: BTreeMap::new(),
         calls: JoinSet::new(),
         replies: VecDeque::new(),
     };
-    let (code, reason) = match socket.run(&mut stop).await {
-        Ok(()) => (CloseCode::Restart, "the node is stopping; reconnect"),
-        Err(Error::Capacity(_)) => (CloseCode::Size, "the message is too long"),
-        Err(Error::Protocol(_) | Error::Utf8(_)) => {
-            (CloseCode::Protocol, "the message is malformed")
-        }
-        Err(_) => (CloseCode::Normal, ""),
-    };
-    let reason = reason.into();
-    let close = socket.stream.close(Some(CloseFrame { code, reason }));
-    drop(Box::pin(timeout(CLOSE_WITHIN, close)).await);
+    let end = socket.run(&mut stop).await.err().unwrap_or(End::Stopping);
+    if let End::Exceeded(limit) = end {
+        socket
+            .client
+            .web
+            .refusals
+            .note(limit, Some(socket.client.address));
+    }
+    Box::pin(socket.wire.close(end)).await;
 }
 
 struct Socket<S> {
-    stream: WebSocketStream<S>,
+    wire: Wire<S>,
     client: Client,
     watches: BTreeMap<Id, Box<Watch<Reply>>>,
     calls: JoinSet<Reply>,
@@ -126,7 +110,7 @@ impl<S> Drop for Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    async fn run(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Error> {
+    async fn run(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), End> {
         loop {
             let expires_ms = self.watches.values().map(|watch| watch.expires_ms()).min();
             let expires_ms = expires_ms.filter(|ms| *ms < u64::MAX);
@@ -134,23 +118,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 Duration::from_millis(ms.saturating_sub(self.client.web.runtime.clock.now_ms()))
             };
             let has_room = self.calls.len() + self.replies.len() < CALLS_MAX;
-            let text = tokio::select! {
+            let received = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => break,
                 Some(Ok(reply)) = self.calls.join_next() => {
                     self.queue(reply);
                     None
                 }
-                message = self.stream.next(), if has_room => match message.ok_or(Error::ConnectionClosed)?? {
-                    message @ (Message::Text(_) | Message::Binary(_)) => Some(message.into_data()),
-                    _ => continue,
-                },
+                received = self.wire.receive(), if has_room => Some(received?),
                 () = self.client.wake.notified() => None,
                 () = sleep(expires_ms.map(left).unwrap_or_default()), if expires_ms.is_some() => None,
             };
             // Boxing keeps the task of an idle socket small.
-            if let Some(text) = text {
-                Box::pin(self.receive(&text)).await?;
+            match received {
+                Some(Received::Message(text)) => Box::pin(self.receive(text)).await?,
+                Some(Received::Ping(payload)) => Box::pin(self.wire.pong(&payload)).await?,
+                Some(Received::Close(code)) => return Err(End::Requested(code)),
+                None => {}
             }
             Box::pin(self.send_news()).await?;
         }
@@ -168,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Finishes the calls in progress. The client renews its watches when it reconnects.
-    async fn finish_calls(&mut self) -> Result<(), Error> {
+    async fn finish_calls(&mut self) -> Result<(), End> {
         self.watches.clear();
         while let Some(reply) = self.calls.join_next().await {
             self.replies.extend(reply.ok().map(Rc::new));
@@ -176,15 +160,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.send_news().await
     }
 
-    async fn receive(&mut self, text: &[u8]) -> Result<(), Error> {
-        let (id, request) = message::parse(text);
+    async fn receive(&mut self, text: Vec<u8>) -> Result<(), End> {
+        let ((id, request), bytes) = (message::parse(&text), text.len());
+        drop(text);
         let is_watch = matches!(request, Ok(Request::Watch(_)));
-        match self.serve(&id, request, text.len()).await {
+        match self.serve(&id, request, bytes).await {
             Ok(None) => Ok(()),
-            Ok(Some(answer)) => send(&mut self.stream, answer).await,
+            Ok(Some(answer)) => self.wire.send(&[&answer]).await,
             Err(refusal) => {
                 let error = refusal.show(&self.client.web, None);
-                send(&mut self.stream, message::error(&id, &error, is_watch)).await
+                self.wire
+                    .send(&[&message::error(&id, &error, is_watch)])
+                    .await
             }
         }
     }
@@ -197,13 +184,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         bytes: usize,
     ) -> Result<Option<String>, Refusal> {
         let ticket = self.client.web.clients.begin(self.client.address);
-        let ticket = || ticket.ok_or_else(Refusal::too_many);
         match request? {
             Request::Ping => return Ok(Some(message::answer(id, &Ok("null".into())))),
             Request::Cancel => drop(self.watches.remove(id)),
             Request::Auth(token) => {
                 self.client.token = token;
-                self.reauthorize(ticket().is_ok()).await;
+                self.reauthorize(ticket.err()).await;
             }
             Request::Watch(question) => {
                 self.watches.remove(id);
@@ -212,14 +198,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                         "a socket may have at most {WATCHES_MAX} watches"
                     )));
                 }
-                let watch = Watch::open(&self.client, question, &ticket()?).await?;
+                let watch = Watch::open(&self.client, question, &ticket?).await?;
                 self.watches.insert(id.clone(), Box::new(watch));
             }
             Request::Call(question, key) => {
-                let mut ticket = ticket()?;
-                if !ticket.hold(bytes) {
-                    return Err(Refusal::too_many());
-                }
+                let mut ticket = ticket?;
+                ticket.hold(bytes)?;
                 self.start_call(id.clone(), (question, key), ticket).await?;
             }
         }
@@ -250,9 +234,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 procedure::serve(&web.runtime, invoke).await,
                 guest.manifest(),
             );
+            ticket.release();
             let value = value.and_then(|value| match ticket.hold(value.len()) {
-                true => Ok(value),
-                false => Err(Refusal::response_dropped()),
+                Err(refusal) if may_have_written => Err(refusal.after_write()),
+                held => held.map(|()| value),
             });
             let result = value.map_err(|refusal| refusal.show(&web, Some(&question.service)));
             Reply {
@@ -265,11 +250,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Makes each watch continue as the new user. If the client is over its rate, they end instead.
-    async fn reauthorize(&mut self, is_admitted: bool) {
+    async fn reauthorize(&mut self, excess: Option<Refusal>) {
         for watch in self.watches.values_mut() {
-            let continued = match is_admitted {
-                true => watch.reauthorize(&self.client).await,
-                false => Err(Refusal::too_many()),
+            let continued = match &excess {
+                None => watch.reauthorize(&self.client).await,
+                Some(refusal) => Err(refusal.clone()),
             };
             if let Err(refusal) = continued {
                 watch.end(refusal);
@@ -278,39 +263,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Sends each watch's newest answer, and then the replies that no watch holds back.
-    async fn send_news(&mut self) -> Result<(), Error> {
+    async fn send_news(&mut self) -> Result<(), End> {
         let mut ended = Vec::new();
         for (id, watch) in &mut self.watches {
-            let text = match watch.poll(&self.client).await {
-                Ok(None) => continue,
-                Ok(Some(answer)) => message::answer(id, &answer.result),
+            match watch.poll(&self.client).await {
+                Ok(None) => {}
+                Ok(Some(answer)) => match &answer.result {
+                    Ok(value) => self.wire.send(&message::with_value(id, value)).await?,
+                    Err(error) => self.wire.send(&[&message::error(id, error, false)]).await?,
+                },
                 Err(refusal) => {
                     ended.push(id.clone());
-                    message::error(
-                        id,
-                        &refusal.show(&self.client.web, Some(watch.service())),
-                        true,
-                    )
+                    let error = refusal.show(&self.client.web, Some(watch.service()));
+                    self.wire.send(&[&message::error(id, &error, true)]).await?;
                 }
-            };
-            send(&mut self.stream, text).await?;
+            }
         }
         self.watches.retain(|id, _| !ended.contains(id));
         for reply in std::mem::take(&mut self.replies) {
             match Rc::try_unwrap(reply) {
-                Ok(reply) => send(&mut self.stream, reply.text).await?,
+                Ok(reply) => self.wire.send(&[&reply.text]).await?,
                 Err(held) => self.replies.push_back(held),
             }
         }
         Ok(())
     }
-}
-
-/// Sends one message. Nothing queues behind it, so a slow client skips to the newest values.
-async fn send<S>(stream: &mut WebSocketStream<S>, text: String) -> Result<(), Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let sent = timeout(time_to_read(text.len()), stream.send(Message::text(text))).await;
-    sent.map_err(|elapsed| Error::Io(elapsed.into()))?
 }

@@ -90,7 +90,7 @@ pub(crate) struct Watch<R> {
     sent: Option<Arc<Answer>>,
     /// The error with which the next poll ends the watch.
     end: Option<Refusal>,
-    _counted: Counted,
+    counted: Counted,
 }
 
 impl<R> Watch<R> {
@@ -109,14 +109,13 @@ impl<R> Watch<R> {
         sites.check_watchable(permitted.target)?;
         let (caller, counted) = (
             identity::admit(permitted.user.as_ref(), ticket)?,
-            ticket.count_watch(),
+            ticket.count_watch()?,
         );
         let question = Question {
             service: permitted.site.service.name().to_owned(),
             name: question.name.to_ascii_uppercase(),
             args: question.args,
         };
-        let counted = counted.ok_or_else(Refusal::too_many)?;
         let subscription = client.subscribe(&caller, (&Arc::new(question), false))?;
         Ok(Watch {
             first: subscription.dependencies().request(),
@@ -131,7 +130,7 @@ impl<R> Watch<R> {
             held: VecDeque::new(),
             sent: None,
             end: None,
-            _counted: counted,
+            counted,
         })
     }
 
@@ -225,6 +224,10 @@ impl<R> Watch<R> {
                 Visibility::Internal | Visibility::Trusted => return Err(Refusal::not_found()),
                 Visibility::Public if self.caller.is_none() => return Err(Refusal::signed_out()),
                 Visibility::Public | Visibility::Anonymous => {}
+            }
+            if is_new {
+                self.counted
+                    .hold(answer.result.as_deref().unwrap_or_default())?;
             }
             self.held.retain(|(request, _)| *request > served);
             let sent = self.sent.replace(Arc::clone(&answer));

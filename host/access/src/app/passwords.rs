@@ -11,8 +11,12 @@ use crate::secret::{PASSWORD_BYTES_MAX, SecretError};
 
 /// How many passwords of one client may wait.
 const WAITING_MAX: usize = 256;
-/// The highest costs that a hash may ask for: memory in KiB, passes and lanes.
-const COSTS_MAX: [(&str, u32); 3] = [("m", 64 << 10), ("t", 8), ("p", 4)];
+/// The highest costs that a hash may ask for: memory in KiB, passes and lanes. They cover the
+/// defaults of Django and PHP, and libsodium's moderate level.
+const COSTS_MAX: [(&str, u32); 3] = [("m", 256 << 10), ("t", 10), ("p", 16)];
+/// Explains why a hash that is not [affordable](is_affordable) matches no password.
+pub const UNSUPPORTED_HASH: &str = "a password cannot be checked: its hash must be Argon2id in the \
+    PHC format, `$argon2id$v=19$…`, with at most m=262144, t=10 and p=16";
 
 /// Limits password work to half of the cores. Clients take turns.
 pub struct Passwords {
@@ -70,7 +74,7 @@ impl Permit {
 }
 
 /// Whether a PHC string asks for bounded memory and time. A guest may pass any string.
-fn is_affordable(hash: &str) -> bool {
+pub fn is_affordable(hash: &str) -> bool {
     let is_within = |cost: &str| {
         let (name, value) = cost.split_once('=').unwrap_or_default();
         let is_limit = |(known, max): &(&str, u32)| {
@@ -96,6 +100,9 @@ mod tests {
         assert!(!permit().await.verify("Secret", Some(&hash)));
         assert!(!permit().await.verify("secret", None));
         assert!(is_affordable(&hash));
+        assert!(is_affordable(
+            "$argon2id$v=19$m=102400,t=2,p=8$c2FsdA$aGFzaA"
+        ));
         assert!(!is_affordable(&hash.replace("m=19456", "m=4000000000")));
     }
 }

@@ -3,6 +3,10 @@
 //! The key decides the algorithm, never the token. A service's own key allows only HS256, and an
 //! issuer's keys allow only signatures of their own type.
 
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -13,6 +17,8 @@ use vnode_ring::map::sessions::{Sessions, Stamp};
 pub const TOKEN_BYTES_MAX: usize = 8 << 10;
 /// How far an issuer's clock may be ahead of this node's.
 const CLOCK_SKEW_SECONDS: f64 = 60.0;
+/// Stands for a token's `tid` claim in the name of an issuer that has many tenants.
+pub const ANY_TENANT: &str = "{tenantid}";
 const KEYS_MAX: usize = 32;
 /// How each token of a host below feature level 4 begins: `{"typ":"JWT","alg":"HS256"}`.
 const UNSTAMPED_HEADER: &str = "eyJ0eXAiOiJKV1QiLCJhbGciOiJIUzI1NiJ9.";
@@ -23,7 +29,7 @@ type Claims = Map<String, Value>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It cannot be decoded, or lacks a claim.
-    #[error("the token is malformed, or lacks one of the claims iss, sub, aud and exp")]
+    #[error("the token is malformed, or lacks one of the claims iss, sub and exp")]
     Malformed,
     /// The service does not trust its issuer.
     #[error("the token's issuer is not trusted")]
@@ -86,7 +92,7 @@ impl Verified {
 pub struct Expected<'a> {
     /// The `iss` claim.
     pub issuer: &'a str,
-    /// The `aud` claim, or one of its members.
+    /// The accepted audiences, one on each line.
     pub audience: &'a str,
     /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
@@ -136,6 +142,24 @@ pub fn sign(
         .ok_or_else(too_big)
 }
 
+/// Whether a credential has the form of a token: three parts, of which the first is a JSON object.
+pub fn is_jwt(credential: &str) -> bool {
+    let mut parts = credential.split('.');
+    let header = parts
+        .next()
+        .and_then(|one| BASE64_URL_SAFE_NO_PAD.decode(one).ok());
+    let is_object = |json: Vec<u8>| matches!(json.trim_ascii(), [b'{', .., b'}']);
+    parts.count() == 2 && header.is_some_and(is_object)
+}
+
+/// Completes the name of an issuer. Some of Google's tokens leave the scheme out.
+fn with_scheme(issuer: &str) -> Cow<'_, str> {
+    match issuer.contains(':') {
+        true => issuer.into(),
+        false => format!("https://{issuer}").into(),
+    }
+}
+
 /// The issuer that a token claims. It only selects the keys that must verify the token.
 ///
 /// # Errors
@@ -149,7 +173,7 @@ pub fn claimed_issuer(token: &str) -> Result<String, TokenError> {
         return Err(TokenError::Malformed);
     }
     let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Issued>(token);
-    (claims.map(|claims| claims.iss)).map_err(|_| TokenError::Malformed)
+    (claims.map(|claims| with_scheme(&claims.iss).into_owned())).map_err(|_| TokenError::Malformed)
 }
 
 /// Verifies a token that [`sign`] made with `key`.
@@ -167,6 +191,8 @@ pub struct KeySet(Vec<PublicKey>);
 
 struct PublicKey {
     id: Option<String>,
+    /// The issuer for which the key signs, which may contain [`ANY_TENANT`].
+    issuer: String,
     /// The only algorithm that the key may be used with, if the issuer names one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
@@ -174,7 +200,13 @@ struct PublicKey {
 
 impl PublicKey {
     /// Returns `None` for a key that is secret, meant for encryption, or of an unknown type.
-    fn of(jwk: &Value) -> Option<PublicKey> {
+    fn of(jwk: &Value, issuer: &str) -> Option<PublicKey> {
+        // Among the keys for many tenants, some belong to only one.
+        let own = jwk.get("issuer").and_then(Value::as_str);
+        let issuer = own
+            .filter(|_| issuer.contains(ANY_TENANT))
+            .unwrap_or(issuer)
+            .to_owned();
         let algorithm = jwk.get("alg").and_then(Value::as_str).map(str::parse);
         let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
         let signs = matches!(
@@ -186,6 +218,7 @@ impl PublicKey {
         }
         Some(PublicKey {
             key: DecodingKey::from_jwk(&jwk).ok()?,
+            issuer,
             id: jwk.common.key_id,
             algorithm: algorithm.transpose().ok()?,
         })
@@ -198,11 +231,13 @@ impl PublicKey {
 }
 
 impl KeySet {
-    /// Reads the usable keys of a JWKS document.
-    pub fn parse(document: &Value) -> Option<KeySet> {
+    /// Reads the usable keys of the JWKS document of an issuer that gives itself this name.
+    pub fn parse(document: &Value, issuer: &str) -> Option<KeySet> {
         let keys = document.get("keys")?.as_array()?.iter();
         Some(KeySet(
-            keys.filter_map(PublicKey::of).take(KEYS_MAX).collect(),
+            keys.filter_map(|key| PublicKey::of(key, issuer))
+                .take(KEYS_MAX)
+                .collect(),
         ))
     }
 
@@ -216,11 +251,8 @@ impl KeySet {
         let mut named = self.0.iter().filter(is_named).peekable();
         named.peek().ok_or(TokenError::UnknownKey)?;
         let key = named.find(|key| key.allows(header.alg));
-        verify(
-            token,
-            (&key.ok_or(TokenError::Signature)?.key, header.alg),
-            expected,
-        )
+        let PublicKey { key, issuer, .. } = key.ok_or(TokenError::Signature)?;
+        verify(token, (key, header.alg), Expected { issuer, ..expected })
     }
 }
 
@@ -230,19 +262,27 @@ fn verify(
     expected: Expected<'_>,
 ) -> Result<Verified, TokenError> {
     let mut validation = Validation::new(algorithm);
-    validation.set_required_spec_claims(&["aud"]);
-    validation.set_audience(&[expected.audience]);
+    validation.required_spec_claims.clear();
+    validation.validate_aud = false;
     // The times are checked below, against the node's clock instead of the system's.
     validation.validate_exp = false;
     let decoded = jsonwebtoken::decode::<Claims>(token, key, &validation);
     let decoded = decoded.map_err(|error| match error.kind() {
         ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => TokenError::Signature,
-        ErrorKind::InvalidAudience => TokenError::Audience,
         _ => TokenError::Malformed,
     })?;
     let claims = &decoded.claims;
     let text = |name| claims.get(name).and_then(Value::as_str);
-    if text("iss") != Some(expected.issuer) {
+    if !expected
+        .audience
+        .split('\n')
+        .any(|one| is_meant_for(claims, one))
+    {
+        return Err(TokenError::Audience);
+    }
+    let tenant = text("tid").filter(|tenant| is_subject(tenant) && !tenant.contains('|'));
+    let issuer = tenant.map(|tenant| expected.issuer.replace(ANY_TENANT, tenant));
+    if text("iss").map(with_scheme).as_deref() != issuer.as_deref().or(Some(expected.issuer)) {
         return Err(TokenError::Issuer);
     }
     let subject = text("sub").filter(|subject| is_subject(subject));
@@ -265,6 +305,17 @@ fn verify(
         expires_ms: (ends * 1000.0).ceil() as u64,
         claims: serde_json::to_string(claims).map_err(|_| TokenError::Malformed)?,
     })
+}
+
+/// A token without `aud` names its application in `client_id` (Cognito) or `azp` (Clerk).
+fn is_meant_for(claims: &Claims, audience: &str) -> bool {
+    match ["aud", "client_id", "azp"]
+        .into_iter()
+        .find_map(|name| claims.get(name))
+    {
+        Some(Value::Array(all)) => all.iter().any(|one| one == audience),
+        named => named.is_some_and(|one| one == audience),
+    }
 }
 
 fn is_subject(text: &str) -> bool {
@@ -323,6 +374,39 @@ mod tests {
     }
 
     #[test]
+    fn the_tokens_of_common_providers_name_their_issuer_and_audience_in_several_ways() {
+        use TokenError::{Audience, Issuer};
+        let (one, many) = ("https://id", "https://id/{tenantid}");
+        for (issuer, claims, error) in [
+            (one, r#""iss":"id","aud":["x","mobile"]"#, None),
+            (one, r#""iss":"id","client_id":"web""#, None),
+            (one, r#""iss":"id","azp":"web""#, None),
+            (one, r#""iss":"id","aud":"x","azp":"web""#, Some(Audience)),
+            (one, r#""iss":"id""#, Some(Audience)),
+            (one, r#""iss":"http://id","aud":"web""#, Some(Issuer)),
+            (many, r#""iss":"https://id/a","tid":"a","aud":"web""#, None),
+            (
+                many,
+                r#""iss":"https://id/a","tid":"b","aud":"web""#,
+                Some(Issuer),
+            ),
+        ] {
+            let claims: Value = format!(r#"{{"sub":"a","exp":2000,{claims}}}"#)
+                .parse()
+                .unwrap();
+            let key = EncodingKey::from_secret(KEY).unwrap();
+            let token =
+                jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).unwrap();
+            let expected = Expected {
+                issuer,
+                audience: "web\nmobile",
+                ..SHOP
+            };
+            assert_eq!(verify_own(KEY, &token, expected).err(), error, "{claims}");
+        }
+    }
+
+    #[test]
     fn a_subject_cannot_imitate_another_issuer() {
         for subject in ["", "https://id.example|ada", "a\nb"] {
             assert!(
@@ -336,7 +420,7 @@ mod tests {
     fn a_secret_key_in_a_key_set_is_ignored() {
         let document = serde_json::json!({"keys": [{"kty": "oct", "k": "BwcH"}, 3]});
         let (keys, token) = (
-            KeySet::parse(&document).unwrap(),
+            KeySet::parse(&document, SHOP.issuer).unwrap(),
             sign(&[7; 3], SHOP, ("a", "{}"), 9, None),
         );
         assert_eq!(

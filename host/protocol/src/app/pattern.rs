@@ -96,6 +96,17 @@ impl Pattern {
         Some(self.0.iter().enumerate().filter_map(param).collect())
     }
 
+    /// The number of segments.
+    pub fn depth(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether the first segments of a path match.
+    pub fn is_prefix_of(&self, path: &[impl AsRef<str>]) -> bool {
+        path.get(..self.depth())
+            .is_some_and(|start| self.matches(start).is_some())
+    }
+
     /// Whether some path matches both patterns.
     pub fn overlaps(&self, other: &Pattern) -> bool {
         for pair in self.0.iter().zip(&other.0) {

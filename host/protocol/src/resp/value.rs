@@ -129,13 +129,29 @@ impl Value {
     /// `{"base64": …}`. A map with text keys becomes an object, and any other map an array of
     /// pairs. Numbers that JSON cannot represent become strings.
     pub fn to_json(&self) -> serde_json::Value {
+        self.json_with(|digits| json!(digits))
+    }
+
+    /// Like [`Self::to_json`], but every `u64` is a number, as the schemas of typed calls say.
+    #[doc(hidden)]
+    pub fn to_web_json(&self) -> serde_json::Value {
+        self.json_with(|digits| {
+            digits
+                .parse::<u64>()
+                .map_or_else(|_| json!(digits), Into::into)
+        })
+    }
+
+    fn json_with(&self, big_number: fn(&str) -> serde_json::Value) -> serde_json::Value {
+        let convert = |member: &Self| member.json_with(big_number);
         match self {
             Self::Nil => serde_json::Value::Null,
             Self::Bool(value) => json!(value),
             Self::Int(value) => json!(value),
             Self::Double(value) if value.is_finite() => json!(value),
             Self::Double(value) => json!(write::double_text(*value)),
-            Self::BigNumber(text) | Self::Simple(text) | Self::Verbatim { text, .. } => json!(text),
+            Self::BigNumber(digits) => big_number(digits),
+            Self::Simple(text) | Self::Verbatim { text, .. } => json!(text),
             Self::Bulk(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => json!(text),
                 Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
@@ -143,11 +159,9 @@ impl Value {
             Self::Error { code, message } => {
                 json!({ "error": { "code": code, "message": message } })
             }
-            Self::Array(members) | Self::Set(members) => {
-                members.iter().map(Self::to_json).collect()
-            }
-            Self::Map(pairs) => object(pairs).unwrap_or_else(|| {
-                let pair = |(key, value): &(Self, Self)| json!([key.to_json(), value.to_json()]);
+            Self::Array(members) | Self::Set(members) => members.iter().map(convert).collect(),
+            Self::Map(pairs) => object(pairs, convert).unwrap_or_else(|| {
+                let pair = |(key, value): &(Self, Self)| json!([convert(key), convert(value)]);
                 pairs.iter().map(pair).collect()
             }),
         }
@@ -188,10 +202,13 @@ impl From<Vec<u8>> for Value {
 }
 
 /// The map as a JSON object; `None` unless all keys are distinct strings.
-fn object(pairs: &[(Value, Value)]) -> Option<serde_json::Value> {
+fn object(
+    pairs: &[(Value, Value)],
+    convert: impl Fn(&Value) -> serde_json::Value,
+) -> Option<serde_json::Value> {
     let mut object = serde_json::Map::with_capacity(pairs.len());
     for (key, value) in pairs {
-        let taken = object.insert(key.as_str()?.to_owned(), value.to_json());
+        let taken = object.insert(key.as_str()?.to_owned(), convert(value));
         if taken.is_some() {
             return None;
         }

@@ -26,7 +26,7 @@ pub struct WebSettings {
     pub mount: String,
     /// The origins whose pages may call the service. `*` allows all.
     pub cors: BTreeSet<String>,
-    /// The audience that each trusted issuer's tokens must have, by the issuer's URL.
+    /// The accepted audiences, one on each line, by the URL of a trusted issuer.
     pub issuers: BTreeMap<String, String>,
     /// The other services that procedures may call once the cluster has users, in lower case.
     pub callable: BTreeSet<String>,

@@ -57,6 +57,20 @@ pub fn continuing<F: Future>(
     CURRENT.scope(header.and_then(TraceContext::parse), work)
 }
 
+/// Like [`continuing`], but beyond this node's rate the trace is only passed on, not recorded.
+#[doc(hidden)]
+pub fn continuing_untrusted<F: Future>(
+    runtime: &Runtime,
+    header: Option<&[u8]>,
+    work: F,
+) -> impl Future<Output = F::Output> + use<F> {
+    let limited = |trace: TraceContext| TraceContext {
+        is_sampled: trace.is_sampled && runtime.tracer().admit_untrusted(Instant::now()),
+        ..trace
+    };
+    CURRENT.scope(header.and_then(TraceContext::parse).map(limited), work)
+}
+
 /// The current span, or else the start of a new trace if this node's rate allows one.
 pub(crate) fn current_or_new(runtime: &Runtime, now: Instant) -> Option<TraceContext> {
     current().or_else(|| {

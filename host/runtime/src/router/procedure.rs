@@ -212,7 +212,7 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         runtime,
         service,
         number,
-        memory: version.procedures.reserve(),
+        memory: version.procedures.reserve(invoke.address),
         serving: stepper(Execution::new(Arc::clone(&version))),
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         log: Arc::new(log),
@@ -291,12 +291,27 @@ impl Procedure<'_> {
             self.hold(calls.iter().map(size_of_call).sum())?;
             let mut results = Vec::with_capacity(calls.len());
             for some in calls.chunks(CALLS_AT_ONCE) {
-                let replies = host.run(some).await;
+                let replies = self.wait_for(pin!(host.run(some))).await;
                 self.hold(replies.iter().map(Vec::len).sum())?;
                 results.extend(replies);
             }
             Arc::make_mut(&mut self.log).rounds.push((calls, results));
         }
+    }
+
+    /// Waits for calls without keeping other procedures from the few private instances.
+    async fn wait_for<T>(&mut self, mut calls: impl Future<Output = T> + Unpin) -> T {
+        let candidate = self.candidate.as_mut().map(|(stepper, _)| stepper);
+        for stepper in [Some(&mut self.serving), candidate] {
+            if let Some(stepper) = stepper.filter(|one| one.has_own_instance()) {
+                tokio::select! {
+                    biased;
+                    results = &mut calls => return results,
+                    () = Box::pin(stepper.yield_instance()) => {}
+                }
+            }
+        }
+        calls.await
     }
 
     /// Lets the new version take the same step, before any of the old version's calls is made.

@@ -81,9 +81,13 @@ pub(super) fn validate(
     if change.mount.is_some() || change.issuers.is_some() || change.may_call.is_some() {
         identity.authorize(Role::Admin, Resource::Service(service))?;
     }
-    let issuer = |(url, audience): (String, String)| match (1..=512).contains(&audience.len()) {
+    let are_valid = |audiences: &str| {
+        let mut each = audiences.split('\n').enumerate();
+        each.all(|(nth, one)| nth < 16 && (1..=512).contains(&one.len()))
+    };
+    let issuer = |(url, audience): (String, String)| match are_valid(&audience) {
         true => check_issuer(&url).map(|()| (url, audience)),
-        false => Err("an issuer needs an audience of 1 to 512 bytes".to_owned()),
+        false => Err("an issuer needs 1 to 16 audiences of 1 to 512 bytes".to_owned()),
     };
     let callable = |name: String| match check_service_name(&name) {
         Ok(()) => Ok(name.to_ascii_lowercase()),
@@ -114,6 +118,11 @@ pub(super) fn validate(
 }
 
 pub(super) async fn apply(node: &Shared, service: &str, change: WebChange) -> Result<(), Problem> {
+    let mut issuers = change.issuers.iter().flatten();
+    if issuers.any(|(_, audiences)| audiences.contains('\n')) && !node.rollouts().is_at_level_4() {
+        let why = "several audiences for one issuer need feature level 4";
+        return Err(Problem::new(StatusCode::CONFLICT, why).hint("upgrade every node first"));
+    }
     let changed = node
         .rollouts()
         .change_web(service, WebEvent::Changed(change));

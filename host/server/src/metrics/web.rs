@@ -37,6 +37,10 @@ pub(super) fn encode(health: &HealthReport, encoder: &mut DescriptorEncoder<'_>)
         "Number of runs of live queries",
         runs,
     )?;
+    let refusals = listener.web.refusals().into_iter();
+    let refusals = refusals.map(|(limit, count)| ([("limit", limit)], count));
+    let help = "Number of refusals of the web listener, by the limit that was exceeded";
+    counters(encoder, "web_refusals", help, refusals)?;
     let responses = (listener.web.responses()).map(|(class, count)| ([("status", class)], count));
     let help = "Number of responses of the web listener, by the class of their status";
     counters(encoder, "web_responses", help, responses)

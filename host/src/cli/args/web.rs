@@ -26,7 +26,8 @@ pub(crate) struct WebSettings {
     /// OpenID Connect issuers whose tokens are accepted; `none` clears the list
     #[arg(long = "issuer", value_name = "URL")]
     pub(crate) issuers: Option<Vec<String>>,
-    /// The audience that those tokens must have: one for all issuers, or one for each
+    /// The audience that those tokens must have: one for all issuers, one for each, or several for
+    /// one issuer
     #[arg(long = "audience", value_name = "AUDIENCE", requires = "issuers")]
     pub(crate) audiences: Vec<String>,
     /// Services that procedures may call; `none` clears the list. Applies only with access control

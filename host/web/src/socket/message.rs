@@ -112,9 +112,14 @@ fn request(fields: Fields<'_>, has_id: bool) -> Result<Request, Refusal> {
 /// The message with a value in JSON, or with an error that does not end a watch.
 pub(crate) fn answer(id: &Id, result: &Result<String, Shown>) -> String {
     match result {
-        Ok(value) => format!(r#"{{"id":{},"value":{value}}}"#, id.0),
+        Ok(value) => with_value(id, value).concat(),
         Err(shown) => error(id, shown, false),
     }
+}
+
+/// The parts of the message with a value in JSON, which need not be copied to be sent.
+pub(crate) fn with_value<'a>(id: &'a Id, value: &'a str) -> [&'a str; 5] {
+    [r#"{"id":"#, &id.0, r#","value":"#, value, "}"]
 }
 
 /// The message with an error, which may be the last one of a watch.

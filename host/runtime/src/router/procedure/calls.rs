@@ -10,6 +10,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::app::passwords::Permit;
+use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
 use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
 use vnode_cluster::features::FeatureLevel;
@@ -127,7 +128,14 @@ impl<'a> Calls<'a> {
                 return Err(query::refusal("it uses a password, a token or a secret"));
             }
             Call::HashPassword(password) => Function::Hash(password, self.salt()?),
-            Call::VerifyPassword((password, hash)) => Function::Verify(password, hash.as_deref()),
+            Call::VerifyPassword((password, hash)) => {
+                if hash.as_ref().is_some_and(|hash| !is_affordable(hash)) {
+                    self.service
+                        .log
+                        .line(None, tracing::Level::WARN, UNSUPPORTED_HASH);
+                }
+                Function::Verify(password, hash.as_deref())
+            }
             Call::SignToken(claims) => Function::Sign(
                 claims,
                 self.token_for([b"", b"stamp", claims.subject.as_bytes()])?,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
@@ -20,6 +20,8 @@ use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 
 /// How long a procedure may block an executor (invariant 5).
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
+/// How long a waiting procedure keeps an instance of its own that others need, at least.
+const KEEP_FOR: Duration = Duration::from_millis(50);
 
 /// Takes the steps of one guest version.
 pub(super) struct Stepper<'a> {
@@ -32,7 +34,7 @@ pub(super) struct Stepper<'a> {
     version: Arc<GuestVersion>,
     /// `None` while another thread has it.
     execution: Option<Execution>,
-    /// Held from the first step in an instance of its own until the procedure and its thread end.
+    /// Held while the procedure or its thread has an instance of its own.
     permit: Option<Arc<OwnedSemaphorePermit>>,
     time_in_guest: Duration,
     /// Whether the guest has asked who its user is.
@@ -84,6 +86,23 @@ impl<'a> Stepper<'a> {
             sleep_until(until).await;
         }
         done.step
+    }
+
+    pub(super) fn has_own_instance(&self) -> bool {
+        self.permit.is_some()
+    }
+
+    /// Gives up the instance of a waiting procedure once others need it. It first waits as long as
+    /// the replay will take, so that short waits cause none.
+    pub(super) async fn yield_instance(&mut self) {
+        let pause = KEEP_FOR.max(self.time_in_guest);
+        while self.has_own_instance() {
+            sleep(pause).await;
+            if self.version.procedures.is_crowded() {
+                self.execution.iter_mut().for_each(Execution::unload);
+                self.permit = None;
+            }
+        }
     }
 
     fn step_shared(&mut self, log: &Log) -> Option<Metered> {

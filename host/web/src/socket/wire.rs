@@ -1,0 +1,175 @@
+//! Reads and writes a socket's frames within its client's limits on memory and time.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+
+use super::frames::{Decoder, Received, Violation};
+use crate::Web;
+use crate::clients::{Memory, SMALL_BYTES};
+use crate::limits::Limit;
+use crate::listener::time_to_read;
+
+/// The time that each byte adds for the rest of its message, so a client must send 1 kB a second.
+const TIME_PER_BYTE: Duration = Duration::from_millis(1);
+/// How long a closing socket waits for its client to read the last message.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+const HEADER_BYTES_MAX: usize = 10;
+
+/// Why a socket ends.
+#[derive(Clone, Copy)]
+pub(super) enum End {
+    /// The node is stopping.
+    Stopping,
+    /// The client has asked for it, perhaps with a code.
+    Requested(Option<u16>),
+    Exceeded(Limit),
+    Malformed,
+    /// Nothing can be sent any more.
+    Broken,
+}
+
+impl From<Violation> for End {
+    fn from(violation: Violation) -> End {
+        match violation {
+            Violation::TooLong => End::Exceeded(Limit::BodySize),
+            Violation::Malformed => End::Malformed,
+        }
+    }
+}
+
+impl End {
+    fn code_and_reason(self) -> Option<(CloseCode, &'static str)> {
+        Some(match self {
+            End::Stopping => (CloseCode::Restart, "the node is stopping; reconnect"),
+            End::Requested(code) => {
+                let code = code.map(CloseCode::from).filter(|code| code.is_allowed());
+                (code.unwrap_or(CloseCode::Normal), "")
+            }
+            End::Exceeded(limit @ Limit::BodySize) => (CloseCode::Size, limit.describe().message),
+            End::Exceeded(limit) => (CloseCode::Again, limit.describe().message),
+            End::Malformed => (CloseCode::Protocol, "the message is malformed"),
+            End::Broken => return None,
+        })
+    }
+}
+
+/// The server's end of a WebSocket.
+pub(super) struct Wire<S> {
+    stream: S,
+    decoder: Decoder,
+    /// Covers what the decoder holds.
+    memory: Memory,
+    read_timeout: Duration,
+    /// By when more of an unfinished message must arrive.
+    deadline: Option<Instant>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+    pub(super) fn new(stream: S, web: &Web, client: IpAddr) -> Wire<S> {
+        Wire {
+            stream,
+            decoder: Decoder::new(web.settings.body_bytes_max),
+            memory: web.clients.memory(client),
+            read_timeout: web.settings.read_timeout,
+            deadline: None,
+        }
+    }
+
+    /// Waits for a message or a control frame. It is cancel safe.
+    pub(super) async fn receive(&mut self) -> Result<Received, End> {
+        loop {
+            let (received, buffered) = (self.decoder.decode()?, self.decoder.buffered());
+            self.memory.resize(buffered).map_err(End::Exceeded)?;
+            if buffered == 0 || matches!(received, Some(Received::Message(_))) {
+                self.deadline = None;
+            }
+            match received {
+                Some(received) => return Ok(received),
+                None if buffered == 0 => drop(self.read().await?),
+                None => Box::pin(self.read_rest()).await?,
+            }
+        }
+    }
+
+    async fn read(&mut self) -> Result<u32, End> {
+        let mut stream = (&mut self.stream).take(SMALL_BYTES as u64);
+        match stream.read_buf(self.decoder.input()).await {
+            Ok(bytes @ 1..) => Ok(bytes.try_into().unwrap_or(u32::MAX)),
+            _ => Err(End::Broken),
+        }
+    }
+
+    /// Reads more of a message that has begun.
+    async fn read_rest(&mut self) -> Result<(), End> {
+        let deadline = *self
+            .deadline
+            .get_or_insert(Instant::now() + self.read_timeout);
+        let read = timeout_at(deadline, self.read()).await;
+        let (bytes, now) = (
+            read.map_err(|_| End::Exceeded(Limit::ReadTime))??,
+            Instant::now(),
+        );
+        let extended = deadline.max(now) + TIME_PER_BYTE * bytes;
+        self.deadline = Some(extended.min(now + self.read_timeout));
+        Ok(())
+    }
+
+    /// Sends the parts as one message. Nothing queues behind it, so a slow client skips to the
+    /// newest values.
+    pub(super) async fn send(&mut self, parts: &[&str]) -> Result<(), End> {
+        self.write(OpCode::Data(Data::Text), parts).await
+    }
+
+    pub(super) async fn pong(&mut self, payload: &[u8]) -> Result<(), End> {
+        self.write(OpCode::Control(Control::Pong), &[payload]).await
+    }
+
+    /// Tells the client why the socket ends.
+    pub(super) async fn close(&mut self, end: End) {
+        if let Some((code, reason)) = end.code_and_reason() {
+            let parts: [&[u8]; 2] = [&u16::from(code).to_be_bytes(), reason.as_bytes()];
+            let close = async {
+                self.write(OpCode::Control(Control::Close), &parts)
+                    .await
+                    .ok()?;
+                self.stream.shutdown().await.ok()
+            };
+            drop(timeout(CLOSE_WITHIN, close).await);
+        }
+    }
+
+    /// Writes one frame. Long parts are not copied, because many sockets may share them.
+    async fn write(&mut self, opcode: OpCode, parts: &[impl AsRef<[u8]>]) -> Result<(), End> {
+        let length: usize = parts.iter().map(|part| part.as_ref().len()).sum();
+        let mut buffer = Vec::with_capacity(HEADER_BYTES_MAX + length.min(SMALL_BYTES));
+        let header = FrameHeader {
+            opcode,
+            ..FrameHeader::default()
+        };
+        header
+            .format(length as u64, &mut buffer)
+            .map_err(|_| End::Broken)?;
+        let write = async {
+            for part in parts.iter().map(AsRef::as_ref) {
+                if part.len() <= SMALL_BYTES {
+                    buffer.extend_from_slice(part);
+                } else {
+                    let mut both = bytes::Buf::chain(buffer.as_slice(), part);
+                    self.stream.write_all_buf(&mut both).await?;
+                    buffer.clear();
+                }
+            }
+            self.stream.write_all(&buffer).await?;
+            self.stream.flush().await
+        };
+        match timeout(time_to_read(length), write).await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err(End::Broken),
+        }
+    }
+}
