@@ -108,6 +108,16 @@ pub struct Signature {
     pub reply: serde_json::Value,
 }
 
+impl Signature {
+    /// Whether each parameter has several types, as an optional one does.
+    pub fn unions(&self) -> impl Iterator<Item = bool> {
+        self.parameters.iter().map(|(_, schema)| {
+            let has_list = |name| schema.get(name).is_some_and(serde_json::Value::is_array);
+            has_list("type") || has_list("anyOf")
+        })
+    }
+}
+
 impl Manifest {
     /// Whether the guest declares a workflow.
     pub fn has_workflows(&self) -> bool {

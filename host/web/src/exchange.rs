@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use vnode_protocol::app::Manifest;
+use vnode_protocol::app::{Manifest, Signature};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
@@ -69,8 +69,9 @@ pub(crate) async fn read_body(
     read.map_err(|_| ticket.over(Limit::ReadTime))?
 }
 
-/// Decodes `{"args": […]}`.
-pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+/// Decodes `{"args": […]}`. The arguments that `typed` declares as unions stay JSON even if they
+/// are strings, so that `"null"` differs from `null`.
+pub(crate) fn arguments(body: &[u8], typed: Option<&Signature>) -> Result<Vec<Vec<u8>>, Refusal> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Call<'a> {
@@ -83,7 +84,14 @@ pub(crate) fn arguments(body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
         json @ [b'{', ..] => serde_json::from_slice(json).map_err(|_| invalid())?,
         _ => return Err(invalid()),
     };
-    decode_arguments(&call.args)
+    let mut args = decode_arguments(&call.args)?;
+    let unions = typed.into_iter().flat_map(Signature::unions);
+    for ((arg, json), is_union) in args.iter_mut().zip(call.args).zip(unions) {
+        if is_union {
+            *arg = json.get().into();
+        }
+    }
+    Ok(args)
 }
 
 /// A string is passed as its text, `{"base64": …}` as its bytes, and any other value as JSON.
@@ -231,14 +239,23 @@ mod tests {
     fn arguments_keep_their_exact_text() {
         let body = br#"{"args": ["a\n", 1.10, {"base64": "/w=="}, {"a": [null]}]}"#;
         let expected: [&[u8]; 4] = [b"a\n", b"1.10", b"\xff", br#"{"a": [null]}"#];
-        assert_eq!(arguments(body).unwrap(), expected);
+        assert_eq!(arguments(body, None).unwrap(), expected);
+        let types = [r#"{"type": "string"}"#, r#"{"type": ["string", "null"]}"#];
+        let typed = Signature {
+            parameters: types
+                .map(|one| (String::new(), one.parse().unwrap()))
+                .into(),
+            reply: true.into(),
+        };
+        let args = arguments(br#"{"args": ["null", "null"]}"#, Some(&typed));
+        assert_eq!(args.unwrap(), ["null", r#""null""#].map(str::as_bytes));
         for body in [
             "[[]]",
             r#"{"arg": []}"#,
             r#"{"args": 1}"#,
             r#"{"args": [{"base64": "!"}]}"#,
         ] {
-            assert!(arguments(body.as_bytes()).is_err(), "{body}");
+            assert!(arguments(body.as_bytes(), None).is_err(), "{body}");
         }
     }
 

@@ -25,7 +25,7 @@ use crate::{
 
 /// Gives the input to every parser, and panics if an invariant is violated.
 pub fn check(input: &[u8]) {
-    drop(exchange::arguments(input));
+    drop(exchange::arguments(input, None));
     drop(socket::message::parse(input));
     assert_eq!(decode_frames(input, 1), decode_frames(input, usize::MAX));
     assert!(input.starts_with(sections::code_of(input)));

@@ -382,8 +382,12 @@ impl<'a> Handler<'a> {
         let caller = self
             .authenticate(site, visibility == Visibility::Anonymous, ticket)
             .await?;
-        let args =
-            exchange::arguments(&exchange::read_body(body, &self.web.settings, ticket).await?)?;
+        let is_typed = self.request.uri.query() == Some("typed=true");
+        let spec = self.sites.table.spec(target).filter(|_| is_typed);
+        let typed = spec.and_then(|spec| site.manifest().signatures.get(&spec.name));
+        let body = exchange::read_body(body, &self.web.settings, ticket).await?;
+        let args = exchange::arguments(&body, typed)?;
+        drop(body);
         exchange::check_arity(self.web, self.sites, target, args.len())?;
         let token = exchange::idempotency_token(self.request)?;
         self.invoke(site, target, Input::Args(args), (caller, token))

@@ -68,6 +68,16 @@ fn call(manifest: &Manifest, spec: &CommandSpec, is_strong: bool) -> Value {
         (true, false) => "never",
     };
     let reply = object(json!({"value": signature.map_or(&any, |one| &one.reply)}));
+    let has_union = signature.is_some_and(|one| one.unions().any(|is_union| is_union));
+    let typed_flag = has_union.then(|| {
+        json!({
+            "name": "typed",
+            "in": "query",
+            "required": true,
+            "description": "A string among the arguments is never read as JSON",
+            "schema": {"type": "string", "enum": ["true"], "default": "true"},
+        })
+    });
     json!({
         "operationId": spec.name.to_ascii_lowercase(),
         "summary": spec.summary,
@@ -77,7 +87,7 @@ fn call(manifest: &Manifest, spec: &CommandSpec, is_strong: bool) -> Value {
             "in": "header",
             "description": "A retry with the same key repeats no write",
             "schema": {"type": "string", "minLength": 1, "maxLength": 256},
-        }))),
+        })).into_iter().chain(typed_flag)),
         "requestBody": body(&object(json!({"args": args}))),
         "responses": responses("200", with_json("The reply", &reply)),
         "x-vnode": {
@@ -111,6 +121,12 @@ fn route(manifest: &Manifest, route: &Route) -> Value {
         let name = name.trim_start_matches('*');
         json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}})
     });
+    let mut declared = signature.into_iter().flat_map(|one| &one.parameters);
+    // A name like `?page` stands for a part of the query, which is optional if it has a default.
+    let query = declared.clone().filter_map(|(name, schema)| {
+        let (name, is_required) = (name.strip_prefix('?')?, schema.get("default").is_none());
+        Some(json!({"name": name, "in": "query", "required": is_required, "schema": schema}))
+    });
     let success = match signature {
         Some(signature) => with_json("The response", &signature.reply),
         None => json!({"description": "The response"}),
@@ -118,10 +134,10 @@ fn route(manifest: &Manifest, route: &Route) -> Value {
     let mut operation = json!({
         "summary": format!("{} {path}", route.method),
         "security": security(route.is_anonymous),
-        "parameters": Vec::from_iter(parameters),
+        "parameters": Vec::from_iter(parameters.chain(query)),
         "responses": responses("2XX", success),
     });
-    let request = signature.and_then(|one| one.parameters.first());
+    let request = declared.find(|(name, _)| !name.starts_with('?'));
     if let (Value::Object(operation), Some((_, schema))) = (&mut operation, request) {
         operation.insert("requestBody".into(), body(schema));
     }

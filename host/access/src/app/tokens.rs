@@ -29,7 +29,7 @@ type Claims = Map<String, Value>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It cannot be decoded, or lacks a claim.
-    #[error("the token is malformed, or lacks one of the claims iss, sub and exp")]
+    #[error("the token is malformed, or lacks one of the claims iss, sub, aud and exp")]
     Malformed,
     /// The service does not trust its issuer.
     #[error("the token's issuer is not trusted")]
@@ -273,13 +273,7 @@ fn verify(
     })?;
     let claims = &decoded.claims;
     let text = |name| claims.get(name).and_then(Value::as_str);
-    if !expected
-        .audience
-        .split('\n')
-        .any(|one| is_meant_for(claims, one))
-    {
-        return Err(TokenError::Audience);
-    }
+    check_audience(claims, expected.audience)?;
     let tenant = text("tid").filter(|tenant| is_subject(tenant) && !tenant.contains('|'));
     let issuer = tenant.map(|tenant| expected.issuer.replace(ANY_TENANT, tenant));
     if text("iss").map(with_scheme).as_deref() != issuer.as_deref().or(Some(expected.issuer)) {
@@ -308,14 +302,21 @@ fn verify(
 }
 
 /// A token without `aud` names its application in `client_id` (Cognito) or `azp` (Clerk).
-fn is_meant_for(claims: &Claims, audience: &str) -> bool {
-    match ["aud", "client_id", "azp"]
+fn check_audience(claims: &Claims, accepted: &str) -> Result<(), TokenError> {
+    let named = match ["aud", "client_id", "azp"]
         .into_iter()
         .find_map(|name| claims.get(name))
     {
-        Some(Value::Array(all)) => all.iter().any(|one| one == audience),
-        named => named.is_some_and(|one| one == audience),
-    }
+        Some(Value::Array(all)) => all.as_slice(),
+        Some(one @ Value::String(_)) => std::slice::from_ref(one),
+        _ => return Err(TokenError::Malformed),
+    };
+    let is_named = |audience| named.iter().any(|one| one.as_str() == Some(audience));
+    accepted
+        .split('\n')
+        .any(is_named)
+        .then_some(())
+        .ok_or(TokenError::Audience)
 }
 
 fn is_subject(text: &str) -> bool {
@@ -375,14 +376,14 @@ mod tests {
 
     #[test]
     fn the_tokens_of_common_providers_name_their_issuer_and_audience_in_several_ways() {
-        use TokenError::{Audience, Issuer};
+        use TokenError::{Audience, Issuer, Malformed};
         let (one, many) = ("https://id", "https://id/{tenantid}");
         for (issuer, claims, error) in [
             (one, r#""iss":"id","aud":["x","mobile"]"#, None),
             (one, r#""iss":"id","client_id":"web""#, None),
             (one, r#""iss":"id","azp":"web""#, None),
             (one, r#""iss":"id","aud":"x","azp":"web""#, Some(Audience)),
-            (one, r#""iss":"id""#, Some(Audience)),
+            (one, r#""iss":"id""#, Some(Malformed)),
             (one, r#""iss":"http://id","aud":"web""#, Some(Issuer)),
             (many, r#""iss":"https://id/a","tid":"a","aud":"web""#, None),
             (
