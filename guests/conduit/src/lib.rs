@@ -38,6 +38,8 @@ app! {
             GET "/api/articles/{slug}/comments" => comments::list for anyone,
             POST "/api/articles/{slug}/comments" => comments::create,
             DELETE "/api/articles/{slug}/comments/{id}" => comments::delete,
+
+            ERROR "/api" => refused,
         ])
         .files(&[
             ("/index.html", include_bytes!("../static/index.html")),
@@ -48,6 +50,11 @@ app! {
         .error_page(error_page);
 
     const WAITS: &'static [&'static str] = &["AWAIT_PROFILE", "AWAIT_FOLLOWER", "AWAIT_ENTRY"];
+}
+
+/// Gives the host's own refusals, such as that of a missing token, the API's format too.
+async fn refused(request: Request) -> Result<Response> {
+    error_page(&Error::err(request.param::<String>("message")?), request.param("status")?)
 }
 
 fn error_page(error: &Error, status: u16) -> Result<Response> {

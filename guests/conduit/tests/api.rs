@@ -73,7 +73,15 @@ fn names_and_addresses_are_unique_and_a_change_frees_them() {
     let (mut site, [ada, ..]) = Site::new();
     let taken = json!({"errors": {"body": ["this username is already taken"]}});
     assert_eq!(site.register("ADA", "new@example.com"), (422, taken));
-    for (name, email) in [("new", "Bob@example.com"), (" ", "a@b"), ("new", "nowhere")] {
+    for (name, email) in [
+        ("new", "Bob@example.com"),
+        (" ", "a@b"),
+        ("new", "nowhere"),
+        ("ada ", "a@b"),
+        ("new", "ada@example.com "),
+        ("..", "a@b"),
+        ("a\0", "a@b"),
+    ] {
         assert_eq!(site.register(name, email).0, 422, "{name} {email}");
     }
     let mut change = |change: Value| site.send(&ada, "PUT /user", json!({"user": change}));
@@ -189,4 +197,13 @@ fn a_deleted_article_leaves_nothing_behind() {
     assert_eq!(site.titles("", "/articles?favorited=bob"), (String::new(), 0));
     assert_eq!(site.0.rows().len(), rows);
     assert!(site.0.dead_letters().is_empty());
+}
+
+#[test]
+fn the_refusals_of_the_host_have_the_format_of_the_api() {
+    let mut site = Site(TestVnode::new());
+    for (request, expected) in [("GET /user", 401), ("GET /none", 404), ("PUT /tags", 405)] {
+        let (status, body) = site.send("", request, Value::Null);
+        assert!(status == expected && body["errors"]["body"][0].is_string(), "{request}: {body}");
+    }
 }

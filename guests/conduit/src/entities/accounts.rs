@@ -81,7 +81,9 @@ entity! {
         #[read(internal)]
         fn account_by_email(&self, email: String) -> Result<Option<Account>> {
             check("email", &email, 254)?;
-            self.table()?.find(&BY_EMAIL, &email.to_lowercase())
+            // An account from before addresses were trimmed may still have its spaces.
+            let find = |email: &str| self.table()?.find(&BY_EMAIL, &email.to_lowercase());
+            find(&email)?.map_or_else(|| find(email.trim()), |account| Ok(Some(account)))
         }
 
         /// The id of the user with a name
@@ -100,12 +102,21 @@ impl Accounts {
     }
 
     fn save(&self, mut account: Account) -> Result<Account> {
+        // A phone's keyboard adds a space, which must not make a second account.
+        account.email = account.email.trim().to_owned();
+        account.profile.username =
+            Vec::from_iter(account.profile.username.split_whitespace()).join(" ");
         let Profile { username, bio, image, .. } = &account.profile;
         check("username", username, 64)?;
+        // The name is part of its profile's URL.
+        let is_relative = username.split(['/', '\\']).any(|part| matches!(part, "." | ".."));
+        if is_relative || username.contains(char::is_control) {
+            return Err(Error::invalid("username is invalid"));
+        }
         check("email", &account.email, 254)?;
         check_length("bio", bio.as_deref().unwrap_or_default(), 2000)?;
         check_length("image", image.as_deref().unwrap_or_default(), 2000)?;
-        if !account.email.contains('@') {
+        if !account.email.contains('@') || account.email.contains(char::is_control) {
             return Err(Error::invalid("email is invalid"));
         }
         account.profile.revision += 1;
