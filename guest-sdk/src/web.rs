@@ -1,5 +1,7 @@
 //! The requests and responses of [routes](crate::routes). Needs the feature `app`.
 
+mod form;
+mod multipart;
 mod request;
 mod response;
 

@@ -157,3 +157,49 @@ fn a_webhook_is_verified_with_a_real_hmac() {
     );
     assert_eq!(bank.request(hook("other")).text(), "false");
 }
+
+#[test]
+fn a_form_is_decoded_however_a_browser_submits_it() {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    struct Survey {
+        topics: Vec<String>,
+        age: Option<u8>,
+        note: Option<String>,
+        agrees: bool,
+    }
+    let part =
+        |more| format!("--b\r\nContent-Disposition: form-data; name=\"topics\"{more}\r\n\r\né\r\n");
+    let (parts, multipart) = (
+        part("") + &part("; filename=\"\""),
+        "multipart/form-data; boundary=\"b\"",
+    );
+    for (kind, body, expected) in [
+        (
+            "",
+            "topics=a&age=&note=",
+            r#"(["a"], None, Some(""), false)"#,
+        ),
+        (
+            "",
+            "topics=a&age=3&topics=b&agrees=on",
+            r#"(["a", "b"], Some(3), None, true)"#,
+        ),
+        ("", "age=x", "invalid digit found in string at age"),
+        (
+            multipart,
+            &format!("{parts}--b--"),
+            r#"(["é"], None, None, false)"#,
+        ),
+        (multipart, &parts, "malformed or incomplete"),
+    ] {
+        let request = Request::new("POST", "/")
+            .with_header("content-type", kind)
+            .with_body(body);
+        let seen = match request.form::<Survey>() {
+            Ok(one) => format!("{:?}", (one.topics, one.age, one.note, one.agrees)),
+            Err(error) => error.message().to_owned(),
+        };
+        assert!(seen.ends_with(expected), "{body}: {seen}");
+    }
+}

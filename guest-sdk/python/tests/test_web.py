@@ -132,6 +132,42 @@ def test_the_routes_of_one_handler_must_agree() -> None:
 def test_typed_routes_have_signatures() -> None:
     calls, definitions = describe(service)
     note = {"$ref": "#/$defs/Note"}
-    assert calls["WEB.TEST_WEB.SAVE"] == ([("body", note)], note)
+    times = ("?times", {"type": "integer", "default": 1})
+    assert calls["WEB.TEST_WEB.SAVE"] == ([("body", note), times], note)
     assert "WEB.TEST_WEB.ME" not in calls
     assert list(definitions) == ["Note"]
+
+
+def test_forms_and_queries_are_decoded_however_a_browser_submits_them() -> None:
+    app = App("survey", version="1")
+
+    @app.route("CROSS_SITE_POST", "/", anonymous=True)
+    async def submit(request: Request, ids: list[int] | None = None, age: int = 7) -> Response:
+        return Response.json([request.form_values("a"), ids, age])
+
+    node = TestNode(app)
+    response = node.request("POST", "/?ids=1&ids=2&age=", body="a=x&a=y")
+    assert response.decode() == [["x", "y"], [1, 2], 7]
+    part = '--b\r\nContent-Disposition: form-data; name="a"{}\r\n\r\né\r\n'
+    parts = part.format("") + part.format('; filename=""')
+    headers = {"content-type": 'multipart/form-data; boundary="b"'}
+    assert node.request("POST", "/", body=parts + "--b--", headers=headers).decode()[0] == ["é"]
+    assert node.request("POST", "/", body=parts, headers=headers).status == 422
+
+
+def test_an_error_route_shapes_the_refusals_of_the_host_under_its_path() -> None:
+    app = App("shaped", version="1")
+    app.get("/api/me")(me)
+
+    @app.route("ERROR", "/api")
+    async def refused(status: int, code: str) -> Response:
+        return Response.plain(code, status)
+
+    for method, path, status, text in [
+        ("GET", "/api/me", 401, "UNAUTHORIZED"),
+        ("GET", "/api/none", 404, "NOTFOUND"),
+        ("PUT", "/api/me", 405, "INVALID"),
+        ("GET", "/none", 404, '{"error"'),
+    ]:
+        response = TestNode(app).request(method, path)
+        assert (response.status, response.text[: len(text)]) == (status, text)

@@ -72,6 +72,10 @@ class Codec(ABC):
                 return self.load(_json.loads(text))
             raise mismatch from None
 
+    def parse_all(self, texts: list[str]) -> Any:
+        """Converts the values of a name in a query. Unless it is a list, the last counts."""
+        return self.parse(texts[-1])
+
 
 class Anything(Codec):
     def load(self, value: Any) -> Any:
@@ -204,6 +208,11 @@ class Either(Codec):
     def dump(self, value: Any) -> Any:
         return self._first("dump", value)
 
+    def parse_all(self, texts: list[str]) -> Any:
+        with suppress(Mismatch):
+            return super().parse_all(texts)
+        return self._first("parse_all", texts)
+
     def _first(self, direction: str, value: Any) -> Any:
         if value is None and self.is_optional:
             return None
@@ -247,6 +256,11 @@ class Array(Codec):
 
     def dump(self, value: Any) -> Any:
         return _items(repeat(self._item.dump), value)
+
+    def parse_all(self, texts: list[str]) -> Any:
+        with suppress(Mismatch):
+            return super().parse_all(texts)
+        return self._kind(_items(repeat(self._item.parse), texts))
 
     def schema(self, definitions: Definitions) -> Schema:
         return {"type": "array", "items": self._item.schema(definitions)}

@@ -5,6 +5,7 @@ import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
+from urllib.parse import parse_qs
 
 from . import _json
 from ._codecs import Codec, Mismatch
@@ -34,11 +35,17 @@ class Route:
         if not path.startswith("/"):
             raise ValueError(f"{function.__qualname__}: the path {path!r} must start with /")
         self._params = set(re.findall(r"\{\*?([^}]*)\}", path))
+        if self.method == "ERROR":
+            self._params = {"status", "code", "message", "request_id"}
+        self.query: list[tuple[str, Codec, object]] = []
+        """The name, type and default of each parameter that comes from the query string."""
         hints = hints_of(function)
         self.body: Codec | None = None
         self.result = (
             None if hints["return"] is Response else hinted_codec(function, hints, "return")
         )
+        if self.method == "ERROR" and self.result:
+            raise TypeError(f"{function.__qualname__}: an error route must return a Response")
         self._is_empty = hints["return"] is type(None)
         self._status = status or (204 if self._is_empty else 200)
         parameters = inspect.signature(function).parameters.values()
@@ -59,6 +66,7 @@ class Route:
         if name == "body":
             self.body = codec
             return lambda request: request.decode(hints[one.name])
+        self.query.append((name, codec, one.default))
         return partial(_from_query, name, codec, one.default)
 
     async def run(self, request: Request) -> Response:
@@ -94,10 +102,12 @@ def _from_path(name: str, codec: Codec, request: Request) -> Any:
 
 
 def _from_query(name: str, codec: Codec, default: object, request: Request) -> Any:
-    text = request.query.get(name)
-    if text is None and default is inspect.Parameter.empty:
+    texts = parse_qs(request.query_string, keep_blank_values=True).get(name)
+    if texts is None and default is inspect.Parameter.empty:
         raise Invalid(f"the query is invalid: missing field `{name}`")
     try:
-        return default if text is None else codec.parse(text)
+        return default if texts is None else codec.parse_all(texts)
     except Mismatch as why:
+        if texts == [""] and default is not inspect.Parameter.empty:
+            return default
         raise Invalid(f"the query is invalid: {why.inside(name)}") from None

@@ -226,6 +226,10 @@ class App(Service):
         handler gets the segment of its name, the request if its type is `Request`, the JSON body if
         its name is `body`, and otherwise a value of the query string. The handler returns a
         `Response`, or a value that is sent as JSON.
+
+        The method `CROSS_SITE_POST` also accepts forms from other sites. `ERROR` answers in place
+        of the host's 401, 404 and 405 at and below `path`; its handler may have the parameters
+        `status`, `code`, `message` and `request_id`.
         """
 
         def declare(function: F) -> F:

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any, Self, TypeVar, overload
 from urllib.parse import parse_qsl, unquote
 
-from . import _json
+from . import _json, _multipart
 from ._codecs import Mismatch
 from ._hints import codec_of
 from ._values import Invalid
@@ -66,8 +66,18 @@ class Request(_Message):
 
     @property
     def form(self) -> dict[str, str]:
-        """The body, decoded from an HTML form."""
-        return dict(parse_qsl(self.text, keep_blank_values=True))
+        """The body, decoded from an HTML form or a `FormData`, without its files."""
+        return dict(self._form_fields())
+
+    def form_values(self, name: str) -> list[str]:
+        """Every value of a name in the form, such as the ticked boxes of a group."""
+        return [value for one, value in self._form_fields() if one == name]
+
+    def _form_fields(self) -> list[tuple[str, str]]:
+        kind = self.header("content-type") or ""
+        if kind.lower().startswith("multipart/form-data"):
+            return _multipart.fields(kind, self.text)
+        return parse_qsl(self.text, keep_blank_values=True)
 
     def cookie(self, name: str) -> str | None:
         """The value of a cookie, as `Response.with_cookie` has set it."""

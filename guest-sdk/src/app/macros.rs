@@ -346,6 +346,10 @@ macro_rules! workflows {
 /// `async fn(Request) -> Result<Response>`. Metrics and rollouts know `users::login` as the
 /// procedure `WEB.USERS.LOGIN`, a name that must not exceed 32 characters. The types in
 /// parentheses describe the JSON bodies of the request and the response for OpenAPI.
+///
+/// Two words may stand in place of a method. `CROSS_SITE_POST` also accepts forms from other sites.
+/// `ERROR` answers in place of the host's 401, 404 and 405 at and below its path; its request has the
+/// parameters `status`, `code`, `message` and `request_id`, and no user or body.
 #[macro_export]
 macro_rules! routes {
     ($($method:ident $path:literal $(($($types:tt)*))? => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {

@@ -25,9 +25,7 @@ impl<T: Vnode> TestVnode<T> {
     /// Sends a request to the web listener. Its user is that of its token, or else the one of
     /// [`sign_in`](Self::sign_in). Unlike a host, the kit shows the message of an internal error.
     pub fn request(&mut self, request: Request) -> Response {
-        let answer = self
-            .user_of(&request)
-            .and_then(|user| as_user(user, || self.answer(request)));
+        let answer = self.answer(request);
         answer.unwrap_or_else(|error| {
             let of_host = || {
                 HOST_STATUSES
@@ -48,7 +46,7 @@ impl<T: Vnode> TestVnode<T> {
         let token = request
             .header("authorization")
             .and_then(|value| value.split_once(' '));
-        let Some((_, token)) = token.filter(|(_, token)| token.split('.').count() == 3) else {
+        let Some((_, token)) = token.filter(|(_, token)| is_token(token)) else {
             return Ok(signed_in_user());
         };
         match self.app.tokens.get(token) {
@@ -57,33 +55,66 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    fn answer(&mut self, mut request: Request) -> Result<Response> {
+    fn answer(&mut self, request: Request) -> Result<Response> {
         let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().into_owned();
         let path = Vec::from_iter(request.path().split_terminator('/').skip(1).map(decode));
         if let [ours, call, service, name] = &path[..]
             && (&**ours, &**call, &**service) == ("_vnode", "call", &*self.identity.service)
         {
-            return self.call_public(name, &request);
+            return as_user(self.user_of(&request)?, || self.call_public(name, &request));
         }
-        let routes = T::APP
-            .routes
+        let routes = T::APP.routes.iter().filter(|route| route.method != "ERROR");
+        let at_path =
+            Vec::from_iter(routes.filter_map(|route| Some((route, parameters(route, &path)?))));
+        let matching = at_path
             .iter()
-            .filter(|route| route.method == request.method());
-        let matching = routes.filter_map(|route| Some((route, parameters(route, &path)?)));
-        let Some((route, params)) = matching.min_by_key(|(route, _)| precedence(route)) else {
-            let path = if path.is_empty() {
-                "/index.html"
-            } else {
-                request.path()
-            };
-            let file = T::APP
-                .files
-                .iter()
-                .find(|(one, _)| *one == path && request.method() == "GET");
-            let (_, content) = file.ok_or_else(|| Error::not_found("not found"))?;
-            return Ok(Response::new("application/octet-stream", *content));
+            .filter(|(route, _)| method_of(route) == request.method());
+        let file = if path.is_empty() {
+            "/index.html"
+        } else {
+            request.path()
         };
-        require_user(route.is_anonymous)?;
+        let file = T::APP.files.iter().find(|(one, _)| *one == file);
+        let refusal = match (matching.min_by_key(|(route, _)| precedence(route)), file) {
+            (Some((route, params)), _) => match self.user_of(&request) {
+                Ok(None) if !route.is_anonymous => Error::unauthorized("sign in first"),
+                Ok(user) => {
+                    return as_user(user, || self.run_route(route, params.clone(), request));
+                }
+                Err(refusal) => refusal,
+            },
+            (None, Some((_, content))) if request.method() == "GET" => {
+                return Ok(Response::new("application/octet-stream", *content));
+            }
+            (None, _) => Error::not_found("not found"),
+        };
+        let (status, code, message) = match refusal.code() {
+            "UNAUTHORIZED" => ("401", refusal.code(), refusal.message()),
+            _ if at_path.is_empty() && file.is_none() => ("404", refusal.code(), refusal.message()),
+            _ => ("405", "INVALID", "this path allows only other methods"),
+        };
+        let Some(route) = error_route(T::APP.routes, &path) else {
+            return Err(refusal);
+        };
+        let params = [
+            ("status", status),
+            ("code", code),
+            ("message", message),
+            ("request_id", "0"),
+        ];
+        let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        as_user(None, || {
+            self.run_route(route, params.into(), request.with_body([]))
+        })
+        .or(Err(refusal))
+    }
+
+    fn run_route(
+        &mut self,
+        route: &Route,
+        params: Vec<(String, String)>,
+        mut request: Request,
+    ) -> Result<Response> {
         request.0.params = params;
         match self.run_twice(&route.procedure(), &Input::Request(request.0))? {
             Step::Responded(response) => match response
@@ -136,6 +167,31 @@ fn require_user(is_optional: bool) -> Result<()> {
         true => Ok(()),
         false => Err(Error::unauthorized("sign in first")),
     }
+}
+
+/// Whether a credential looks like a token of the kit or a JWT. Others are left to the guest.
+fn is_token(text: &str) -> bool {
+    text.split('.').count() == 3 && (text.starts_with("test.") || text.starts_with("ey"))
+}
+
+fn method_of(route: &Route) -> &'static str {
+    route.method.trim_start_matches("CROSS_SITE_")
+}
+
+/// The error route with the longest prefix of a path.
+fn error_route<'a>(routes: &'a [Route], path: &[String]) -> Option<&'a Route> {
+    let depth = |route: &&Route| segments(route).count();
+    let covers = |route: &&Route| {
+        path.get(..depth(route))
+            .and_then(|start| parameters(route, start))
+            .is_some()
+    };
+    let is_reserved = path.first().is_some_and(|first| first == "_vnode");
+    routes
+        .iter()
+        .filter(|route| route.method == "ERROR" && !is_reserved)
+        .filter(covers)
+        .max_by_key(depth)
 }
 
 fn segments(route: &Route) -> impl Iterator<Item = &'static str> {

@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::{form, multipart};
 use crate::app_bindings::exports::vnode::host::app::HttpRequest;
 use crate::{Error, Result, json};
 
@@ -38,9 +39,9 @@ impl Request {
             .map_err(|_| Error::not_found(format!("no such {name}")))
     }
 
-    /// The query string, decoded as a `T`.
+    /// The query string, decoded like a [form](Self::form).
     pub fn query<T: DeserializeOwned>(&self) -> Result<T> {
-        let query = serde_urlencoded::from_str(&self.0.query);
+        let query = serde_urlencoded::from_str(&self.0.query).and_then(form::decode);
         query.map_err(|why| Error::invalid(format!("the query is invalid: {why}")))
     }
 
@@ -72,9 +73,17 @@ impl Request {
         serde_json::from_slice(self.body()).map_err(invalid_body)
     }
 
-    /// The body, decoded from an HTML form.
+    /// The body, decoded from an HTML form or a `FormData`, without its files. A `Vec` gets every
+    /// value of its name, and a blank `Option` is `None` unless it is text. A box that is not ticked
+    /// sends nothing, so its field needs `#[serde(default)]`.
     pub fn form<T: DeserializeOwned>(&self) -> Result<T> {
-        serde_urlencoded::from_bytes(self.body()).map_err(invalid_body)
+        let kind = self.header("content-type").unwrap_or_default();
+        let fields = match multipart::is_multipart(kind) {
+            true => multipart::fields(kind, self.body())
+                .ok_or_else(|| invalid_body("its parts are malformed or incomplete")),
+            false => serde_urlencoded::from_bytes(self.body()).map_err(invalid_body),
+        };
+        form::decode(fields?).map_err(invalid_body)
     }
 
     pub(crate) fn from_wit(request: HttpRequest) -> Request {

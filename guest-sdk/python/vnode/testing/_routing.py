@@ -15,9 +15,28 @@ def find_route(app: App, request: Request) -> tuple[Route, dict[str, str]] | Non
     """The route of a request, with the values of its parameters."""
     path = [unquote(segment) for segment in _segments(request.path)]
     for route in sorted(app.routes, key=_precedence):
-        if route.method == request.method and (params := _match(route, path)) is not None:
+        method = route.method.removeprefix("CROSS_SITE_")
+        if method == request.method and (params := _match(route, path)) is not None:
             return route, params
     return None
+
+
+def find_error_route(
+    app: App, request: Request, refusal: Error
+) -> tuple[Route, dict[str, str]] | None:
+    """The route that shapes a refusal of the host, with its parameters."""
+    path = [unquote(segment) for segment in _segments(request.path)]
+    depths = {one: len(_segments(one.path)) for one in app.routes if one.method == "ERROR"}
+    covering = [one for one, depth in depths.items() if _match(one, path[:depth]) is not None]
+    if not covering or path[:1] == ["_vnode"]:
+        return None
+    has_route = any(_match(one, path) is not None for one in app.routes if one not in depths)
+    params = {"status": "404", "code": refusal.code, "message": refusal.message, "request_id": "0"}
+    if refusal.code == "UNAUTHORIZED":
+        params.update(status="401")
+    elif has_route or request.path in app.files:
+        params.update(status="405", code="INVALID", message="this path allows only other methods")
+    return max(covering, key=lambda one: depths[one]), params
 
 
 def file_response(app: App, request: Request) -> Response:

@@ -1,7 +1,8 @@
 // A request that has matched a route.
 
-import { fromBytes, fromText, toJson, toTextLossy, type Binary } from '../binary.ts';
+import { fromBytes, fromText, toJson, toTextLossy } from '../binary.ts';
 import { CommandError } from '../error.ts';
+import { bodyFields, decode, encodedFields, percentDecode } from './form.ts';
 import { check, type Output, type Schema } from './schema.ts';
 
 /** The record `app.http-request`. */
@@ -13,21 +14,6 @@ export interface RawRequest {
   headers: [string, string][];
   body: Uint8Array;
   client: string;
-}
-
-/** Unlike `decodeURIComponent`, it accepts any input. */
-export function percentDecode(encoded: Binary): string {
-  return toTextLossy(encoded.replace(/(%[\da-f]{2})+/gi, unescape));
-}
-
-function formFields(encoded: Binary): Record<string, string> {
-  const pairs = encoded.replaceAll('+', ' ').split('&').filter(Boolean);
-  return Object.fromEntries(
-    pairs.map((pair) => {
-      const [name = '', ...value] = pair.split('=');
-      return [percentDecode(name), percentDecode(value.join('='))];
-    }),
-  );
 }
 
 /** A method that takes a schema throws `INVALID` if the request does not fit it. */
@@ -65,9 +51,9 @@ export class Request<Param extends string = string> {
     return pair && percentDecode(fromText(pair.slice(name.length + 1)));
   }
 
-  /** The query string, as an object of strings. */
+  /** The query string, decoded like a form. */
   query<S extends Schema>(schema: S): Output<S> {
-    return check(schema, formFields(fromText(this.raw.query)), 'the query is invalid');
+    return decode(schema, encodedFields(fromText(this.raw.query)), 'the query is invalid');
   }
 
   text(): string {
@@ -80,8 +66,9 @@ export class Request<Param extends string = string> {
     return check(schema, value, 'the body is invalid');
   }
 
-  /** The body of an HTML form, as an object of strings. */
+  /** An HTML form or a `FormData`, without its files. An array gets every value of its name. */
   form<S extends Schema>(schema: S): Output<S> {
-    return check(schema, formFields(fromBytes(this.body)), 'the body is invalid');
+    const fields = bodyFields(this.header('content-type') ?? '', fromBytes(this.body));
+    return decode(schema, fields, 'the body is invalid');
   }
 }

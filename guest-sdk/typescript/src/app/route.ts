@@ -11,9 +11,15 @@ type ParamsOf<Path> = Path extends `${string}{${infer Name}}${infer Rest}`
   ? (Name extends `*${infer Tail}` ? Tail : Name) | ParamsOf<Rest>
   : never;
 
-export interface RouteDeclaration<Path extends string, Body extends Returns> {
-  /** A `GET` route also answers `HEAD`. */
-  method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
+type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'CROSS_SITE_POST';
+type ErrorParams = 'status' | 'code' | 'message' | 'request_id';
+
+export interface RouteDeclaration<Path extends string, Body extends Returns, M = Method> {
+  /**
+   * A `GET` route also answers `HEAD`. `CROSS_SITE_POST` also accepts forms from other sites.
+   * `ERROR` answers in place of the host's 401, 404 and 405 at and below `path`.
+   */
+  method: M;
   /** `{name}` matches one segment, and a last `{*name}` the rest. A literal segment wins. */
   path: Path;
   /** Defaults to `public`, which needs a signed-in user. */
@@ -22,7 +28,10 @@ export interface RouteDeclaration<Path extends string, Body extends Returns> {
   body?: Body;
   /** The type of the JSON in the response, for OpenAPI. */
   returns?: Schema;
-  run: (request: Request<ParamsOf<Path>>, body: Result<Body>) => Response | PromiseLike<Response>;
+  run: (
+    request: Request<M extends 'ERROR' ? ErrorParams : ParamsOf<Path>>,
+    body: Result<Body>,
+  ) => Response | PromiseLike<Response>;
 }
 
 export interface Route {
@@ -35,9 +44,13 @@ export interface Route {
 }
 
 /** Metrics and rollouts know the route `users.login` as the procedure `WEB.USERS.LOGIN`. */
-export function route<Path extends string, Body extends Returns = undefined>(
+export function route<
+  Path extends string,
+  Body extends Returns = undefined,
+  M extends Method | 'ERROR' = Method,
+>(
   name: string,
-  { method, path, visibility, body, returns, run }: RouteDeclaration<Path, Body>,
+  { method, path, visibility, body, returns, run }: RouteDeclaration<Path, Body, M>,
 ): Route {
   const signature = signatureOf(commandName('route', `web.${name}`), {
     summary: `Handle ${method} ${path}`,

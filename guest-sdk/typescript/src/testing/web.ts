@@ -1,7 +1,8 @@
 // Serves an application's routes, public commands and files, as the web listener does.
 
 import type { Application } from '../app/application.ts';
-import { percentDecode, type RawRequest } from '../app/request.ts';
+import { percentDecode } from '../app/form.ts';
+import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
 import type { Route } from '../app/route.ts';
 import { fromBytes, fromData, fromText, toBytes, toJson, type Data } from '../binary.ts';
@@ -64,34 +65,67 @@ function rawRequest(method: string, target: string, options: RequestOptions): Ra
   };
 }
 
-function answer(backend: Backend, request: RawRequest): Response {
+/** The user of a request. Throws if it needs one and has none. */
+function admit(backend: Backend, request: RawRequest, isAnonymous: boolean) {
   const [, credentials = ''] = request.headers.find(([name]) => name === 'authorization') ?? [];
-  const user = backend.authenticate(/^\w+ ([^.]*\.[^.]*\.[^.]*)$/.exec(credentials)?.[1]);
-  const admit = (isAnonymous: boolean) => {
-    if (!user && !isAnonymous) throw new CommandError('sign in first', 'UNAUTHORIZED');
-  };
+  // A credential that looks like neither a token of the kit nor a JWT is left to the guest.
+  const user = backend.authenticate(/^\w+ ((?:test|ey[^.]*)\.[^.]*\.[^.]*)$/.exec(credentials)?.[1]);
+  if (!user && !isAnonymous) throw new CommandError('sign in first', 'UNAUTHORIZED');
+  return user;
+}
 
+function answer(backend: Backend, request: RawRequest): Response {
   const calls = `/_vnode/call/${backend.service}/`;
   if (request.path.startsWith(calls)) {
     const name = request.path.slice(calls.length).toUpperCase();
     const { visibility } = backend.app.policies.get(name) ?? {};
     if (visibility !== 'public' && visibility !== 'anonymous') throw notFound();
-    admit(visibility === 'anonymous');
+    const user = admit(backend, request, visibility === 'anonymous');
     return Response.json({ value: backend.call(user, name, argsOf(request)) });
   }
 
   const path = segmentsOf(request.path).map((segment) => percentDecode(fromText(segment)));
   const [match] = [...backend.app.routes.values()]
-    .filter(({ method }) => method === request.method)
+    .filter(({ method }) => method.replace('CROSS_SITE_', '') === request.method)
     .sort((a, b) => precedence(a).localeCompare(precedence(b)))
     .flatMap((route) => {
       const params = paramsOf(route, path);
       return params ? [{ route, params }] : [];
     });
-  if (!match) return file(backend.app, request);
-  const { route, params } = match;
-  admit(route.anonymous);
-  const response = backend.run(user, () => route.handle({ ...request, params }));
+  let user;
+  try {
+    if (!match) return file(backend.app, request);
+    user = admit(backend, request, match.route.anonymous);
+  } catch (refusal) {
+    return shape(backend, request, path, refusal as CommandError);
+  }
+  return run(backend, user, match.route, { ...request, params: match.params });
+}
+
+/** Lets the error route with the longest prefix answer a refusal, or else throws that. */
+function shape(backend: Backend, request: RawRequest, path: string[], refusal: CommandError) {
+  const routes = [...backend.app.routes.values()];
+  const depth = (route: Route) => segmentsOf(route.path).length;
+  const [route] = routes
+    .filter((one) => one.method === 'ERROR' && paramsOf(one, path.slice(0, depth(one))))
+    .sort((a, b) => depth(b) - depth(a));
+  if (!route || path[0] === '_vnode') throw refusal;
+  const hasRoute = routes.some((one) => one.method !== 'ERROR' && paramsOf(one, path));
+  let seen = { status: '404', code: refusal.code, message: refusal.message };
+  if (refusal.code === 'UNAUTHORIZED') seen.status = '401';
+  else if (hasRoute || request.path in backend.app.files) {
+    seen = { status: '405', code: 'INVALID', message: 'this path allows only other methods' };
+  }
+  const params = Object.entries({ ...seen, request_id: '0' });
+  try {
+    return run(backend, undefined, route, { ...request, params, body: new Uint8Array() });
+  } catch (error) {
+    throw error instanceof CommandError ? refusal : error;
+  }
+}
+
+function run(backend: Backend, user: VerifiedUser | undefined, route: Route, request: RawRequest) {
+  const response = backend.run(user, () => route.handle(request));
   const [invalid] = response.headers.find(([, value]) => /[\r\n]/.test(value)) ?? [];
   if (invalid) throw new CommandError(`the route's header ${invalid} is invalid`);
   return response;

@@ -1,0 +1,92 @@
+// Decodes the fields of a query string or of an HTML form, as browsers send them: a group of
+// checkboxes repeats its name, a ticked box is `on`, and an empty input is blank.
+
+import { toTextLossy, type Binary } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import { attempt, check, jsonSchemaOf, type Output, type Schema } from './schema.ts';
+
+type Fields = [name: string, value: string][];
+
+/** The members of a JSON Schema that say how to read a field. */
+interface Shape {
+  type?: string | string[];
+  anyOf?: Shape[];
+  items?: Shape;
+  properties?: Record<string, Shape>;
+  required?: string[];
+}
+
+/** Unlike `decodeURIComponent`, it accepts any input. */
+export function percentDecode(encoded: Binary): string {
+  return toTextLossy(encoded.replace(/(%[\da-f]{2})+/gi, unescape));
+}
+
+export function encodedFields(encoded: Binary): Fields {
+  const pairs = encoded.replaceAll('+', ' ').split('&').filter(Boolean);
+  return pairs.map((pair) => {
+    const [name = '', ...value] = pair.split('=');
+    return [percentDecode(name), percentDecode(value.join('='))];
+  });
+}
+
+/** The fields of a body, which may be `multipart/form-data` (RFC 7578). Files are left out. */
+export function bodyFields(contentType: string, body: Binary): Fields {
+  if (!/^multipart\/form-data/i.test(contentType)) return encodedFields(body);
+  const boundary = parameter(contentType, 'boundary');
+  const fields: Fields = [];
+  for (const part of boundary ? `\r\n${body}`.split(`\r\n--${boundary}`).slice(1) : []) {
+    if (part.startsWith('--')) return fields;
+    const gap = part.indexOf('\r\n\r\n');
+    const [disposition = ''] = /^content-disposition:.*/im.exec(part.slice(0, gap)) ?? [];
+    const name = parameter(disposition, 'name')?.replaceAll('%22', '"');
+    if (gap < 0 || name === undefined) break;
+    if (parameter(disposition, 'filename') !== undefined) continue;
+    fields.push([toTextLossy(name), toTextLossy(part.slice(gap + 4))]);
+  }
+  throw new CommandError('the body is invalid: its parts are malformed or incomplete', 'INVALID');
+}
+
+function parameter(header: string, wanted: string): string | undefined {
+  const all = [...header.matchAll(/;\s*(\w+)=(?:"([^"]*)"|([^;\s]*))/g)];
+  const [, , quoted, bare] = all.find(([, name]) => name?.toLowerCase() === wanted) ?? [];
+  return quoted ?? bare;
+}
+
+/** A field is its last value as text. Only if the schema refuses that is it converted. */
+export function decode<S extends Schema>(schema: S, fields: Fields, problem: string): Output<S> {
+  const value: Record<string, unknown> = Object.fromEntries(fields);
+  const result = attempt(schema, value);
+  if (!result.issues && !Object.values(value).includes('')) return result.value;
+  const places = result.issues?.map(({ path }) => path?.[0]);
+  const refused = new Set(places?.map((place) => (typeof place === 'object' ? place.key : place)));
+  const { properties = {}, required = [] } = shapeOf(schema);
+  for (const [name, shape] of Object.entries(properties)) {
+    const texts = fields.filter(([given]) => given === name).map(([, text]) => text);
+    const isBlank = texts.every((text) => text === '') && !required.includes(name);
+    // A schema that coerces would turn a blank into 0.
+    if (isBlank && (refused.has(name) || isNumber(shape))) delete value[name];
+    else if (refused.has(name)) value[name] = convert(shape, texts);
+  }
+  return check(schema, value, problem);
+}
+
+function shapeOf(schema: Schema): Shape {
+  try {
+    return jsonSchemaOf(schema);
+  } catch {
+    // It has a type that JSON lacks, such as a date, so it must convert its fields itself.
+    return {};
+  }
+}
+
+const variant = (shape: Shape, type: string) =>
+  (shape.anyOf ?? [shape]).find((one) => [one.type].flat().includes(type));
+const isNumber = (shape: Shape) => Boolean(variant(shape, 'number') ?? variant(shape, 'integer'));
+
+function convert(shape: Shape, texts: string[]): unknown {
+  const [list, text] = [variant(shape, 'array'), texts.at(-1)];
+  if (list) return texts.map((item) => convert(list.items ?? {}, [item]));
+  if (!text?.trim()) return variant(shape, 'null') ? null : text;
+  if (variant(shape, 'boolean') && /^(on|true|false)$/.test(text)) return text !== 'false';
+  return isNumber(shape) ? Number(text) : text;
+}
