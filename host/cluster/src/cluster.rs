@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, mpsc, watch};
 use tokio::time::Instant;
 use vnode_ring::{
-    Card, ClusterId, ClusterMap, GuestCard, MapError, MapEvent, MemberStatus, NodeName,
+    Card, ClusterId, ClusterMap, GuestCard, MapChange, MapError, MemberStatus, NodeName,
     PartitionId, View,
 };
 
@@ -272,7 +272,7 @@ impl Cluster {
             let (name, card) = (self.name.clone(), self.card.clone());
             let location = self.location.clone();
             let map = ClusterMap::new(cluster, n, size, hash, name, card, location);
-            match self.propose(MapEvent::Founded(Box::new(map))).await {
+            match self.change_map(MapChange::Founded(Box::new(map))).await {
                 // `NotTheBeginning` is not a failure. It means that the log already had a `Founded`
                 // event, which had not been applied when the map was checked above.
                 Ok(_) | Err(ProposeError::Refused(MapError::NotTheBeginning)) => {}

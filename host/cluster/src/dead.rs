@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vnode_ring::map::extension::Extension;
-use vnode_ring::{ClusterMap, MemberStatus};
+use vnode_ring::{ClusterMap, MapChange, MemberStatus};
 
 use crate::cluster::Cluster;
 use crate::damping::Sight;
@@ -33,7 +32,7 @@ pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Du
         let seen = sight.borrow().clone();
         let seen = seen.with_missing(map.members().keys(), begun);
         if let Some(event) = next_event(&map, &seen, after)
-            && let Err(error) = cluster.propose(event.into()).await
+            && let Err(error) = cluster.change_map(event).await
         {
             // The cause is the loss of the majority or of leadership, which is reported already.
             worker::note(Stop::Held(error.to_string()));
@@ -43,10 +42,10 @@ pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Du
     .await;
 }
 
-fn next_event(map: &ClusterMap, sight: &Sight, after: Duration) -> Option<Extension> {
+fn next_event(map: &ClusterMap, sight: &Sight, after: Duration) -> Option<MapChange> {
     let is_over = |id: &&u64| map.name_of(**id).is_none_or(|node| sight.up.contains(node));
     if let Some(member) = map.dead().iter().find(is_over) {
-        return Some(Extension::MemberAlive(*member));
+        return Some(MapChange::MemberAlive(*member));
     }
     let (_, member) = map.members().iter().find(|(node, member)| {
         let has_waited = |since: &Instant| !after.is_zero() && since.elapsed() >= after;
@@ -55,5 +54,5 @@ fn next_event(map: &ClusterMap, sight: &Sight, after: Duration) -> Option<Extens
             && !map.is_dead(node)
             && sight.since.get(node).is_some_and(has_waited)
     })?;
-    Some(Extension::MemberDead(member.card.number))
+    Some(MapChange::MemberDead(member.card.number))
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use vnode_ring::{ClusterMap, MapEvent, MemberStatus, NodeName, View};
+use vnode_ring::{ClusterMap, MapChange, MemberStatus, NodeName, View};
 
 use crate::cluster::{Cluster, ClusterError, Vnodes};
 use crate::damping::{Sight, Unheard};
@@ -330,7 +330,8 @@ impl Cluster {
         card.number = consensus.number();
         if member.card != card || member.status == MemberStatus::Down {
             let node = self.name.clone();
-            self.propose_or_log(MapEvent::Returned { node, card }).await;
+            self.propose_or_log(MapChange::Returned { node, card })
+                .await;
         }
         let may_go = !consensus.votes() && !vnodes.holds_hints();
         let goes = member.status == MemberStatus::Exiting && may_go;
@@ -341,7 +342,7 @@ impl Cluster {
         }
         if goes {
             let node = self.name.clone();
-            if self.propose(MapEvent::Left(node)).await.is_ok() {
+            if self.change_map(MapChange::Left(node)).await.is_ok() {
                 return self.depart("the node has left the cluster").await;
             }
         }
@@ -385,8 +386,8 @@ impl Cluster {
 
     /// Proposes an event, and logs the error if the proposal fails. The caller retries in its next
     /// iteration.
-    async fn propose_or_log(&self, event: MapEvent) {
-        if let Err(error) = self.propose(event).await {
+    async fn propose_or_log(&self, event: MapChange) {
+        if let Err(error) = self.change_map(event).await {
             tracing::warn!(%error, "cluster map update failed; retrying");
         }
     }

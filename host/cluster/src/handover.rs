@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vnode_ring::{ClusterMap, MapEvent, NodeName, PartitionId, Ring, View};
+use vnode_ring::{ClusterMap, MapChange, NodeName, PartitionId, Ring, View};
 
 use tokio::time::Instant;
 
@@ -105,7 +105,7 @@ impl Cluster {
             return;
         }
         let thaw = || offer.keys().for_each(|partition| vnodes.thaw(*partition));
-        match self.propose(MapEvent::HandedOver(offer.clone())).await {
+        match self.change_map(MapChange::HandedOver(offer.clone())).await {
             Ok(epoch) => {
                 failpoint("flip-agreed");
                 self.end_offer(&offer, epoch, vnodes).await;
@@ -140,7 +140,7 @@ impl Cluster {
             return true;
         }
         match self
-            .propose(MapEvent::TransfersRenewed(offered.clone()))
+            .change_map(MapChange::TransfersRenewed(offered.clone()))
             .await
         {
             Ok(epoch) => self.end_offer(&offered, epoch, vnodes).await,

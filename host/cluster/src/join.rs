@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use vnode_ring::{
-    Change, ClusterId, ClusterMap, MapError, MapEvent, MemberStatus, NodeName, Staged,
+    Change, ClusterId, ClusterMap, MapChange, MapError, MemberStatus, NodeName, Staged,
 };
 
 pub use self::admission::{JoinCredentials, NotAdmitted};
@@ -467,7 +467,7 @@ impl Cluster {
                 .standing()
                 .change(|standing| standing.asked = Some(asked));
             noted.map_err(ClusterError::from)?;
-            ControlRequest::Propose(Box::new(self.proposal(MapEvent::JoinStaged {
+            ControlRequest::Propose(Box::new(self.proposal(MapChange::JoinStaged {
                 node: self.name.clone(),
                 card,
                 size,
@@ -613,7 +613,7 @@ impl Cluster {
 
     /// Stages a change through the first of `addresses` that accepts it. Returns whether any did.
     async fn stage_through_any(&self, addresses: &[String], staged: Staged) -> bool {
-        let rpc = ControlRequest::PassOn(Box::new(self.proposal(MapEvent::ChangeStaged(staged))));
+        let rpc = ControlRequest::PassOn(Box::new(self.proposal(MapChange::ChangeStaged(staged))));
         for address in addresses {
             if let Ok(remote) = RemoteNode::open(address, &self.name, self.me.tls()).await
                 && let Ok(Answer::Proposed(Ok(_))) = remote.rpc(&rpc, JOIN_WITHIN).await

@@ -15,7 +15,7 @@ use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::service::{Mode, ServiceEvent};
 use vnode_ring::strong::{Group, Proposal};
-use vnode_ring::{MapEvent, PartitionId, Role, View};
+use vnode_ring::{MapChange, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, messages::HasApplied};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
@@ -134,10 +134,7 @@ async fn convert(
         return Err(Stop::Held("a member stopped during the merge".into()));
     }
     let event = ServiceEvent::Converted(service.name().to_owned(), map.epoch(), map.owner_ids());
-    let proposed = runtime
-        .cluster
-        .propose(MapEvent::Service(Box::new(event)))
-        .await;
+    let proposed = runtime.cluster.change_map(MapChange::from(event)).await;
     proposed.map(drop).map_err(|why| Stop::in_view(view, why))
 }
 
@@ -166,11 +163,11 @@ async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Res
         gather(runtime, service, range, sources.collect(), target)
             .await
             .map_err(|failure| failure.to_string())?;
-        let event = MapEvent::Reconfigured(vec![Proposal {
+        let event = MapChange::Reconfigured(vec![Proposal {
             service: service.storage_name().to_owned(),
             changes: vec![(range, group.with_members(vec![primary]))],
         }]);
-        let proposed = runtime.cluster.propose(event).await;
+        let proposed = runtime.cluster.change_map(event).await;
         proposed.map_err(|error| error.to_string())?;
     }
     Ok(())

@@ -24,7 +24,7 @@ use vnode::Vnode;
 use vnode::failure::Failure;
 use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next};
-use vnode_ring::{MapEvent, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
+use vnode_ring::{MapChange, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::transfer::Amount;
 use vnode_runtime::scheduler::vnodes;
@@ -239,7 +239,12 @@ impl Resizer {
     }
 
     async fn propose_step(&self, event: ResizeEvent) {
-        if let Err(error) = self.runtime.cluster.propose(MapEvent::Resize(event)).await {
+        if let Err(error) = self
+            .runtime
+            .cluster
+            .change_map(MapChange::Resize(event))
+            .await
+        {
             tracing::debug!(%error, "a resize step was not committed; retrying");
         }
     }

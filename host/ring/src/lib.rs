@@ -55,6 +55,8 @@ pub use coverage::{
 };
 pub use hash::{BITS_BELOW_SLOT, HashId, KeyHash, slot};
 pub use index::{IndexError, PartitionId, RingSize};
+#[doc(hidden)]
+pub use map::MapChange;
 pub use map::change::{Change, Staged};
 pub use map::limits::TransferLimits;
 pub use map::plan::{Move, NotPlanId, Plan, PlanId};

@@ -412,6 +412,12 @@ impl Services {
     }
 
     /// The service of that name, unless it is purged.
+    pub(crate) fn require_hosted(&self, name: &str) -> Result<&Entry, ServiceError> {
+        let entry = self.get(name).filter(|entry| entry.is_hosted());
+        entry.ok_or_else(|| ServiceError::Unknown(name.to_owned()))
+    }
+
+    /// Like [`Self::require_hosted`], for a change.
     pub(crate) fn hosted_mut(&mut self, name: &str) -> Result<&mut Entry, ServiceError> {
         let entry = self.0.get_mut(name).filter(|entry| entry.is_hosted());
         entry.ok_or_else(|| ServiceError::Unknown(name.to_owned()))

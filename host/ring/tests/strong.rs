@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vnode_ring::map::extension::Extension;
 use vnode_ring::service::{Adoption, Change, Deployment, Mode, ServiceEvent, Settings};
 use vnode_ring::strong::{Group, MemberId, Proposal, Reconfiguration};
 use vnode_ring::{
-    Addresses, Card, ClusterId, ClusterMap, HashId, MapError, MapEvent, NodeName, Release, RingSize,
+    Addresses, Card, ClusterId, ClusterMap, HashId, MapChange, MapError, MapEvent, NodeName,
+    Release, RingSize,
 };
 
 /// A cluster with members numbered 1 to `count`, in which no partition transfer has begun.
@@ -131,13 +131,13 @@ fn strongly_consistent_ranges_move_off_a_dead_node_only_if_a_spare_node_exists()
     for count in 3..=6 {
         let mut map = cluster(count);
         let before = map.placement(3);
-        map.apply(&Extension::MemberDead(2).into()).unwrap();
+        map.apply(&MapChange::MemberDead(2).into()).unwrap();
         for (old, new) in before.iter().zip(map.placement(3)) {
             assert_eq!(BTreeSet::from_iter(&new).len(), 3);
             assert!(old.iter().all(|id| *id == 2 || new.contains(id)));
             assert_eq!(new.contains(&2), count == 3);
         }
-        map.apply(&Extension::MemberAlive(2).into()).unwrap();
+        map.apply(&MapChange::MemberAlive(2).into()).unwrap();
         assert_eq!(map.placement(3), before);
     }
 }
@@ -145,8 +145,8 @@ fn strongly_consistent_ranges_move_off_a_dead_node_only_if_a_spare_node_exists()
 #[test]
 fn member_dead_and_alive_events_have_a_stable_encoding() {
     for (event, name) in [
-        (Extension::MemberDead(7), "\u{0}0007"),
-        (Extension::MemberAlive(7), "\u{0}0107"),
+        (MapChange::MemberDead(7), "\u{0}0007"),
+        (MapChange::MemberAlive(7), "\u{0}0107"),
     ] {
         let carrier = ServiceEvent::UsesTasks(name.into());
         assert_eq!(MapEvent::from(event), MapEvent::Service(Box::new(carrier)));

@@ -2,8 +2,8 @@
 //! history, its web settings and its secrets.
 
 use vnode_cluster::features::FeatureLevel;
+use vnode_ring::MapChange;
 use vnode_ring::map::apps::AppEvent;
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::history::RetentionChange;
 use vnode_ring::map::quotas::Quota;
 use vnode_ring::map::web::WebEvent;
@@ -18,7 +18,7 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn pause_effects(&self, service: &str, paused: bool) -> Result<(), DeployError> {
-        let event = Extension::EffectsPaused(service.to_owned(), paused);
+        let event = MapChange::EffectsPaused(service.to_owned(), paused);
         self.control(service, event).await
     }
 
@@ -28,7 +28,7 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn change_quota(&self, service: &str, change: Quota) -> Result<(), DeployError> {
-        let event = Extension::QuotaChanged(service.to_owned(), change);
+        let event = MapChange::QuotaChanged(service.to_owned(), change);
         self.control(service, event).await
     }
 
@@ -43,7 +43,7 @@ impl RolloutManager {
         service: &str,
         change: RetentionChange,
     ) -> Result<(), DeployError> {
-        let event = Extension::RetentionChanged(service.to_owned(), change);
+        let event = MapChange::RetentionChanged(service.to_owned(), change);
         self.control(service, event).await
     }
 
@@ -66,10 +66,10 @@ impl RolloutManager {
                 self.change_app(service, suspension).await?;
             }
         }
-        let event = Extension::Web(service.to_owned(), event);
+        let event = MapChange::Web(service.to_owned(), event);
         match self.runtime.registry.service(service) {
             Some(_) => self.control(service, event).await,
-            None => self.propose_extension(event).await.map(drop),
+            None => self.propose_control(event).await.map(drop),
         }
     }
 
@@ -88,7 +88,7 @@ impl RolloutManager {
     pub async fn change_app(&self, service: &str, event: AppEvent) -> Result<(), DeployError> {
         match self.is_at_level_4() {
             true => {
-                self.control(service, Extension::App(service.to_owned(), event))
+                self.control(service, MapChange::App(service.to_owned(), event))
                     .await
             }
             false => Err(DeployError::OldMembers),
@@ -101,20 +101,20 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn acknowledge_rollback(&self, service: &str, id: u64) -> Result<(), DeployError> {
-        let event = Extension::RollbackAcknowledged(service.to_owned(), id);
+        let event = MapChange::RollbackAcknowledged(service.to_owned(), id);
         self.control(service, event).await
     }
 
-    async fn control(&self, service: &str, event: Extension) -> Result<(), DeployError> {
-        let epoch = self.propose_extension(event).await?;
+    async fn control(&self, service: &str, event: MapChange) -> Result<(), DeployError> {
+        let epoch = self.propose_control(event).await?;
         self.await_applied(service, epoch).await
     }
 
-    async fn propose_extension(&self, event: Extension) -> Result<u64, DeployError> {
+    async fn propose_control(&self, event: MapChange) -> Result<u64, DeployError> {
         if self.runtime.cluster.feature_level() < FeatureLevel::V3 {
             return Err(DeployError::OldMembers);
         }
         self.require_cluster_services().await?;
-        Ok(self.propose(event.into()).await?)
+        Ok(self.propose(event).await?)
     }
 }

@@ -12,7 +12,7 @@ use vnode_cluster::{ProposeError, failpoint};
 use vnode_config::VALUE_COPIES;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
-use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, RolloutOptions, View};
+use vnode_ring::{MapChange, MapError, NodeName, Release, RolloutEvent, RolloutOptions, View};
 use vnode_runtime::peer::rpc::{self, CallError, messages::HasApplied};
 use vnode_runtime::strong::health::{self, RangeCounts};
 use vnode_runtime::{join_all, registry};
@@ -107,8 +107,7 @@ impl RolloutManager {
         }
         let (release, settings) = (deployment.release.clone(), deployment.settings.clone());
         let event = ServiceEvent::Deployed(deployment);
-        self.try_event(&MapEvent::Service(Box::new(event.clone())))
-            .await?;
+        self.try_event(&MapChange::from(event.clone())).await?;
         self.check_settings(&guest, name, &settings, change).await?;
         self.components
             .store(&guest, bytes)
@@ -240,7 +239,7 @@ impl RolloutManager {
                 commands,
                 guarded,
             }),
-            None => MapEvent::Rollout {
+            None => MapChange::Rollout {
                 service: name,
                 event: begun,
             },
@@ -258,31 +257,31 @@ impl RolloutManager {
     /// Wraps an event so that the cluster map rejects it if it would make a service's rollout
     /// overlap with that service's conversion to strong consistency. Returns the event unwrapped if
     /// any member does not support this check.
-    fn exclusive(&self, event: ServiceEvent) -> MapEvent {
+    fn exclusive(&self, event: ServiceEvent) -> MapChange {
         match self.has_leases() {
-            true => LeaseEvent::Exclusive(Box::new(event)).into(),
-            false => MapEvent::Service(Box::new(event)),
+            true => MapChange::Lease(LeaseEvent::Exclusive(Box::new(event))),
+            false => event.into(),
         }
     }
 
     /// Checks that an event is valid by applying it to a copy of this node's cluster map. Called
     /// before the event's component is stored. If the event is refused, the next cleanup removes
     /// the compiled component.
-    async fn try_event(&self, event: &MapEvent) -> Result<(), ProposeError> {
-        let tried = self.runtime.view().map().as_ref().clone().apply(event);
+    async fn try_event(&self, event: &MapChange) -> Result<(), ProposeError> {
+        let tried = self.runtime.view().map().after(event.clone()).map(drop);
         if tried.is_err() {
             self.keep_versions().await.clear();
         }
-        tried.map(drop).map_err(ProposeError::Refused)
+        tried.map_err(ProposeError::Refused)
     }
 
     pub(crate) async fn commit(&self, event: ServiceEvent) -> Result<u64, ProposeError> {
-        self.propose(MapEvent::Service(Box::new(event))).await
+        self.propose(event.into()).await
     }
 
     /// Commits an event to the cluster map, and waits until this node's view includes it.
-    pub(crate) async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
-        let epoch = self.runtime.cluster.propose(event).await?;
+    pub(crate) async fn propose(&self, event: MapChange) -> Result<u64, ProposeError> {
+        let epoch = self.runtime.cluster.change_map(event).await?;
         let mut views = self.runtime.router.views();
         let seen = views.wait_for(|view| view.map().epoch() >= epoch);
         drop(tokio::time::timeout(APPLY_WITHIN, seen).await);

@@ -16,7 +16,7 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::rollout::gate::{Baseline, Sample, Verdict, judge};
 use vnode_ring::rollout::shadow::{Tally, breach, slower};
 use vnode_ring::service::Guarding;
-use vnode_ring::{MapEvent, MemberStatus, NodeName, Rollout, RolloutEvent, Stage, Versions, View};
+use vnode_ring::{MapChange, MemberStatus, NodeName, Rollout, RolloutEvent, Stage, Versions, View};
 use vnode_runtime::Runtime;
 
 use crate::RolloutManager;
@@ -261,11 +261,11 @@ impl Driver {
     }
 
     async fn propose_rollout_event(&self, service: &str, event: RolloutEvent) {
-        let event = MapEvent::Rollout {
+        let event = MapChange::Rollout {
             service: service.to_owned(),
             event,
         };
-        if let Err(error) = self.runtime.cluster.propose(event).await {
+        if let Err(error) = self.runtime.cluster.change_map(event).await {
             let why = format!("cannot commit a step of {service}: {error}");
             worker::note(Stop::in_view(&self.runtime.view(), why));
         }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout};
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
 use vnode_cluster::worker::{self, Next, Stop};
+use vnode_ring::MapChange;
 use vnode_ring::View;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::ServiceError;
@@ -156,7 +157,7 @@ impl RolloutManager {
     }
 
     pub(crate) async fn propose_lease(&self, event: LeaseEvent) -> Result<u64, ProposeError> {
-        self.propose(event.into()).await
+        self.propose(MapChange::Lease(event)).await
     }
 }
 

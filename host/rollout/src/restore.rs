@@ -7,10 +7,9 @@ use std::sync::Arc;
 use vnode_cluster::ProposeError;
 use vnode_cluster::wire::BODY_BYTES_MAX;
 use vnode_ring::map::app_settings::AppSettings;
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::leases::{LeaseEvent, Switch};
 use vnode_ring::service::{Change, Mode, Restoration, ServiceError, ServiceEvent};
-use vnode_ring::{MapEvent, Release};
+use vnode_ring::{MapChange, Release};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::peer::rpc::to_bytes;
 use vnode_wasm::Guest;
@@ -83,7 +82,7 @@ impl RolloutManager {
             self.check_restoration(service).await?;
         }
         if self.has_leases() {
-            let event = MapEvent::from(LeaseEvent::Restore {
+            let event = MapChange::Lease(LeaseEvent::Restore {
                 id,
                 replace,
                 services,
@@ -108,8 +107,8 @@ impl RolloutManager {
             let known = trial.services().get(&service.deployment.name);
             // Skip services that an earlier attempt of this request has added.
             if known.is_none_or(|known| known.restore != Some(service.id)) {
-                let event = MapEvent::Service(Box::new(ServiceEvent::RestoreBegun(service)));
-                trial.apply(&event).map_err(ProposeError::Refused)?;
+                let event = MapChange::from(ServiceEvent::RestoreBegun(service));
+                trial = trial.after(event.clone()).map_err(ProposeError::Refused)?;
                 events.push(event);
             }
         }
@@ -140,12 +139,12 @@ impl RolloutManager {
     pub async fn switch(&self, switch: Switch) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
         let event = match self.has_leases() {
-            true => LeaseEvent::Switch(switch.clone()).into(),
+            true => MapChange::Lease(LeaseEvent::Switch(switch.clone())),
             false if !switch.paused.is_empty() => return Err(DeployError::OldMembers),
-            false => MapEvent::Service(Box::new(ServiceEvent::RestoreFinished(
+            false => MapChange::from(ServiceEvent::RestoreFinished(
                 switch.id,
                 switch.services.clone(),
-            ))),
+            )),
         };
         self.commit_switch(&switch, event).await
     }
@@ -164,17 +163,17 @@ impl RolloutManager {
         if !self.is_at_level_4() {
             return Err(DeployError::OldMembers);
         }
-        let event = Extension::Restored(switch.clone(), settings).into();
+        let event = MapChange::Restored(switch.clone(), settings);
         check_size(&event)?;
         if is_dry_run {
-            let mut trial = self.runtime.view().map().as_ref().clone();
-            trial.apply(&event).map_err(ProposeError::Refused)?;
+            let trial = self.runtime.view().map().after(event);
+            trial.map_err(ProposeError::Refused)?;
             return Ok(());
         }
         self.commit_switch(&switch, event).await
     }
 
-    async fn commit_switch(&self, switch: &Switch, event: MapEvent) -> Result<(), DeployError> {
+    async fn commit_switch(&self, switch: &Switch, event: MapChange) -> Result<(), DeployError> {
         let (id, before) = (switch.id, self.runtime.view());
         let epoch = self.propose(event).await?;
         // Also wait until the nodes have applied the change to the temporary services into which
@@ -213,8 +212,9 @@ impl RolloutManager {
     }
 }
 
-fn check_size(event: &MapEvent) -> Result<(), DeployError> {
-    if to_bytes(event).len() > EVENT_BYTES_MAX {
+fn check_size(event: &MapChange) -> Result<(), DeployError> {
+    // Measure the form of feature level 3, which is the longest.
+    if to_bytes(&vnode_ring::MapEvent::from(event.clone())).len() > EVENT_BYTES_MAX {
         let why = "the settings of these services are too large to restore in one step";
         return Err(DeployError::Unfit(why.into()));
     }

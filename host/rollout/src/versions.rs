@@ -12,7 +12,7 @@ use vnode::service::Service;
 use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::{
-    FIRST_SCHEMA, MapEvent, PartitionId, Release, Rollout, RolloutEvent, Stage, Versions, View,
+    FIRST_SCHEMA, MapChange, PartitionId, Release, Rollout, RolloutEvent, Stage, Versions, View,
 };
 use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::vnodes::{self, not_here};
@@ -287,11 +287,11 @@ impl Follower {
             node: self.runtime.view().me().clone(),
             outcome,
         };
-        let event = MapEvent::Rollout {
+        let event = MapChange::Rollout {
             service: self.service.name().to_owned(),
             event,
         };
-        if let Err(error) = self.runtime.cluster.propose(event).await {
+        if let Err(error) = self.runtime.cluster.change_map(event).await {
             tracing::debug!(%error, "cannot report the rollout step; retrying");
             return Err(error.to_string());
         }

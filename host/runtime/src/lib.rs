@@ -164,7 +164,7 @@ impl Runtime {
         runtime
             .access
             .keyring
-            .follow(runtime.view().map().secrets_key());
+            .follow(runtime.view().map().secrets_key().in_use());
         scheduler::vnodes::take_up_ownership(&runtime);
         Arc::new(runtime)
     }

@@ -145,7 +145,7 @@ impl Runtime {
 /// Applies the names and settings in `map` to the services. Retires each service that `map` has
 /// purged or whose placement has changed. Call this before routing any request with that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
-    runtime.access.keyring.follow(map.secrets_key());
+    runtime.access.keyring.follow(map.secrets_key().in_use());
     for service in runtime.services() {
         service.follow_name(map);
         service.report_to(runtime.tracer());

@@ -7,8 +7,8 @@ use vnode_access::app::keyring::key_of;
 use vnode_cluster::features::FeatureLevel;
 use vnode_cluster::worker::{self, Next, Stop};
 use vnode_ring::ClusterMap;
+use vnode_ring::MapChange;
 use vnode_ring::map::apps::{AppEvent, Ciphertext};
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::web::{Secret, StoredSecret, TOKEN_KEY};
 
 use crate::Runtime;
@@ -44,7 +44,7 @@ pub fn read(
     service: &str,
     name: &str,
 ) -> Result<Secret, Unusable> {
-    match map.secret(service, name).ok_or(Unusable::Unset)? {
+    match map.secrets(service).get(name).ok_or(Unusable::Unset)? {
         StoredSecret::Plain(value) => Ok(value.clone()),
         StoredSecret::Encrypted(value) => decrypt(runtime, name, value),
     }
@@ -71,7 +71,8 @@ pub fn missing(runtime: &Runtime, map: &ClusterMap, service: &str) -> Vec<String
                 .describe(service, name),
         )
     };
-    map.secret_names(service)
+    map.secrets(service)
+        .names()
         .into_iter()
         .filter_map(describe)
         .collect()
@@ -89,7 +90,7 @@ pub fn encrypt(
             .keyring
             .encrypt(key, name.as_bytes(), &value.0)
     };
-    let key = runtime.view().map().secrets_key();
+    let key = runtime.view().map().secrets_key().in_use();
     key.map(|key| encrypt(key).ok_or(Unusable::NoKey))
         .transpose()
 }
@@ -107,20 +108,25 @@ pub async fn keep_encrypted(runtime: Arc<Runtime>) {
     let mut are_files_clean = false;
     worker::run(runtime.router.views(), async move || {
         let view = runtime.view();
-        let event = if view.map().awaits_key(view.me(), key) {
-            Some(Extension::KeyAnnounced(view.me().clone(), key))
+        let event = if view
+            .map()
+            .secrets_key()
+            .awaits(view.map().members(), view.me(), key)
+        {
+            Some(MapChange::KeyAnnounced(view.me().clone(), key))
         } else if view.claimant() == Some(view.me()) {
             next_encryption(&runtime, view.map())
         } else {
             None
         };
-        let is_map_clean = view.map().secrets_key().is_some() && !view.map().has_plain_secrets();
+        let is_map_clean =
+            view.map().secrets_key().in_use().is_some() && !view.map().has_plain_secrets();
         are_files_clean =
             is_map_clean && (are_files_clean || runtime.cluster.drop_plain_secrets().await);
         let has_work = event.is_some() || is_map_clean && !are_files_clean;
         if let Some(event) = event
             && runtime.cluster.feature_level() >= FeatureLevel::V4
-            && let Err(error) = runtime.cluster.propose(event.into()).await
+            && let Err(error) = runtime.cluster.change_map(event).await
         {
             worker::note(Stop::in_view(&runtime.view(), error));
         }
@@ -129,21 +135,22 @@ pub async fn keep_encrypted(runtime: Arc<Runtime>) {
     .await;
 }
 
-fn next_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<Extension> {
-    let key = map.secrets_key()?;
-    let event = |service: &str, name: &String| match map.secret(service, name)? {
+fn next_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<MapChange> {
+    let key = map.secrets_key().in_use()?;
+    let event = |service: &str, name: &String| match map.secrets(service).get(name)? {
         StoredSecret::Encrypted(value) if key_of(value) == Some(key) => None,
         _ => {
             let value = encrypt(runtime, name, &read(runtime, map, service, name).ok()?).ok()??;
             let event = AppEvent::SecretEncrypted(name.clone(), value, map.epoch());
-            Some(Extension::App(service.to_owned(), event))
+            Some(MapChange::App(service.to_owned(), event))
         }
     };
     map.services()
         .hosted()
         .into_iter()
         .find_map(|(service, _)| {
-            map.secret_names(service)
+            map.secrets(service)
+                .names()
                 .into_iter()
                 .find_map(|name| event(service, name))
         })

@@ -52,7 +52,7 @@ pub use vnode_replica::tasks::Kind;
 use vnode_replica::tasks::{Backlog, Listing, digest};
 use vnode_ring::service::{Mode, ServiceEvent, storage_name};
 use vnode_ring::strong::encode;
-use vnode_ring::{MapEvent, PartitionId, View};
+use vnode_ring::{MapChange, PartitionId, View};
 
 use self::attempt::Taken;
 use self::slots::Slots;
@@ -144,7 +144,7 @@ async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     };
     while !is_recorded() {
         let event = Box::new(ServiceEvent::UsesTasks(service.name().to_owned()));
-        drop(runtime.cluster.propose(MapEvent::Service(event)).await);
+        drop(runtime.cluster.change_map(MapChange::Service(event)).await);
         sleep(Duration::from_secs(1)).await;
     }
 }

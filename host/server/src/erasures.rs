@@ -24,7 +24,7 @@ const REPORTED_AFTER_MS: u64 = 15_000;
 pub(crate) async fn resume(runtime: Arc<Runtime>) {
     worker::run(runtime.router.views(), async move || {
         let view = runtime.view();
-        if view.claimant() != Some(view.me()) || view.map().unfinished_erasures().is_empty() {
+        if view.claimant() != Some(view.me()) || view.map().erasures().unfinished().is_empty() {
             return Ok(Next::OnChange);
         }
         // An erasure that does not finish is reported as a problem of its own.
@@ -40,7 +40,7 @@ pub(crate) async fn resume(runtime: Arc<Runtime>) {
 }
 
 fn unfinished<'a>(runtime: &Runtime, view: &'a View, age_ms: u64) -> Vec<&'a Intent> {
-    let (all, now_ms) = (view.map().unfinished_erasures(), runtime.clock.now_ms());
+    let (all, now_ms) = (view.map().erasures().unfinished(), runtime.clock.now_ms());
     Vec::from_iter(all.iter().filter(|one| now_ms.abs_diff(one.at_ms) > age_ms))
 }
 
@@ -61,7 +61,13 @@ pub(crate) async fn purge_files(runtime: Arc<Runtime>) {
 
 /// The epoch of the latest erasure, unless the files have been purged since.
 pub(crate) fn pending(runtime: &Runtime, view: &View) -> Option<u64> {
-    let latest = view.map().erasures().values().map(|one| one.epoch).max()?;
+    let latest = view
+        .map()
+        .erasures()
+        .latest()
+        .values()
+        .map(|one| one.epoch)
+        .max()?;
     (runtime.engine.purges()?.served() != Some(latest)).then_some(latest)
 }
 
@@ -69,7 +75,7 @@ pub(crate) fn pending(runtime: &Runtime, view: &View) -> Option<u64> {
 fn may_have_erased_rows(runtime: &Runtime, view: &View) -> bool {
     let (map, size) = (view.map(), view.ring().size());
     let has_erasure =
-        |name: &str| map.erasures().contains_key(name) && map.groups().contains_key(name);
+        |name: &str| map.erasures().latest().contains_key(name) && map.groups().contains_key(name);
     let mut cells = runtime.scheduler.cells().views(size);
     map.resize().is_some()
         || runtime.registry.pending(map).into_iter().any(has_erasure)
@@ -94,7 +100,13 @@ pub(crate) fn problem(runtime: &Runtime, view: &View) -> Option<Problem> {
         return Some(Problem::new("erasure_incomplete", text, hint).about(service));
     }
     pending(runtime, view)?;
-    let erased_ms = view.map().erasures().values().map(|one| one.at_ms).max()?;
+    let erased_ms = view
+        .map()
+        .erasures()
+        .latest()
+        .values()
+        .map(|one| one.at_ms)
+        .max()?;
     let is_overdue = runtime.clock.now_ms().saturating_sub(erased_ms) > OVERDUE_MS;
     let overdue = || is_overdue.then(|| "they have not been rewritten within an hour".into());
     let why = runtime.engine.purges()?.obstacle().or_else(overdue)?;

@@ -117,7 +117,7 @@ async fn own_key(web: &Web, service: &str) -> Result<Secret, Refusal> {
         return Ok(key);
     }
     let mut views = web.runtime.router.views();
-    let arrives = views.wait_for(|view| view.map().secret(service, TOKEN_KEY).is_some());
+    let arrives = views.wait_for(|view| view.map().secrets(service).get(TOKEN_KEY).is_some());
     drop(tokio::time::timeout(ARRIVES_WITHIN, arrives).await);
     read().map_err(|why| match why {
         Unusable::Unset => TokenError::UnknownKey.into(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::error::{ClientWriteError, RaftError};
 use rand::RngExt;
 use tokio::time::{Instant, timeout_at};
-use vnode_ring::{MapError, MapEvent, NodeName};
+use vnode_ring::{MapChange, MapError, MapEvent, NodeName};
 
 use super::Cluster;
 use crate::failpoint::failpoint;
@@ -68,16 +68,22 @@ impl Cluster {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
-        self.commit_proposal(&self.proposal(event)).await
+        self.change_map(event.into()).await
     }
 
-    /// Gives an event a random id, so that it can safely be proposed more than once.
-    pub(crate) fn proposal(&self, event: MapEvent) -> Proposal {
-        let mut rng = self.rng.lock();
-        Proposal {
-            id: rng.random(),
-            event,
-        }
+    /// Like [`Self::propose`], for a change of any feature level.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    #[doc(hidden)]
+    pub async fn change_map(&self, change: MapChange) -> Result<u64, ProposeError> {
+        self.commit_proposal(&self.proposal(change)).await
+    }
+
+    /// Gives a change a random id, so that it can safely be proposed more than once.
+    pub(crate) fn proposal(&self, change: MapChange) -> Proposal {
+        let id = self.rng.lock().random();
+        Proposal::new(id, change, self.feature_level())
     }
 
     async fn commit_proposal(&self, proposal: &Proposal) -> Result<u64, ProposeError> {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use vnode_ring::{
-    Card, HashId, MapError, MapEvent, Member, MemberStatus, NodeName, RingSize, View,
+    Card, HashId, MapChange, MapError, Member, MemberStatus, NodeName, RingSize, View,
 };
 
 use crate::cluster::{Cluster, ProposeError};
@@ -87,12 +87,12 @@ impl Cluster {
                  `host cluster down {node}`"
             ));
         }
-        let event = MapEvent::Replaced {
+        let event = MapChange::Replaced {
             node: node.clone(),
             old_number: old.card.number,
             card: request.card,
         };
-        match self.propose(event).await {
+        match self.change_map(event).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),
             Err(ProposeError::Unknown) => Answer::Unknown,
             // The caller should retry: either there is no leader yet, or `view` was out of date.

@@ -28,7 +28,7 @@ impl Consensus {
 }
 
 fn is_in_entry(entry: &Entry) -> bool {
-    matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.event.has_plain_secrets())
+    matches!(&entry.payload, EntryPayload::Normal(one) if one.change().has_plain_secrets())
 }
 
 fn is_in_snapshot(snapshot: &Snapshot) -> bool {

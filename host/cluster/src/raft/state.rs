@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use vnode_ring::{ClusterMap, MapError, MapEvent};
+use vnode_ring::map::legacy;
+use vnode_ring::{ClusterMap, MapChange, MapError, MapEvent};
+
+use crate::features::FeatureLevel;
 
 /// The number of outcomes remembered for deduplication. A proposal is retried for only a few
 /// seconds.
@@ -17,7 +20,23 @@ pub struct Proposal {
     /// A random id, unique to this change.
     pub id: u64,
     /// The change to the cluster map.
+    #[serde(with = "legacy")]
     pub event: MapEvent,
+}
+
+impl Proposal {
+    /// Creates a proposal that is sent and stored in the format of `level`.
+    pub(crate) fn new(id: u64, change: MapChange, level: FeatureLevel) -> Proposal {
+        let event = match level >= FeatureLevel::V4 {
+            true => legacy::tagged(change),
+            false => change.into(),
+        };
+        Proposal { id, event }
+    }
+
+    pub(crate) fn change(&self) -> MapChange {
+        self.event.clone().into()
+    }
 }
 
 /// The replicated state, identical on all nodes that have applied the same entries.
@@ -54,19 +73,15 @@ impl State {
         if let Some(outcome) = self.outcomes.of(proposal.id) {
             return outcome;
         }
-        let outcome = self.change(&proposal.event);
+        let outcome = self.apply(proposal);
         self.outcomes.add(proposal.id, outcome.clone());
         outcome
     }
 
-    fn change(&mut self, event: &MapEvent) -> Result<u64, MapError> {
+    fn apply(&mut self, proposal: &Proposal) -> Result<u64, MapError> {
         let next = match &self.map {
-            None => ClusterMap::found(event)?,
-            Some(map) => {
-                let mut next = ClusterMap::clone(map);
-                next.apply(event)?;
-                next
-            }
+            None => ClusterMap::found(&proposal.event)?,
+            Some(map) => map.after(proposal.change())?,
         };
         let epoch = next.epoch();
         self.map = Some(Arc::new(next));

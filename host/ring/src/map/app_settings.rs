@@ -26,19 +26,18 @@ pub struct AppSettings {
     pub app: App,
 }
 
-impl ClusterMap {
+impl AppSettings {
     /// The settings that a backup stores for a service.
-    #[doc(hidden)]
     #[must_use]
-    pub fn app_settings(&self, service: &str) -> AppSettings {
-        let mut app = self.app(service).cloned().unwrap_or_default();
-        for name in self.secret_names(service) {
+    pub fn of(map: &ClusterMap, service: &str) -> AppSettings {
+        let mut app = map.app(service).cloned().unwrap_or_default();
+        for name in map.secrets(service).names() {
             app.secrets.entry(name.clone()).or_default();
         }
-        let history = self.retention(service).filter(|one| one.keep_ms > 0);
+        let history = map.retention(service).filter(|one| one.keep_ms > 0);
         AppSettings {
-            web: self.web_settings(service).cloned().unwrap_or_default(),
-            quota: self.quota(service),
+            web: map.web_settings(service).cloned().unwrap_or_default(),
+            quota: map.quota(service),
             history: history.map(|one| RetentionChange {
                 keep_ms: Some(one.keep_ms),
                 bytes_max: Some(one.bytes_max),
@@ -47,47 +46,48 @@ impl ClusterMap {
         }
     }
 
-    /// Finishes a restore, so that its services never serve without their settings.
-    pub(super) fn switch_with_settings(
-        &mut self,
-        switch: Switch,
-        mut settings: BTreeMap<String, AppSettings>,
-    ) -> Result<(), MapError> {
-        // A repeated event finds no lease, and must not undo later changes.
-        let lease = self.leases().get(&switch.id);
-        settings.retain(|name, _| lease.is_some_and(|lease| lease.services.contains(name)));
-        self.apply_lease_event(&LeaseEvent::Switch(switch))?;
-        let mut settings = settings.into_iter();
-        settings.try_for_each(|(service, settings)| self.restore_settings(&service, settings))
-    }
-
     /// A mount, a limit or a history that the backup lacks stays, because it protects the service.
     /// So does every secret that is set, because the backup's may have leaked or expired.
-    fn restore_settings(&mut self, service: &str, settings: AppSettings) -> Result<(), MapError> {
+    fn apply_to(self, map: &mut ClusterMap, service: &str) -> Result<(), MapError> {
         let AppSettings {
             web,
             quota,
             history,
             mut app,
-        } = settings;
+        } = self;
         let web = WebChange {
             mount: Some(web.mount).filter(|mount| !mount.is_empty()),
             cors: Some(web.cors),
             issuers: Some(web.issuers),
             callable: Some(web.callable),
         };
-        self.apply_web_event(service, WebEvent::Changed(web))?;
-        self.change_quota(service, quota)?;
+        map.apply_web_event(service, WebEvent::Changed(web))?;
+        map.level3.quotas.change(&map.services, service, quota)?;
         if let Some(history) = history {
-            self.change_retention(service, history)?;
+            let (epoch, retentions) = (map.epoch(), &mut map.level3.retentions);
+            retentions.change(&map.services, service, history, epoch)?;
         }
         app.secrets
-            .retain(|name, _| self.secret(service, name).is_none());
-        self.change_app(service, |current| {
+            .retain(|name, _| map.secrets(service).get(name).is_none());
+        map.change_app(service, |current| {
             current.secrets.retain(|_, value| value.is_some());
             app.secrets.append(&mut current.secrets);
             *current = app;
         });
         Ok(())
     }
+}
+
+/// Finishes a restore, so that its services never serve without their settings.
+pub(super) fn restore(
+    map: &mut ClusterMap,
+    switch: Switch,
+    mut settings: BTreeMap<String, AppSettings>,
+) -> Result<(), MapError> {
+    // A repeated event finds no lease, and must not undo later changes.
+    let lease = map.leases().get(&switch.id);
+    settings.retain(|name, _| lease.is_some_and(|lease| lease.services.contains(name)));
+    map.apply_lease_event(&LeaseEvent::Switch(switch))?;
+    let mut settings = settings.into_iter();
+    settings.try_for_each(|(service, settings)| settings.apply_to(map, &service))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::refused;
+use super::error::refused;
 use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
@@ -72,7 +72,7 @@ impl ClusterMap {
     #[doc(hidden)]
     #[must_use]
     pub fn app(&self, service: &str) -> Option<&App> {
-        let mut apps = self.extended.level4.apps.0.iter();
+        let mut apps = self.level4.apps.0.iter();
         let found = apps.find(|(name, _)| name.eq_ignore_ascii_case(service));
         found.map(|(_, app)| &**app)
     }
@@ -106,7 +106,7 @@ impl ClusterMap {
         let entry = self.services().get(service).filter(|one| one.is_hosted());
         entry.ok_or_else(|| ServiceError::Unknown(service.to_owned()))?;
         match event {
-            AppEvent::TokenKeyOffered(_) if self.secret(service, TOKEN_KEY).is_some() => {}
+            AppEvent::TokenKeyOffered(_) if self.secrets(service).get(TOKEN_KEY).is_some() => {}
             AppEvent::TokenKeyOffered(key) => self.set_encrypted(service, TOKEN_KEY.into(), key)?,
             AppEvent::SecretEncrypted(.., epoch) if epoch != self.epoch() => {}
             AppEvent::SecretSet(name, value) | AppEvent::SecretEncrypted(name, value, _) => {
@@ -136,7 +136,7 @@ impl ClusterMap {
     }
 
     pub(super) fn change_app(&mut self, service: &str, change: impl FnOnce(&mut App)) {
-        self.extended.level4.apps.change(service, change);
+        self.level4.apps.change(service, change);
     }
 
     fn set_encrypted(
@@ -145,7 +145,7 @@ impl ClusterMap {
         name: String,
         value: Ciphertext,
     ) -> Result<(), MapError> {
-        self.check_room_for_secret(service, &name)?;
+        self.secrets(service).check_room_for(&name)?;
         self.apply_web_event(service, WebEvent::SecretSet(name.clone(), None))?;
         self.change_app(service, |app| drop(app.secrets.insert(name, Some(value))));
         Ok(())

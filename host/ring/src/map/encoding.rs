@@ -6,10 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::change::Staged;
-use super::extension::{Extended, Level4};
 use super::limits::TransferLimits;
 use super::resize::Resize;
-use super::{ClusterId, ClusterMap, Transfer};
+use super::{ClusterId, ClusterMap, Level3, Level4, Transfer};
 use crate::access::Users;
 use crate::index::PartitionId;
 use crate::member::Member;
@@ -47,55 +46,38 @@ enum Tail {
         BTreeMap<String, Arc<Groups>>,
         Users,
     ),
-    Extended(Box<Level3>),
-    Level4(Box<Level3>, Level4),
+    Level3(Box<Rest>),
+    Level4(Box<Rest>, Level4),
 }
 
-impl Tail {
-    /// The oldest form that holds all of `fields`.
-    fn extended(mut fields: Box<Level3>) -> Tail {
-        match std::mem::take(&mut fields.extended.level4) {
-            level4 if level4 == Level4::default() => Tail::Extended(fields),
-            level4 => Tail::Level4(fields, level4),
-        }
-    }
-}
-
-/// The trailing fields of a serialized cluster map that uses feature level 3. Only `extended` is
-/// new at that level.
-#[derive(Serialize, Deserialize)]
-struct Level3 {
+/// The trailing fields of a serialized cluster map, as feature level 3 has them.
+#[derive(Default, Serialize, Deserialize)]
+struct Rest {
     resize: Option<Resize>,
     services: Services,
     groups: BTreeMap<String, Arc<Groups>>,
     users: Users,
-    extended: Extended,
+    level3: Level3,
 }
 
 impl TryFrom<Parts> for ClusterMap {
     type Error = String;
 
     fn try_from(parts: Parts) -> Result<ClusterMap, String> {
-        let mut extended = Extended::default();
-        let (resize, (services, groups), users) = match parts.tail {
-            Tail::Empty => Default::default(),
-            Tail::Resize(resize) => (Some(resize), Default::default(), Users::default()),
+        let (mut rest, mut level4) = <(Rest, Level4)>::default();
+        match parts.tail {
+            Tail::Empty => {}
+            Tail::Resize(resize) => rest.resize = Some(resize),
             Tail::Services(resize, services, groups) => {
-                (resize, (services, groups), Users::default())
+                (rest.resize, rest.services, rest.groups) = (resize, services, groups);
             }
-            Tail::Users(resize, services, groups, users) => (resize, (services, groups), users),
-            Tail::Extended(tail) => {
-                extended = tail.extended;
-                (tail.resize, (tail.services, tail.groups), tail.users)
+            Tail::Users(resize, services, groups, users) => {
+                (rest.resize, rest.services, rest.groups) = (resize, services, groups);
+                rest.users = users;
             }
-            Tail::Level4(tail, level4) => {
-                extended = Extended {
-                    level4,
-                    ..tail.extended
-                };
-                (tail.resize, (tail.services, tail.groups), tail.users)
-            }
-        };
+            Tail::Level3(all) => rest = *all,
+            Tail::Level4(all, added) => (rest, level4) = (*all, added),
+        }
         let map = ClusterMap {
             cluster: parts.cluster,
             n: parts.n,
@@ -106,11 +88,12 @@ impl TryFrom<Parts> for ClusterMap {
             next_attempt: parts.next_attempt,
             limits: parts.limits,
             versions: parts.versions,
-            resize,
-            services,
-            groups,
-            users,
-            extended,
+            resize: rest.resize,
+            services: rest.services,
+            groups: rest.groups,
+            users: rest.users,
+            level3: rest.level3,
+            level4,
         };
         map.check()?;
         Ok(map)
@@ -119,6 +102,25 @@ impl TryFrom<Parts> for ClusterMap {
 
 impl From<ClusterMap> for Parts {
     fn from(map: ClusterMap) -> Parts {
+        let rest = Rest {
+            resize: map.resize,
+            services: map.services,
+            groups: map.groups,
+            users: map.users,
+            level3: map.level3,
+        };
+        // Choose the oldest form that holds everything.
+        let tail = if map.level4 != Level4::default() {
+            Tail::Level4(Box::new(rest), map.level4)
+        } else if rest.level3 != Level3::default() {
+            Tail::Level3(Box::new(rest))
+        } else if !rest.users.is_empty() {
+            Tail::Users(rest.resize, rest.services, rest.groups, rest.users)
+        } else if !rest.services.is_empty() {
+            Tail::Services(rest.resize, rest.services, rest.groups)
+        } else {
+            rest.resize.map_or(Tail::Empty, Tail::Resize)
+        };
         Parts {
             cluster: map.cluster,
             n: map.n,
@@ -129,18 +131,7 @@ impl From<ClusterMap> for Parts {
             next_attempt: map.next_attempt,
             limits: map.limits,
             versions: map.versions,
-            tail: match (map.services.is_empty(), map.users.is_empty()) {
-                _ if map.extended != Extended::default() => Tail::extended(Box::new(Level3 {
-                    resize: map.resize,
-                    services: map.services,
-                    groups: map.groups,
-                    users: map.users,
-                    extended: map.extended,
-                })),
-                (true, true) => map.resize.map_or(Tail::Empty, Tail::Resize),
-                (false, true) => Tail::Services(map.resize, map.services, map.groups),
-                (_, false) => Tail::Users(map.resize, map.services, map.groups, map.users),
-            },
+            tail,
         }
     }
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::refused;
+use super::error::{MapError, refused};
 use super::sessions::Subject;
-use super::{ClusterMap, MapError};
 
 const UNFINISHED_MAX: usize = 1024;
 
@@ -34,46 +33,40 @@ pub struct Erasure {
     pub at_ms: u64,
 }
 
-impl ClusterMap {
+/// The erasures of all services.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasures {
+    latest: BTreeMap<String, Erasure>,
+    unfinished: Vec<Intent>,
+}
+
+impl Erasures {
     /// The latest erasure by service name.
-    #[doc(hidden)]
     #[must_use]
-    pub fn erasures(&self) -> &BTreeMap<String, Erasure> {
-        &self.extended.level4.erasures
+    pub fn latest(&self) -> &BTreeMap<String, Erasure> {
+        &self.latest
     }
 
     /// The erasures that are under way or were interrupted, oldest first.
-    #[doc(hidden)]
     #[must_use]
-    pub fn unfinished_erasures(&self) -> &[Intent] {
-        &self.extended.level4.unfinished_erasures
+    pub fn unfinished(&self) -> &[Intent] {
+        &self.unfinished
     }
 
-    pub(super) fn begin_erasure(&mut self, intent: Intent) -> Result<(), MapError> {
-        let unfinished = &mut self.extended.level4.unfinished_erasures;
-        unfinished.retain(|one| (&one.service, one.hash) != (&intent.service, intent.hash));
-        if unfinished.len() >= UNFINISHED_MAX {
+    pub(super) fn begin(&mut self, intent: Intent) -> Result<(), MapError> {
+        self.unfinished
+            .retain(|one| (&one.service, one.hash) != (&intent.service, intent.hash));
+        if self.unfinished.len() >= UNFINISHED_MAX {
             return Err(refused(format!(
                 "{UNFINISHED_MAX} erasures are unfinished; see `host status`"
             )));
         }
-        unfinished.push(intent.clone());
-        self.sign_out(&intent, intent.at_ms);
+        self.unfinished.push(intent);
         Ok(())
     }
 
-    fn sign_out(&mut self, intent: &Intent, at_ms: u64) {
-        self.change_app(&intent.service, |app| {
-            app.sessions.sign_out(&intent.subjects, at_ms)
-        });
-    }
-
-    pub(super) fn finish_erasure(&mut self, intent: Intent, at_ms: u64) {
-        self.sign_out(&intent, at_ms);
-        let (epoch, state) = (self.epoch(), &mut self.extended.level4);
-        state.unfinished_erasures.retain(|one| *one != intent);
-        state
-            .erasures
-            .insert(intent.service, Erasure { epoch, at_ms });
+    pub(super) fn finish(&mut self, intent: Intent, epoch: u64, at_ms: u64) {
+        self.unfinished.retain(|one| *one != intent);
+        self.latest.insert(intent.service, Erasure { epoch, at_ms });
     }
 }

@@ -141,3 +141,8 @@ pub enum MapError {
     #[error(transparent)]
     User(#[from] UserError),
 }
+
+/// Creates an error for which [`MapError`] has no variant. `reason` is shown to operators.
+pub(super) fn refused(reason: impl Into<String>) -> MapError {
+    ServiceError::Setting(reason.into()).into()
+}

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterMap;
 use crate::access::{Grant, USERS_MAX};
 
 /// The rights that a user name had during one period.
@@ -32,7 +31,7 @@ pub struct RunRights<'a> {
 
 /// The latest [`USERS_MAX`] former grants, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FormerGrants(Arc<Vec<FormerGrant>>);
+pub struct FormerGrants(Arc<Vec<FormerGrant>>);
 
 impl FormerGrants {
     /// Adds a grant, or moves the end of the user's newest one if that is the same.
@@ -50,13 +49,18 @@ impl FormerGrants {
         all.drain(..all.len().saturating_sub(USERS_MAX));
     }
 
-    fn of(&self, user: &str) -> impl Iterator<Item = &FormerGrant> {
+    /// The former grants of a user name, newest first.
+    pub fn of(&self, user: &str) -> impl Iterator<Item = &FormerGrant> {
         self.0.iter().rev().filter(move |one| one.user == user)
     }
 
-    fn rights<'a>(
+    /// The rights of a workflow's run, given the `current` grant of its user's name. There are none
+    /// if the run has started after its user's removal.
+    #[must_use]
+    pub fn rights<'a>(
         &'a self,
-        (user, current): (&str, Option<&'a Grant>),
+        user: &str,
+        current: Option<&'a Grant>,
         started_ms: u64,
     ) -> Option<RunRights<'a>> {
         // The periods of the name, newest first.
@@ -74,31 +78,6 @@ impl FormerGrants {
             grants: [at_start, last],
             may_start_runs: is_same_user || current.is_none(),
         })
-    }
-}
-
-impl ClusterMap {
-    /// The former grants of a user name, newest first.
-    #[doc(hidden)]
-    pub fn former_grants(&self, user: &str) -> impl Iterator<Item = &FormerGrant> {
-        self.extended.level4.former_grants.of(user)
-    }
-
-    /// The rights of a workflow's run. There are none if it has started after its user's removal.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn run_rights(&self, user: &str, started_ms: u64) -> Option<RunRights<'_>> {
-        let current = self.users().get(user).map(|one| &one.grant);
-        let former = &self.extended.level4.former_grants;
-        former.rights((user, current), started_ms)
-    }
-
-    pub(super) fn keep_grant(&mut self, user: String, grant: Option<Grant>, until_ms: u64) {
-        // An attempt to add a user who exists must not look like a removal.
-        if grant.is_some() || self.users().get(&user).is_none() {
-            let former = &mut self.extended.level4.former_grants;
-            former.keep(user, grant, until_ms);
-        }
     }
 }
 
@@ -127,7 +106,7 @@ mod tests {
             (Some(Read), 25, Some(([Read, Read], true))),
         ] {
             let grant = current.map(Grant::unlimited);
-            let rights = grants.rights(("ada", grant.as_ref()), started_ms);
+            let rights = grants.rights("ada", grant.as_ref(), started_ms);
             let found = rights.map(|one| (one.grants.map(|grant| grant.role), one.may_start_runs));
             assert_eq!(found, wanted, "{current:?} {started_ms}");
         }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::refused;
-use super::{ClusterMap, MapError};
-use crate::service::{Mode, ServiceError};
+use super::error::{MapError, refused};
+use crate::service::{Mode, Services};
 
 /// The size budget of a history whose operator has not chosen one.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -42,45 +41,40 @@ impl Retentions {
     pub(super) fn purge(&mut self, service: &str) {
         self.0.remove(service);
     }
-}
 
-impl ClusterMap {
-    /// The retention of a strong service that has, or once had, a history.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn retention(&self, service: &str) -> Option<Retention> {
-        let retention = self.extended.retentions.0.get(service)?;
-        let entry = self.services().get(service).filter(|one| one.is_hosted())?;
+    pub(super) fn of(&self, services: &Services, service: &str) -> Option<Retention> {
+        let retention = self.0.get(service)?;
+        let entry = services.require_hosted(service).ok()?;
         (entry.settings.mode == Mode::Strong).then_some(*retention)
     }
 
-    pub(super) fn change_retention(
+    pub(super) fn change(
         &mut self,
+        services: &Services,
         service: &str,
         change: RetentionChange,
+        epoch: u64,
     ) -> Result<(), MapError> {
-        let entry = self.services().get(service).filter(|one| one.is_hosted());
-        let entry = entry.ok_or_else(|| ServiceError::Unknown(service.to_owned()))?;
-        if entry.settings.mode != Mode::Strong {
+        if services.require_hosted(service)?.settings.mode != Mode::Strong {
             return Err(refused(format!(
                 "only a strong service can keep a history; convert it first with `host service \
                  set {service} --consistency strong`"
             )));
         }
-        let old = self.retention(service);
+        let old = self.0.get(service);
         let running = old.filter(|old| old.keep_ms > 0);
         let keep_ms = change.keep_ms.or(running.map(|old| old.keep_ms));
         let new = Retention {
             keep_ms: keep_ms.ok_or_else(|| refused("history is off; also give its retention"))?,
             bytes_max: (change.bytes_max.or(old.map(|old| old.bytes_max))).unwrap_or(BYTES_DEFAULT),
-            began: running.map_or(self.epoch(), |old| old.began),
+            began: running.map_or(epoch, |old| old.began),
         };
         if (1..RETENTION_MIN_MS).contains(&new.keep_ms) || new.bytes_max < BYTES_MIN {
             return Err(refused(
                 "a history must keep at least one second and 64 KiB",
             ));
         }
-        self.extended.retentions.0.insert(service.to_owned(), new);
+        self.0.insert(service.to_owned(), new);
         Ok(())
     }
 }

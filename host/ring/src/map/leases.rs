@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::Extension;
-use super::{ClusterMap, MapError, MapEvent, resize};
+use super::{ClusterMap, MapError, resize};
 use crate::rollout::Versions;
 use crate::service::{Mode, Restoration, ServiceError, ServiceEvent, serving_name};
 
@@ -89,12 +88,6 @@ pub struct Switch {
     pub paused: BTreeSet<String>,
 }
 
-impl From<LeaseEvent> for MapEvent {
-    fn from(event: LeaseEvent) -> MapEvent {
-        Extension::Lease(event).into()
-    }
-}
-
 impl Switch {
     /// Creates the event that completes the restore with this id.
     #[must_use]
@@ -125,7 +118,7 @@ impl ClusterMap {
     #[doc(hidden)]
     #[must_use]
     pub fn leases(&self) -> &Leases {
-        &self.extended.leases
+        &self.level3.leases
     }
 
     /// The lease on a service, with its id. Service names are compared case-insensitively.
@@ -166,7 +159,7 @@ impl ClusterMap {
                 self.grant(*id, Purpose::Import, [service.clone()].into())?;
             }
             LeaseEvent::Renew(id) => {
-                if let Some(lease) = self.extended.leases.get_mut(id) {
+                if let Some(lease) = self.level3.leases.get_mut(id) {
                     lease.renewals += 1;
                 }
             }
@@ -212,7 +205,7 @@ impl ClusterMap {
             services,
             renewals: 0,
         };
-        self.extended.leases.insert(id, lease);
+        self.level3.leases.insert(id, lease);
         Ok(())
     }
 
@@ -239,7 +232,7 @@ impl ClusterMap {
         let Switch { id, services, .. } = switch;
         // If the restore's lease no longer exists, this event is either a duplicate or belongs to
         // an abandoned restore. `finish_restore` distinguishes the two cases.
-        if let Some(lease) = self.extended.leases.remove(id) {
+        if let Some(lease) = self.level3.leases.remove(id) {
             let listed = services.keys().cloned().collect();
             if let Some(name) = lease.services.symmetric_difference(&listed).next() {
                 return Err(ServiceError::OtherRestore(name.clone()).into());
@@ -248,10 +241,10 @@ impl ClusterMap {
                 let was_paused = self.has_paused_effects(name);
                 self.promote(name, lease.purpose)?;
                 let has_tasks = self.services.get(name).is_some_and(|entry| entry.has_tasks);
-                self.pause_effects(
-                    name,
-                    was_paused || switch.paused.contains(name) && has_tasks,
-                )?;
+                let paused = was_paused || switch.paused.contains(name) && has_tasks;
+                self.level3
+                    .paused_effects
+                    .set(&self.services, name, paused)?;
             }
             for name in &lease.services {
                 self.services.check_name(name)?;
@@ -276,7 +269,7 @@ impl ClusterMap {
     }
 
     fn end_lease(&mut self, id: u64) {
-        let lease = self.extended.leases.remove(&id);
+        let lease = self.level3.leases.remove(&id);
         let seed = id ^ self.epoch().rotate_left(32);
         for name in lease.iter().flat_map(|lease| &lease.services) {
             self.change_app(name, |app| app.sessions.end_import(seed));

@@ -121,7 +121,7 @@ pub(super) fn plan(map: &ClusterMap) -> Result<Plan, MapError> {
 }
 
 /// Computes the plan for the staged changes, with `owners` as the final owners in ring order.
-pub(super) fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, MapError> {
+fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, MapError> {
     let changes = staged(map)?;
     let mut after = map.clone();
     after.staged.clear();
@@ -284,6 +284,20 @@ pub(super) fn name(after: &ClusterMap) -> PlanId {
     let digest: [u8; 20] = hash.finalize().into();
     let [a, b, c, d, ..] = digest;
     PlanId(u32::from_be_bytes([a, b, c, d]))
+}
+
+/// The map after the plan with this id and these owners, unless that plan is out of date.
+pub(super) fn commit(
+    map: &ClusterMap,
+    id: PlanId,
+    owners: &[NodeName],
+) -> Result<ClusterMap, MapError> {
+    let found = leading_to(map, owners)?;
+    if found.id != id || found.after.check().is_err() {
+        let current = plan(map)?.id;
+        return Err(MapError::StalePlan { found: id, current });
+    }
+    Ok(found.after)
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::refused;
-use super::{ClusterMap, MapError};
-use crate::service::ServiceError;
+use super::error::{MapError, refused};
+use crate::service::Services;
 
 /// What one service may use of each node. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,31 +35,27 @@ impl Quota {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Quotas(BTreeMap<String, Quota>);
 
-impl ClusterMap {
-    /// The quota of a service.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn quota(&self, service: &str) -> Quota {
-        let Quotas(all) = &self.extended.quotas;
-        let quota = all.get(&service.to_ascii_lowercase());
+impl Quotas {
+    pub(super) fn of(&self, service: &str) -> Quota {
+        let quota = self.0.get(&service.to_ascii_lowercase());
         quota.copied().unwrap_or_default()
     }
 
-    pub(super) fn change_quota(&mut self, service: &str, change: Quota) -> Result<(), MapError> {
-        let entry = self.services().get(service).filter(|one| one.is_hosted());
-        entry.ok_or_else(|| ServiceError::Unknown(service.to_owned()))?;
+    pub(super) fn change(
+        &mut self,
+        services: &Services,
+        service: &str,
+        change: Quota,
+    ) -> Result<(), MapError> {
+        services.require_hosted(service)?;
         if change.cpu_percent > Some(100) {
             return Err(refused("the CPU share must be from 0 to 100 percent"));
         }
-        let (name, quota) = (
-            service.to_ascii_lowercase(),
-            self.quota(service).changed(change),
-        );
-        let Quotas(all) = &mut self.extended.quotas;
-        match quota == Quota::default() {
-            true => all.remove(&name),
-            false => all.insert(name, quota),
-        };
+        let name = service.to_ascii_lowercase();
+        let quota = self.0.remove(&name).unwrap_or_default().changed(change);
+        if quota != Quota::default() {
+            self.0.insert(name, quota);
+        }
         Ok(())
     }
 }

@@ -480,19 +480,11 @@ fn waits_for(map: &ClusterMap) -> impl Iterator<Item = &NodeName> {
         .filter(move |node| !resize.is_some_and(|resize| resize.has_filled(node)))
 }
 
-impl ClusterMap {
-    /// The resize in progress, if the new ring is ready to replace the old one.
-    #[must_use]
-    pub fn flips(&self) -> Option<&Resize> {
-        self.resize.as_ref().filter(|_| self.is_sealed())
-    }
-
-    /// Whether all members have copied their rows for a resize.
-    pub(super) fn is_filled(&self) -> bool {
-        self.resize.as_ref().is_some_and(Resize::is_filling)
-            && self.transfers.is_empty()
-            && waits_for(self).next().is_none()
-    }
+/// Whether all members have copied their rows for a resize.
+pub(super) fn is_filled(map: &ClusterMap) -> bool {
+    map.resize.as_ref().is_some_and(Resize::is_filling)
+        && map.transfers.is_empty()
+        && waits_for(map).next().is_none()
 }
 
 /// Ends the resize once every member has deleted the rows of the unused ring. Then starts the

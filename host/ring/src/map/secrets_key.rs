@@ -7,53 +7,54 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterMap;
-use crate::NodeName;
+use crate::{Member, NodeName};
 
 /// Identifies a key without revealing it.
 pub type KeyId = u64;
 
+type Members = BTreeMap<NodeName, Member>;
+
+/// The key that each member has announced, and the last one that all had.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SecretsKey {
+pub struct KeyAgreement {
     announced: BTreeMap<NodeName, KeyId>,
     in_use: Option<KeyId>,
 }
 
-impl ClusterMap {
+impl KeyAgreement {
     /// The key with which new secrets are encrypted.
-    #[doc(hidden)]
     #[must_use]
-    pub fn secrets_key(&self) -> Option<KeyId> {
-        self.extended.level4.secrets_key.in_use
+    pub fn in_use(&self) -> Option<KeyId> {
+        self.in_use
     }
 
     /// The members that have announced something other than `key`.
-    #[doc(hidden)]
-    pub fn members_without_key(&self, key: Option<KeyId>) -> impl Iterator<Item = &NodeName> {
-        let announced = &self.extended.level4.secrets_key.announced;
-        self.members
+    pub fn lacking<'a>(
+        &self,
+        members: &'a Members,
+        key: Option<KeyId>,
+    ) -> impl Iterator<Item = &'a NodeName> {
+        members
             .keys()
-            .filter(move |node| announced.get(*node).copied() != key)
+            .filter(move |node| self.announced.get(*node).copied() != key)
     }
 
-    /// Whether the map would change if a member announced its key.
-    #[doc(hidden)]
+    /// Whether anything would change if `node` announced its key.
     #[must_use]
-    pub fn awaits_key(&self, node: &NodeName, key: Option<KeyId>) -> bool {
-        let mut others = self.members_without_key(key).peekable();
+    pub fn awaits(&self, members: &Members, node: &NodeName, key: Option<KeyId>) -> bool {
+        let mut others = self.lacking(members, key).peekable();
         match others.peek() {
-            None => self.secrets_key() != key,
+            None => self.in_use != key,
             Some(_) => others.any(|other| other == node),
         }
     }
 
-    pub(super) fn announce_key(&mut self, node: NodeName, key: Option<KeyId>) {
-        let announced = &mut self.extended.level4.secrets_key.announced;
-        announced.remove(&node);
-        announced.extend(key.map(|key| (node, key)));
-        announced.retain(|node, _| self.members.contains_key(node));
-        if self.members_without_key(key).next().is_none() {
-            self.extended.level4.secrets_key.in_use = key;
+    pub(super) fn announce(&mut self, members: &Members, node: NodeName, key: Option<KeyId>) {
+        self.announced.remove(&node);
+        self.announced.extend(key.map(|key| (node, key)));
+        self.announced.retain(|node, _| members.contains_key(node));
+        if self.lacking(members, key).next().is_none() {
+            self.in_use = key;
         }
     }
 }

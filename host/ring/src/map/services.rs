@@ -1,10 +1,14 @@
-//! Applies the events about services and their rollouts to the map.
+//! Looks up what the map holds about a service, and applies the events that change several parts
+//! of that.
 
 use std::collections::BTreeSet;
 
+use super::history::Retention;
+use super::quotas::Quota;
+use super::web::{Secrets, TOKEN_KEY, WebEvent, WebSettings};
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
-use crate::rollout::{self, ClusterState, RolloutEvent, Versions};
+use crate::rollout::{self, ClusterState, Rollout, RolloutEvent, Versions};
 use crate::service::{
     Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services, Settings,
 };
@@ -34,6 +38,78 @@ impl ClusterMap {
         let rollout = self.versions.get(service).and_then(Versions::rollout);
         let found = self.services.get(service).zip(rollout);
         found.map_or(Guarding::Off, |(entry, rollout)| entry.guarding(rollout.id))
+    }
+
+    /// A service's last rollout and the reason for its rollback, if the host rolled it back after
+    /// it was done and no operator has acknowledged that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn late_rollback(&self, service: &str) -> Option<(&Rollout, &str)> {
+        let rollout = self.versions.get(service)?.rollout()?;
+        Some((rollout, self.level3.acknowledged.pending(service, rollout)?))
+    }
+
+    /// Whether the effects of a service are paused.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_paused_effects(&self, service: &str) -> bool {
+        self.level3.paused_effects.contains(&self.services, service)
+    }
+
+    /// The quota of a service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn quota(&self, service: &str) -> Quota {
+        self.level3.quotas.of(service)
+    }
+
+    /// The retention of a strong service that has, or once had, a history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retention(&self, service: &str) -> Option<Retention> {
+        self.level3.retentions.of(&self.services, service)
+    }
+
+    /// The web settings of a service, if they have ever been changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn web_settings(&self, service: &str) -> Option<&WebSettings> {
+        self.level3.sites.settings(service)
+    }
+
+    /// The secrets of a service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn secrets(&self, service: &str) -> Secrets<'_> {
+        self.level3.sites.secrets(service, self.app(service))
+    }
+
+    /// Whether any service has a secret that is not encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_plain_secrets(&self) -> bool {
+        self.level3.sites.has_secrets()
+    }
+
+    pub(super) fn apply_web_event(
+        &mut self,
+        service: &str,
+        event: WebEvent,
+    ) -> Result<(), MapError> {
+        match &event {
+            WebEvent::Changed(_) => {}
+            WebEvent::SecretSet(name, _) => {
+                self.services.require_hosted(service)?;
+                self.change_app(service, |app| drop(app.secrets.remove(name)));
+            }
+            WebEvent::TokenKeyOffered(_) => {
+                self.services.require_hosted(service)?;
+                if self.secrets(service).get(TOKEN_KEY).is_some() {
+                    return Ok(());
+                }
+            }
+        }
+        self.level3.sites.apply(service, event)
     }
 
     pub(super) fn apply_service_event(&mut self, event: &ServiceEvent) -> Result<(), MapError> {
@@ -111,9 +187,9 @@ impl ClusterMap {
                 resize::check_none(self)?;
                 self.services.purge(name, self.member_numbers())?;
                 self.versions.remove(name);
-                self.extended.sites.purge(name);
-                self.extended.level4.apps.purge(name);
-                self.extended.retentions.purge(name);
+                self.level3.sites.purge(name);
+                self.level4.apps.purge(name);
+                self.level3.retentions.purge(name);
             }
             ServiceEvent::RolloutBegun {
                 service,

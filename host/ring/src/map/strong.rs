@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ClusterMap;
+use super::resize::{self, Resize};
 use crate::index::{PartitionId, RingSize};
 use crate::member::MemberStatus;
 use crate::ring::NodeName;
@@ -92,7 +93,13 @@ impl ClusterMap {
                     present.count() > wanted.len() / 2
                 })
         };
-        self.is_filled() && self.groups.iter().all(has_majorities)
+        resize::is_filled(self) && self.groups.iter().all(has_majorities)
+    }
+
+    /// The resize in progress, if the new ring is ready to replace the old one.
+    #[must_use]
+    pub fn flips(&self) -> Option<&Resize> {
+        self.resize.as_ref().filter(|_| self.is_sealed())
     }
 
     /// Whether every range of the strong services has stopped serving for a resize.

@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::{Extension, refused};
-use super::{ClusterMap, MapError, MapEvent};
-use crate::service::ServiceError;
+use super::apps::App;
+use super::error::{MapError, refused};
 
 /// The secret with which a service signs its tokens. Guests cannot name it.
 pub const TOKEN_KEY: &str = "VNODE_TOKEN_KEY";
@@ -125,6 +124,30 @@ impl Sites {
         found.map(|(_, site)| &**site)
     }
 
+    pub(super) fn settings(&self, service: &str) -> Option<&WebSettings> {
+        Some(&self.get(service)?.settings)
+    }
+
+    /// The secrets of a service, whose encrypted ones are in `app`.
+    pub(super) fn secrets<'a>(&'a self, service: &str, app: Option<&'a App>) -> Secrets<'a> {
+        let site = self.get(service);
+        Secrets { site, app }
+    }
+
+    pub(super) fn has_secrets(&self) -> bool {
+        self.0.values().any(|site| !site.secrets.is_empty())
+    }
+
+    pub(super) fn apply(&mut self, service: &str, event: WebEvent) -> Result<(), MapError> {
+        let name = service.to_ascii_lowercase();
+        let mut site = self.0.remove(&name).unwrap_or_default();
+        Arc::make_mut(&mut site).apply(event)?;
+        if *site != Site::default() {
+            self.0.insert(name, site);
+        }
+        Ok(())
+    }
+
     pub(super) fn purge(&mut self, service: &str) {
         self.0.remove(&service.to_ascii_lowercase());
     }
@@ -172,111 +195,38 @@ impl Site {
     }
 }
 
-impl MapEvent {
-    /// Whether the event holds a secret that is not encrypted.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_plain_secrets(&self) -> bool {
-        use WebEvent::{SecretSet, TokenKeyOffered};
-        match self {
-            MapEvent::Founded(map) => map.has_plain_secrets(),
-            MapEvent::Service(event) => matches!(
-                Extension::carried_by(event),
-                Some(Extension::Web(
-                    _,
-                    SecretSet(_, Some(_)) | TokenKeyOffered(_)
-                ))
-            ),
-            _ => false,
-        }
-    }
+/// The secrets of one service, whether they are stored in the clear or encrypted.
+#[derive(Clone, Copy)]
+pub struct Secrets<'a> {
+    site: Option<&'a Site>,
+    app: Option<&'a App>,
 }
 
-impl ClusterMap {
-    /// Whether a service has a secret that is not encrypted.
-    #[doc(hidden)]
+impl<'a> Secrets<'a> {
+    /// A secret, if it is set.
     #[must_use]
-    pub fn has_plain_secrets(&self) -> bool {
-        self.extended
-            .sites
-            .0
-            .values()
-            .any(|site| !site.secrets.is_empty())
-    }
-
-    /// The web settings of a service, if they have ever been changed.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn web_settings(&self, service: &str) -> Option<&WebSettings> {
-        Some(&self.extended.sites.get(service)?.settings)
-    }
-
-    /// A secret of a service, if it is set.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn secret(&self, service: &str, name: &str) -> Option<StoredSecret<'_>> {
-        let site = self.extended.sites.get(service);
-        Some(match site.and_then(|site| site.secrets.get(name)) {
+    pub fn get(self, name: &str) -> Option<StoredSecret<'a>> {
+        Some(match self.site.and_then(|site| site.secrets.get(name)) {
             Some(plain) => StoredSecret::Plain(plain),
-            None => StoredSecret::Encrypted(self.app(service)?.secrets.get(name)?.as_ref()?),
+            None => StoredSecret::Encrypted(self.app?.secrets.get(name)?.as_ref()?),
         })
     }
 
-    /// The names of a service's secrets, including those whose value a backup lacked.
-    #[doc(hidden)]
+    /// The names of the secrets, including those whose value a backup lacked.
     #[must_use]
-    pub fn secret_names(&self, service: &str) -> BTreeSet<&String> {
-        let plain = self
-            .extended
-            .sites
-            .get(service)
-            .into_iter()
-            .flat_map(|site| site.secrets.keys());
-        let others = self
-            .app(service)
-            .into_iter()
-            .flat_map(|app| app.secrets.keys());
+    pub fn names(self) -> BTreeSet<&'a String> {
+        let plain = self.site.into_iter().flat_map(|site| site.secrets.keys());
+        let others = self.app.into_iter().flat_map(|app| app.secrets.keys());
         plain.chain(others).collect()
     }
 
-    pub(super) fn check_room_for_secret(&self, service: &str, name: &str) -> Result<(), MapError> {
-        let mut names = self.secret_names(service);
+    pub(super) fn check_room_for(self, name: &str) -> Result<(), MapError> {
+        let mut names = self.names();
         names.retain(|one| *one != TOKEN_KEY);
         match names.len() < ENTRIES_MAX || name == TOKEN_KEY || names.iter().any(|one| *one == name)
         {
             true => Ok(()),
             false => Err(refused(format!("a service may have {ENTRIES_MAX} secrets"))),
         }
-    }
-
-    pub(super) fn apply_web_event(
-        &mut self,
-        service: &str,
-        event: WebEvent,
-    ) -> Result<(), MapError> {
-        let is_hosted = self
-            .services()
-            .get(service)
-            .is_some_and(|one| one.is_hosted());
-        if !is_hosted && !matches!(event, WebEvent::Changed(_)) {
-            return Err(ServiceError::Unknown(service.to_owned()).into());
-        }
-        match &event {
-            WebEvent::TokenKeyOffered(_) if self.secret(service, TOKEN_KEY).is_some() => {
-                return Ok(());
-            }
-            WebEvent::SecretSet(name, _) => {
-                self.change_app(service, |app| drop(app.secrets.remove(name)))
-            }
-            WebEvent::TokenKeyOffered(_) | WebEvent::Changed(_) => {}
-        }
-        let sites = &mut self.extended.sites;
-        let mut site = sites.get(service).cloned().unwrap_or_default();
-        site.apply(event)?;
-        sites.purge(service);
-        if site != Site::default() {
-            sites.0.insert(service.to_ascii_lowercase(), Arc::new(site));
-        }
-        Ok(())
     }
 }

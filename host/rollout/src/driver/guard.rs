@@ -8,7 +8,7 @@ use vnode_ring::rollout::gate::{Sample, Verdict, judge};
 use vnode_ring::rollout::guard::{Findings, Tolerance};
 use vnode_ring::rollout::shadow::{Tally, slower};
 use vnode_ring::service::ServiceEvent;
-use vnode_ring::{MapEvent, Rollout, View};
+use vnode_ring::{MapChange, Rollout, View};
 
 use super::{Driver, Gate};
 
@@ -91,7 +91,7 @@ impl Driver {
         if let Ok(epoch) = self
             .runtime
             .cluster
-            .propose(MapEvent::Service(Box::new(lifted)))
+            .change_map(MapChange::from(lifted))
             .await
         {
             let (version, compared) = (&rollout.to.version, findings.total().compared);

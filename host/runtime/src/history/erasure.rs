@@ -14,8 +14,8 @@ use vnode_cluster::features::FeatureLevel;
 use vnode_replica::cursor;
 use vnode_replica::erasure::{Erase, StepId, answered_step};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
+use vnode_ring::MapChange;
 use vnode_ring::map::erasures::Intent;
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::sessions::Subject;
 use vnode_ring::service::Mode;
 use vnode_store::Changes;
@@ -55,7 +55,7 @@ pub async fn erase(
         at_ms: runtime.clock.now_ms(),
         subjects,
     };
-    propose(runtime, Extension::Erasing(intent.clone())).await?;
+    propose(runtime, MapChange::Erasing(intent.clone())).await?;
     entity.step(Erase::Begin(call)).await?;
     finish(runtime, &intent).await
 }
@@ -78,14 +78,14 @@ pub async fn finish(runtime: &Runtime, intent: &Intent) -> Result<(), Failure> {
     }
     propose(
         runtime,
-        Extension::Erased(intent.clone(), runtime.clock.now_ms()),
+        MapChange::Erased(intent.clone(), runtime.clock.now_ms()),
     )
     .await
 }
 
 /// Commits an event, and waits until this node's view has it.
-async fn propose(runtime: &Runtime, event: Extension) -> Result<(), Failure> {
-    match runtime.cluster.propose(event.into()).await {
+async fn propose(runtime: &Runtime, event: MapChange) -> Result<(), Failure> {
+    match runtime.cluster.change_map(event).await {
         Ok(epoch) => {
             let mut views = runtime.router.views();
             drop(views.wait_for(|view| view.map().epoch() >= epoch).await);

@@ -11,7 +11,7 @@ use vnode::strong::Event;
 use vnode::strong::coordination::{Identity, PATIENCE};
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::strong::{Group, Proposal};
-use vnode_ring::{MapEvent, PartitionId, View};
+use vnode_ring::{MapChange, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
 use super::{State, fullness, notify};
@@ -288,7 +288,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), Stop>> {
     warn_of_lost_sets(&view, &proposals);
     let epoch = match runtime
         .cluster
-        .propose(MapEvent::Reconfigured(proposals))
+        .change_map(MapChange::Reconfigured(proposals))
         .await
     {
         Ok(epoch) => epoch,

@@ -33,7 +33,7 @@ pub fn with_old_key(view: &View, service: &Service) -> u64 {
     let count = |range| {
         service
             .agenda
-            .with_other_key(range, view.map().secrets_key())
+            .with_other_key(range, view.map().secrets_key().in_use())
     };
     led_ranges(view, service).into_iter().map(count).sum()
 }

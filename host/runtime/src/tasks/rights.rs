@@ -57,7 +57,8 @@ async fn authorize(
         None => Ok(()),
     };
     let (current, view) = (runtime.access.caller(name).map(check), runtime.view());
-    let former = || view.map().former_grants(name);
+    let lost = view.map().former_grants();
+    let former = || lost.of(name);
     if former().next().is_none() {
         return current.ok_or_else(|| clearance::await_user(runtime, own, name));
     }
@@ -67,7 +68,8 @@ async fn authorize(
     }
     let head = workflows::excerpt(runtime, own, attempt).await?.head;
     let starts_run = command.is_none_or(|(target, _)| is_workflow(runtime, target));
-    let rights = (view.map().run_rights(name, head.started_ms))
+    let grant = view.map().users().get(name).map(|one| &one.grant);
+    let rights = (lost.rights(name, grant, head.started_ms))
         .filter(|rights| rights.may_start_runs || !starts_run)
         .ok_or_else(|| clearance::await_removed_user(runtime, own, name))?;
     let [at_start, latest] = rights.grants.map(|one| Caller::former(name, one.clone()));

@@ -58,7 +58,8 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
 fn differing_keys(runtime: &Runtime, view: &View) -> Option<Problem> {
     let (map, own) = (view.map(), runtime.access.keyring.preferred());
     let others = map
-        .members_without_key(own)
+        .secrets_key()
+        .lacking(map.members(), own)
         .filter(|node| *node != view.me());
     let others = Vec::from_iter(others.map(NodeName::as_str)).join(", ");
     let text = format!("this node's secrets key differs from that of {others}");

@@ -9,7 +9,7 @@ use vnode_api::changes::{self as api, ChangeAction, ChangeOutcome, ChangeRequest
 use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
 use vnode_ring::service::ServiceError;
-use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
+use vnode_ring::{Change, MapChange, MapError, MemberStatus, NodeName, Staged};
 use vnode_runtime::strong;
 
 use super::body::JsonBody;
@@ -92,7 +92,7 @@ async fn stage(node: &Shared, staged: Staged) -> Result<ChangeOutcome, Problem> 
     let withdrawn = joins && staged.change == Change::Leave;
     Ok(ChangeOutcome {
         change: (&staged).into(),
-        epoch: Some(propose(node, MapEvent::ChangeStaged(staged)).await?),
+        epoch: Some(propose(node, MapChange::ChangeStaged(staged)).await?),
         staged: (!withdrawn).then_some(true),
         withdrawn: withdrawn.then_some(true),
         ..ChangeOutcome::default()
@@ -213,7 +213,7 @@ async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Prob
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("only an unreachable node can be marked down, and detection takes a few seconds; `host cluster leave` removes a running node gracefully"));
     }
-    let epoch = propose(node, MapEvent::MarkedDown(about.clone())).await?;
+    let epoch = propose(node, MapChange::MarkedDown(about.clone())).await?;
     Ok(ChangeOutcome {
         change: api::Change::new(ChangeAction::Down, about),
         epoch: Some(epoch),
@@ -227,13 +227,17 @@ pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Pr
     Ok(Json(Cleared {
         staged: Vec::new(),
         withdrawn: names(joins.map(|one| &one.node)),
-        epoch: propose(&node, MapEvent::StagedCleared).await?,
+        epoch: propose(&node, MapChange::StagedCleared).await?,
     }))
 }
 
 /// Commits an event to the cluster map and returns the new epoch.
-pub(super) async fn propose(node: &Shared, event: MapEvent) -> Result<u64, Problem> {
-    let epoch = node.cluster.propose(event).await.map_err(propose_problem)?;
+pub(super) async fn propose(node: &Shared, event: MapChange) -> Result<u64, Problem> {
+    let epoch = node
+        .cluster
+        .change_map(event)
+        .await
+        .map_err(propose_problem)?;
     // Wait until this node's view includes the change, so that the client's next request sees it.
     let mut views = node.runtime().router.views();
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);

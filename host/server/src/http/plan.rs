@@ -12,7 +12,7 @@ use vnode_api::plan::{
 use vnode_handoff::partition_sizes::{self, PartitionSizes};
 use vnode_handoff::unserved::objection;
 use vnode_ring::{
-    Change, Cure, MapError, MapEvent, Move, NodeName, Plan, PlanId, Resize, Stage, View,
+    Change, Cure, MapChange, MapError, Move, NodeName, Plan, PlanId, Resize, Stage, View,
 };
 use vnode_runtime::replication::transfer::Amount;
 
@@ -308,7 +308,7 @@ pub(super) async fn commit_plan(
             use `host cluster force-remove`";
         return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
     }
-    let epoch = propose(&node, plan.commit()).await?;
+    let epoch = propose(&node, plan.commit().into()).await?;
     Ok(Json(Committed {
         id: id.to_string(),
         epoch,
@@ -323,7 +323,7 @@ async fn plan_with_id(node: &Shared, id: PlanId) -> Result<Plan, Problem> {
     }
     // The client may have got the plan from a node with a newer cluster map. Propose a no-op event
     // to bring this node's map up to date.
-    propose(node, MapEvent::TransfersRenewed(BTreeMap::new())).await?;
+    propose(node, MapChange::TransfersRenewed(BTreeMap::new())).await?;
     let plan = plan().map_err(refused)?;
     if plan.id != id {
         let (found, current) = (id, plan.id);

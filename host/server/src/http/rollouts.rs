@@ -18,7 +18,7 @@ use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
 use vnode_ring::{
-    FIRST_SCHEMA, MapEvent, NodeName, Release, Rollout, RolloutEvent, RolloutOptions, Stage,
+    FIRST_SCHEMA, MapChange, NodeName, Release, Rollout, RolloutEvent, RolloutOptions, Stage,
     Versions, View,
 };
 use vnode_rollout::driver::nodes;
@@ -350,7 +350,7 @@ async fn propose_rollout_event(
     event: RolloutEvent,
 ) -> Result<(), Problem> {
     let service = service.name().to_owned();
-    propose(node, MapEvent::Rollout { service, event }).await?;
+    propose(node, MapChange::Rollout { service, event }).await?;
     Ok(())
 }
 

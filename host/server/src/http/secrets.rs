@@ -56,7 +56,7 @@ pub(super) async fn remove_secret(
 ) -> Result<Json<Secrets>, Problem> {
     let service = services::find(&node, &service)?;
     let view = node.runtime().view();
-    if !view.map().secret_names(service.name()).contains(&name) {
+    if !view.map().secrets(service.name()).names().contains(&name) {
         let detail = format!("{} has no secret {name:.64?}", service.name());
         return Err(
             Problem::new(StatusCode::NOT_FOUND, detail).hint("`host secret list` shows the names")
@@ -75,7 +75,12 @@ async fn encrypt(node: &Shared, name: &str, value: &Secret) -> Result<Option<Cip
     let own = runtime.access.keyring.preferred();
     // A node that has just started may not have announced its key yet.
     let mut views = runtime.router.views();
-    let announced = views.wait_for(|view| !view.map().awaits_key(view.me(), own));
+    let announced = views.wait_for(|view| {
+        !view
+            .map()
+            .secrets_key()
+            .awaits(view.map().members(), view.me(), own)
+    });
     drop(tokio::time::timeout(ANNOUNCED_WITHIN, announced).await);
     match secrets::encrypt(runtime, name, value) {
         Ok(encrypted) if encrypted.is_some() || own.is_none() => Ok(encrypted),
@@ -91,8 +96,8 @@ async fn encrypt(node: &Shared, name: &str, value: &Secret) -> Result<Option<Cip
 /// The secrets that have a value.
 fn names(node: &Shared, service: &str) -> Json<Secrets> {
     let view = node.runtime().view();
-    let names = view.map().secret_names(service).into_iter();
-    let names = names.filter(|name| view.map().secret(service, name).is_some());
+    let names = view.map().secrets(service).names().into_iter();
+    let names = names.filter(|name| view.map().secrets(service).get(name).is_some());
     Json(Secrets {
         names: names.cloned().collect(),
     })

@@ -154,5 +154,5 @@ pub(super) fn require_revocable(node: &Shared, name: &str) -> Result<(), Problem
 
 fn has_token_key(node: &Shared, service: &str) -> bool {
     let view = node.runtime().view();
-    view.map().secret(service, TOKEN_KEY).is_some()
+    view.map().secrets(service).get(TOKEN_KEY).is_some()
 }

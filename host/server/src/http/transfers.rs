@@ -11,7 +11,7 @@ use vnode_api::transfers::{
 use vnode_handoff::repair;
 use vnode_handoff::status::{TransferState, TransferStatus};
 use vnode_handoff::transfers::{Phase, Transfers};
-use vnode_ring::{MapEvent, NodeName, PartitionId, RingSize, TransferLimits};
+use vnode_ring::{MapChange, NodeName, PartitionId, RingSize, TransferLimits};
 use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::transfer::TransferKey;
 
@@ -161,7 +161,7 @@ async fn change(
     } else {
         let mut limits = node.runtime().view().map().transfer_limits();
         change(&mut limits);
-        propose(node, MapEvent::TransfersLimited(limits)).await?;
+        propose(node, MapChange::TransfersLimited(limits)).await?;
     }
     let cluster = node.runtime().view().map().transfer_limits();
     let transfers = node.handoff().transfers();

@@ -15,7 +15,7 @@ use vnode_api::users::{
 use vnode_cluster::{FeatureLevel, ProposeError};
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::access::{Grant, Role, SecretHash, UserError, UserEvent};
-use vnode_ring::{MapError, MapEvent, NodeName};
+use vnode_ring::{MapChange, MapError, NodeName};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, messages::GetEpoch};
@@ -148,7 +148,7 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
     }
     let proposed = node
         .cluster
-        .propose(MapEvent::User(name.to_owned(), Box::new(event)));
+        .change_map(MapChange::User(name.to_owned(), Box::new(event)));
     let epoch = proposed.await.map_err(|error| match error {
         ProposeError::Refused(MapError::User(error)) => error.into(),
         error => propose_problem(error),

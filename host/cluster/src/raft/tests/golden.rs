@@ -7,14 +7,15 @@ use foca::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::leases::{Lease, LeaseEvent};
+use vnode_ring::service::ServiceEvent;
 use vnode_ring::{ClusterMap, MapError, MapEvent, Stage};
 
 use self::vectors::Vectors;
+use crate::features::FeatureLevel;
 use crate::raft::encoding::{decode, encode};
 use crate::raft::frames::Frames;
-use crate::raft::{log, memory, network, snapshots};
+use crate::raft::{Proposal, log, memory, network, snapshots};
 use crate::standing::Standing;
 use crate::wire::PacketCodec;
 use crate::{rpc, wire};
@@ -88,10 +89,35 @@ fn cluster_map_types_match_the_golden_bytes() {
 }
 
 #[test]
-fn extension_events_and_their_state_match_the_golden_bytes() {
+fn later_changes_and_their_state_match_the_golden_bytes() {
     let vectors = Vectors::load("extensions.txt");
-    check_in::<Extension>(&vectors, "extension");
     check_in::<ClusterMap>(&vectors, "map");
+    vectors.check("change", |bytes| check_proposal(bytes, FeatureLevel::V4));
+    vectors.check("extension", |bytes| {
+        let name = format!("\0{}", vectors::to_hex(bytes));
+        let event = MapEvent::Service(Box::new(ServiceEvent::UsesTasks(name)));
+        let released = encode("event", &event).unwrap();
+        let (change, written) = check_proposal(&released, FeatureLevel::V3);
+        assert_eq!(written, released);
+        (change, bytes.to_vec())
+    });
+}
+
+#[test]
+fn released_events_have_the_same_bytes_at_every_level() {
+    for level in [FeatureLevel::V1, FeatureLevel::LATEST] {
+        vectors().check("map-event", |bytes| check_proposal(bytes, level));
+    }
+}
+
+/// Asserts that forwarding a proposal of `event` keeps its bytes. Returns its change, and the bytes
+/// with which a node at `level` proposes that.
+fn check_proposal(event: &[u8], level: FeatureLevel) -> (serde_json::Value, Vec<u8>) {
+    let bytes = [&[7], event].concat();
+    let read: Proposal = decode("proposal", &bytes).unwrap();
+    assert_eq!(encode("proposal", &read).unwrap(), bytes);
+    let written = encode("proposal", &Proposal::new(7, read.change(), level)).unwrap();
+    (json!(read.change()), written[1..].to_vec())
 }
 
 #[test]

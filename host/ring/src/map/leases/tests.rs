@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::map::app_settings::AppSettings;
 use crate::map::apps::AppEvent;
 use crate::map::change::{Change as RingChange, Staged};
 use crate::map::quotas::Quota;
@@ -9,8 +10,8 @@ use crate::map::web::{Secret, StoredSecret, WebEvent};
 use crate::rollout::shadow::Expected;
 use crate::service::{Change, Deployment, Settings, State, storage_name};
 use crate::{
-    Addresses, Card, ClusterId, HashId, MapEvent, NodeName, Release, RingSize, RolloutEvent,
-    RolloutOptions,
+    Addresses, Card, ClusterId, HashId, MapChange, MapEvent, NodeName, Release, RingSize,
+    RolloutEvent, RolloutOptions,
 };
 
 fn node() -> NodeName {
@@ -260,7 +261,7 @@ proptest! {
 
 #[test]
 fn paused_timers_and_messages_stay_paused_after_a_restore_but_not_after_a_service_purge() {
-    let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
+    let pause = || MapEvent::from(MapChange::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);
     let kept = after(&[pause(), begun(), switch(7, &["a", "b"])]);
@@ -282,7 +283,7 @@ fn a_quota_stays_with_its_name_through_a_restore_and_a_purge() {
         storage_bytes: Some(9),
         ..Quota::default()
     };
-    let set = || MapEvent::from(Extension::QuotaChanged("a".into(), quota));
+    let set = || MapEvent::from(MapChange::QuotaChanged("a".into(), quota));
     let restored = after(&[set(), restore(7, &["a"], true), switch(7, &["a"])]);
     let redeployed = after(&[set(), purge("a"), deploy("a")]);
     assert_eq!([restored.quota("a"), redeployed.quota("a")], [quota; 2]);
@@ -292,13 +293,13 @@ fn a_quota_stays_with_its_name_through_a_restore_and_a_purge() {
 #[test]
 fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() {
     let plain = |name: &str, value| {
-        MapEvent::from(Extension::Web(
+        MapEvent::from(MapChange::Web(
             "a".into(),
             WebEvent::SecretSet(name.into(), value),
         ))
     };
     let encrypted = |name: &str, byte| {
-        MapEvent::from(Extension::App(
+        MapEvent::from(MapChange::App(
             "a".into(),
             AppEvent::SecretSet(name.into(), vec![byte]),
         ))
@@ -308,9 +309,9 @@ fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() 
         encrypted("added", 1),
         encrypted("rotated", 1),
     ]);
-    let restored = MapEvent::from(Extension::Restored(
+    let restored = MapEvent::from(MapChange::Restored(
         Switch::new(7, [("a".into(), None)].into()),
-        [("a".into(), source.app_settings("a"))].into(),
+        [("a".into(), AppSettings::of(&source, "a"))].into(),
     ));
     let mut map = after(&[
         encrypted("rotated", 2),
@@ -318,16 +319,16 @@ fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() 
         restored.clone(),
     ]);
     assert_eq!(
-        Vec::from_iter(map.secret_names("a")),
+        Vec::from_iter(map.secrets("a").names()),
         ["added", "lost", "rotated"]
     );
-    assert_eq!(map.secret("a", "lost"), None);
+    assert_eq!(map.secrets("a").get("lost"), None);
     assert_eq!(
-        map.secret("a", "added"),
+        map.secrets("a").get("added"),
         Some(StoredSecret::Encrypted(&[1]))
     );
     assert_eq!(
-        map.secret("a", "rotated"),
+        map.secrets("a").get("rotated"),
         Some(StoredSecret::Encrypted(&[2]))
     );
 
@@ -343,7 +344,7 @@ fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() 
     for event in [plain("lost", None), plain("added", None), restored] {
         map.apply(&event).unwrap();
     }
-    assert_eq!(Vec::from_iter(map.secret_names("a")), ["rotated"]);
+    assert_eq!(Vec::from_iter(map.secrets("a").names()), ["rotated"]);
     map.apply(&purge("a")).unwrap();
     assert_eq!(map.app("a"), None);
 }
@@ -352,11 +353,11 @@ fn a_restore_keeps_the_secrets_that_are_set_and_adds_or_names_the_others_once() 
 fn no_token_from_before_the_end_of_an_import_is_valid_even_if_its_lease_expires() {
     let events: [MapEvent; 3] = [
         LeaseEvent::Import(7, "a".into()).into(),
-        Extension::App("a".into(), AppEvent::Importing(7, 5)).into(),
+        MapChange::App("a".into(), AppEvent::Importing(7, 5)).into(),
         LeaseEvent::Expire(7, 0).into(),
     ];
     let [during, ended] =
-        [2, 3].map(|count| after(&events[..count]).app_settings("a").app.sessions);
+        [2, 3].map(|count| AppSettings::of(&after(&events[..count]), "a").app.sessions);
     let stamps = [0, during.era(), ended.era()].map(|era| Stamp { era, at_ms: 1 });
     assert_eq!(stamps.map(|stamp| during.accepts(stamp)), [false; 3]);
     assert_eq!(

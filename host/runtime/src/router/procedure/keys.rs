@@ -4,8 +4,8 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::app::new_token_key;
 use vnode_cluster::features::FeatureLevel;
+use vnode_ring::MapChange;
 use vnode_ring::map::apps::AppEvent;
-use vnode_ring::map::extension::Extension;
 use vnode_ring::map::web::{Secret, TOKEN_KEY, WebEvent};
 
 use crate::Runtime;
@@ -26,10 +26,10 @@ pub(super) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Se
     }
     let key = Secret(new_token_key().map_err(|error| failed(error.to_string()))?);
     let offer = match secrets::encrypt(runtime, TOKEN_KEY, &key).map_err(unusable)? {
-        Some(key) => Extension::App(name.to_owned(), AppEvent::TokenKeyOffered(key)),
-        None => Extension::Web(name.to_owned(), WebEvent::TokenKeyOffered(key)),
+        Some(key) => MapChange::App(name.to_owned(), AppEvent::TokenKeyOffered(key)),
+        None => MapChange::Web(name.to_owned(), WebEvent::TokenKeyOffered(key)),
     };
-    let epoch = runtime.cluster.propose(offer.into()).await;
+    let epoch = runtime.cluster.change_map(offer).await;
     let epoch = epoch.map_err(|error| failed(error.to_string()))?;
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
     read().map_err(unusable)

@@ -39,7 +39,7 @@ pub(in crate::http) async fn backup_settings(
     for (name, _) in map.services().hosted() {
         settings
             .services
-            .insert(name.into(), map.app_settings(name));
+            .insert(name.into(), AppSettings::of(map, name));
     }
     Ok(Json(settings))
 }
@@ -102,7 +102,7 @@ impl Plan<'_> {
             Some(settings) => self.backed_up(name, settings.clone())?,
             None => self.present(name),
         };
-        let erasure = self.map.erasures().get(name);
+        let erasure = self.map.erasures().latest().get(name);
         if self.is_in_place(name)
             && erasure.is_some_and(|one| one.at_ms > self.request.settings.begun_ms)
         {
@@ -176,7 +176,7 @@ impl Plan<'_> {
 
     fn backed_up(&mut self, name: &str, mut settings: AppSettings) -> Result<AppSettings, Problem> {
         check(&settings).map_err(|why| invalid(format!("the settings of {name:.64?}: {why}")))?;
-        let present = self.map.app_settings(name);
+        let present = AppSettings::of(self.map, name);
         if settings.web.mount.is_empty() {
             settings.web.mount.clone_from(&present.web.mount);
         }
@@ -213,7 +213,7 @@ impl Plan<'_> {
 
     /// The settings for a service whose backup has none.
     fn present(&mut self, name: &str) -> AppSettings {
-        let mut settings = self.map.app_settings(name);
+        let mut settings = AppSettings::of(self.map, name);
         (settings.history, settings.app.sessions) = (None, Sessions::default());
         settings.app.secrets.remove(TOKEN_KEY);
         let site = self.site(name).filter(|_| !self.is_in_place(name));

@@ -9,9 +9,9 @@ use vnode::service::Service;
 use vnode_api::text::count;
 use vnode_api::users::UserChanged;
 use vnode_cluster::FeatureLevel;
+use vnode_ring::MapChange;
 use vnode_ring::access::UserEvent;
 use vnode_ring::map::apps::AppEvent;
-use vnode_ring::map::extension::Extension;
 use vnode_runtime::tasks::workflows;
 
 use super::apply;
@@ -55,8 +55,8 @@ pub(super) async fn apply_keeping_grant(
     };
     let keep_for = |period_ms: u64| {
         let until_ms = node.runtime().clock.now_ms() + period_ms;
-        let kept = Extension::GrantKept(name.into(), Some(grant.clone()), until_ms);
-        node.cluster.propose(kept.into())
+        let kept = MapChange::GrantKept(name.into(), Some(grant.clone()), until_ms);
+        node.cluster.change_map(kept)
     };
     if can_keep {
         keep_for(ENFORCED_WITHIN_MS)
@@ -80,12 +80,12 @@ async fn add(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserCha
         suspend_calls(node).await?;
     }
     let view = node.runtime().view();
-    let removed = (view.map().former_grants(name)).find_map(|one| one.grant.as_ref());
+    let removed = (view.map().former_grants().of(name)).find_map(|one| one.grant.as_ref());
     let Some(removed) = removed else {
         return apply(node, name, event).await;
     };
-    let vacancy = Extension::GrantKept(name.into(), None, node.runtime().clock.now_ms());
-    let proposed = node.cluster.propose(vacancy.into()).await;
+    let vacancy = MapChange::GrantKept(name.into(), None, node.runtime().clock.now_ms());
+    let proposed = node.cluster.change_map(vacancy).await;
     proposed.map_err(propose_problem)?;
     let is_reinstated = matches!(&event, UserEvent::Added(grant, _) if grant == removed);
     let mut changed = apply(node, name, event).await?;
@@ -105,8 +105,8 @@ async fn suspend_calls(node: &Shared) -> Result<(), Problem> {
     for (service, _) in unfinished(node, None).await {
         let all = node.runtime().services();
         let names = all.map(|one| one.name().to_ascii_lowercase()).collect();
-        let event = Extension::App(service, AppEvent::CallsSuspended(names));
-        let proposed = node.cluster.propose(event.into()).await;
+        let event = MapChange::App(service, AppEvent::CallsSuspended(names));
+        let proposed = node.cluster.change_map(event).await;
         proposed.map_err(propose_problem)?;
     }
     Ok(())

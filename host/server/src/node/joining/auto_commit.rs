@@ -48,7 +48,7 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
                     tracing::warn!(%why, "cannot commit this node's join automatically, so the join stays staged");
                     held_back.store(true, Ordering::Relaxed);
                 }
-            } else if let Err(error) = node.cluster.propose(plan.commit()).await
+            } else if let Err(error) = node.cluster.change_map(plan.commit().into()).await
                 // Do not log a refused commit. It only means that another node has joined or
                 // committed a plan in the meantime.
                 && !matches!(error, ProposeError::Refused(_))
