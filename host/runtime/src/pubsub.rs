@@ -7,6 +7,7 @@
 //! - `subscription` holds one client's topics, and `queue` what waits for a client or a peer.
 //! - `backlog` decides when publishers must wait for a reader.
 //! - `waiters` decides which blocked commands a change wakes, and `dependents` which queries.
+//!   Both use a `tag_index`.
 //! - `census` counts the subscribers of all nodes, and `shard` names the shard channels.
 //! - [`relay`] sends notices to the other nodes.
 
@@ -18,6 +19,7 @@ mod queue;
 pub mod relay;
 pub(crate) mod shard;
 mod subscription;
+mod tag_index;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,13 @@
 //! The live queries of this node, and the tags that each has read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::tag_index::TagIndex;
 
 /// All live queries.
 #[derive(Default)]
@@ -12,40 +15,39 @@ pub(super) struct Dependents(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    queries: BTreeMap<u64, Query>,
-    /// Pairs of a tag's hash and a query that has read it.
-    reads: BTreeSet<(u64, u64)>,
+    queries: BTreeMap<u64, Arc<Query>>,
+    /// The tags that each query has read since its last run began.
+    reads: TagIndex<u64>,
     next_number: u64,
 }
 
+#[derive(Default)]
 struct Query {
-    /// The tags that it has read since its last run began.
-    tags: Vec<u64>,
     /// How often a run has been requested.
-    requests: u64,
-    signal: Arc<Notify>,
+    requests: AtomicU64,
+    signal: Notify,
 }
 
 impl Query {
-    fn request(&mut self) -> u64 {
-        self.requests += 1;
+    fn request(&self) -> u64 {
+        let number = self.requests.fetch_add(1, Ordering::SeqCst) + 1;
         self.signal.notify_one();
-        self.requests
+        number
     }
 }
 
 impl Dependents {
     /// Requests a run of each query that has read this tag.
     pub(super) fn on_change(&self, hash: u64) {
-        let State { queries, reads, .. } = &mut *self.0.lock();
-        for (_, number) in reads.range((hash, 0)..=(hash, u64::MAX)) {
-            queries.get_mut(number).map(Query::request);
+        let State { queries, reads, .. } = &*self.0.lock();
+        for query in reads.waiters(hash).filter_map(|number| queries.get(number)) {
+            query.request();
         }
     }
 
     /// Requests a run of every query.
     pub(super) fn recheck(&self) {
-        for query in self.0.lock().queries.values_mut() {
+        for query in self.0.lock().queries.values() {
             query.request();
         }
     }
@@ -56,72 +58,45 @@ impl Dependents {
 pub struct Dependencies {
     all: Arc<Dependents>,
     number: u64,
-    signal: Arc<Notify>,
+    query: Arc<Query>,
 }
 
 impl Dependencies {
     pub(super) fn new(all: &Arc<Dependents>) -> Dependencies {
-        let (mut state, signal) = (all.0.lock(), Arc::<Notify>::default());
+        let (mut state, query) = (all.0.lock(), Arc::default());
         let number = state.next_number;
         state.next_number += 1;
-        let query = Query {
-            tags: Vec::new(),
-            requests: 0,
-            signal: Arc::clone(&signal),
-        };
-        state.queries.insert(number, query);
-        Dependencies {
-            all: Arc::clone(all),
-            number,
-            signal,
-        }
+        state.queries.insert(number, Arc::clone(&query));
+        let all = Arc::clone(all);
+        Dependencies { all, number, query }
     }
 
     /// Requests a run, and returns the request's number.
     pub fn request(&self) -> u64 {
-        let mut state = self.all.0.lock();
-        state
-            .queries
-            .get_mut(&self.number)
-            .map_or(0, Query::request)
+        self.query.request()
     }
 
     /// The number of the latest request.
     pub fn requests(&self) -> u64 {
-        let state = self.all.0.lock();
-        state
-            .queries
-            .get(&self.number)
-            .map_or(0, |query| query.requests)
+        self.query.requests.load(Ordering::SeqCst)
     }
 
     /// Waits for a request after the one with the number `served`.
     pub async fn requested_after(&self, served: u64) {
         while self.requests() <= served {
-            self.signal.notified().await;
+            self.query.signal.notified().await;
         }
     }
 
     /// Forgets the reads of the last run, and returns the latest request that the new one serves.
     pub fn begin_run(&self) -> u64 {
-        let State { queries, reads, .. } = &mut *self.all.0.lock();
-        let Some(query) = queries.get_mut(&self.number) else {
-            return 0;
-        };
-        for hash in query.tags.drain(..) {
-            reads.remove(&(hash, self.number));
-        }
-        query.requests
+        self.all.0.lock().reads.forget(&self.number);
+        self.requests()
     }
 
     /// Records a read before it is sent, so that no later change is missed.
     pub(crate) fn will_read(&self, hash: u64) {
-        let State { queries, reads, .. } = &mut *self.all.0.lock();
-        if let Some(query) = queries.get_mut(&self.number)
-            && reads.insert((hash, self.number))
-        {
-            query.tags.push(hash);
-        }
+        self.all.0.lock().reads.watch(&self.number, hash);
     }
 }
 
@@ -149,6 +124,6 @@ mod tests {
         assert_eq!((one.requests(), other.requests()), (2, 1));
         drop((one, other));
         let state = all.0.lock();
-        assert!(state.queries.is_empty() && state.reads.is_empty());
+        assert!(state.queries.is_empty() && state.reads == TagIndex::default());
     }
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::tag_index::TagIndex;
+
 /// How many identical blocked commands are woken one at a time. Once this many have finished in a
 /// row, each command that finishes wakes two more. If one write unblocks thousands of commands,
 /// they therefore run concurrently.
@@ -25,16 +27,14 @@ pub(super) struct Waiters(Mutex<State>);
 #[derive(Default)]
 struct State {
     queues: BTreeMap<Identity, Queue>,
-    /// Pairs of a tag's hash and a queue of blocked commands that watches that tag.
-    watches: BTreeSet<(u64, Identity)>,
+    /// The tags that each queue watches.
+    watches: TagIndex<Identity>,
     next_number: u64,
     count: u64,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// The hashes of the tags that the commands watch.
-    hashes: BTreeSet<u64>,
     /// All commands, in order of arrival.
     commands: BTreeMap<u64, Arc<Notify>>,
     /// The commands that have blocked and have not been woken since.
@@ -68,8 +68,7 @@ impl Waiters {
         let queue = state.queues.entry(Arc::clone(&identity)).or_default();
         queue.commands.insert(number, Arc::clone(&signal));
         for hash in hashes {
-            queue.hashes.insert(hash);
-            state.watches.insert((hash, Arc::clone(&identity)));
+            state.watches.watch(&identity, hash);
         }
         Waiter {
             waiters: self,
@@ -83,16 +82,11 @@ impl Waiters {
     /// Wakes the first blocked command in each queue that waits on the tag with this hash, oldest
     /// command first. Returns the number of commands woken.
     pub(super) fn on_change(&self, hash: u64) -> usize {
-        let State {
-            queues, watches, ..
-        } = &mut *self.0.lock();
-        let watching = watches.range((hash, Identity::default())..);
-        let firsts = watching
-            .take_while(|(watched, _)| *watched == hash)
-            .filter_map(|(_, identity)| Some((queues.get(identity)?.first()?, identity)));
-        let firsts = BTreeMap::from_iter(firsts);
+        let state = &mut *self.0.lock();
+        let first = |identity| Some((state.queues.get::<Identity>(identity)?.first()?, identity));
+        let firsts = BTreeMap::from_iter(state.watches.waiters(hash).filter_map(first));
         for (number, identity) in &firsts {
-            if let Some(queue) = queues.get_mut(*identity) {
+            if let Some(queue) = state.queues.get_mut(*identity) {
                 queue.wake(*number);
             }
         }
@@ -149,9 +143,7 @@ impl Drop for Waiter<'_> {
         let was_woken = self.has_blocked && !queue.asleep.remove(&self.number);
         queue.commands.remove(&self.number);
         let Some(first) = queue.first() else {
-            for hash in &queue.hashes {
-                state.watches.remove(&(*hash, Arc::clone(&self.identity)));
-            }
+            state.watches.forget(&self.identity);
             state.queues.remove(&self.identity);
             return;
         };
@@ -244,6 +236,8 @@ mod tests {
         assert!(is_woken(&third) && third.block());
         drop(third);
         let state = waiters.0.lock();
-        assert!(state.count == 0 && state.queues.is_empty() && state.watches.is_empty());
+        assert!(
+            state.count == 0 && state.queues.is_empty() && state.watches == TagIndex::default()
+        );
     }
 }
