@@ -175,15 +175,9 @@ fn best_layout(members: &Members, quotas: &[usize], judge: &Judge<'_>) -> Option
 /// Rotates the ring so that the fewest partitions change owner.
 fn rotated(ring: &Assignment, before: &Assignment) -> Assignment {
     let turn = |by: usize| {
-        Assignment(
-            ring.0
-                .iter()
-                .cycle()
-                .skip(by)
-                .take(ring.len())
-                .copied()
-                .collect(),
-        )
+        let mut turned = ring.clone();
+        turned.0.rotate_left(by);
+        turned
     };
     let turns = (ROTATIONS_MAX / ring.len().max(1)).min(ring.len());
     let moves = |by: &usize| turn(*by).moves_from(before);

@@ -230,11 +230,8 @@ impl RingSize {
         // The ring size is 2^k with k at most 12, so only the top 16 bits of the index, partition *
         // 2^(160-k), can be non-zero.
         let top = self.after(partition, 0).number() << (u16::BITS - self.partitions.ilog2());
-        let [high, low] = top.to_be_bytes();
         let mut index = [0; HASH_BYTES];
-        for (byte, value) in index.iter_mut().zip([high, low]) {
-            *byte = value;
-        }
+        [index[0], index[1]] = top.to_be_bytes();
         index
     }
 

@@ -31,7 +31,6 @@ pub fn is_private(key: &[u8]) -> bool {
 
 /// The key of the row that stores `key`, whose hash is `hash`, in a database other than 0. It is a
 /// private row, so no client can name it.
-#[doc(hidden)]
 #[must_use]
 pub fn database_row(hash: u64, database: u8, key: &[u8]) -> Vec<u8> {
     [MARKER, &hash.to_be_bytes(), MARKER, &[database], key].concat()
@@ -39,14 +38,12 @@ pub fn database_row(hash: u64, database: u8, key: &[u8]) -> Vec<u8> {
 
 /// The key of the row that has the order of a service's databases, once they have been swapped.
 /// `hash` is that of the empty key.
-#[doc(hidden)]
 #[must_use]
 pub fn database_order_row(hash: u64) -> Vec<u8> {
     [MARKER, &hash.to_be_bytes(), DATABASE_ORDER].concat()
 }
 
 /// Whether a key is a [`database_order_row`].
-#[doc(hidden)]
 #[inline]
 #[must_use]
 pub fn is_database_order(key: &[u8]) -> bool {
@@ -54,7 +51,6 @@ pub fn is_database_order(key: &[u8]) -> bool {
 }
 
 /// The database and the key that a row stores; `None` for a guest's own private row.
-#[doc(hidden)]
 #[inline]
 #[must_use]
 pub fn database_key(row: &[u8]) -> Option<(u8, &[u8])> {

@@ -122,7 +122,7 @@ impl From<NodeName> for String {
 
 /// The owner of each partition, and the hash function that maps keys to partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Parts", into = "Parts")]
+#[serde(try_from = "Parts")]
 pub struct Ring {
     size: RingSize,
     hash: HashId,
@@ -212,20 +212,15 @@ impl Ring {
         self.size.contains(partition) && self.owner(partition) == node
     }
 
-    /// Returns a copy of the ring in which `owner` owns `partition`.
-    pub(crate) fn with_owner(&self, partition: PartitionId, owner: NodeName) -> Ring {
-        let mut ring = self.clone();
-        if let Some(place) = ring.owners.get_mut(usize::from(partition.number())) {
+    /// Changes the owner of a partition, but not the epoch.
+    pub(crate) fn set_owner(&mut self, partition: PartitionId, owner: NodeName) {
+        if let Some(place) = self.owners.get_mut(usize::from(partition.number())) {
             *place = owner;
         }
-        ring
     }
 
-    /// Returns a copy of the ring with the given epoch.
-    pub(crate) fn at_epoch(&self, epoch: u64) -> Ring {
-        let mut ring = self.clone();
-        ring.epoch = epoch;
-        ring
+    pub(crate) fn set_epoch(&mut self, epoch: u64) {
+        self.epoch = epoch;
     }
 
     /// The partitions a node owns, in ring order.
@@ -264,7 +259,7 @@ fn letters_of(mut number: u32) -> String {
 }
 
 /// The serialized form of a ring, whose invariant is not yet checked.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Parts {
     size: RingSize,
     hash: HashId,
@@ -277,17 +272,6 @@ impl TryFrom<Parts> for Ring {
 
     fn try_from(parts: Parts) -> Result<Ring, RingError> {
         Ring::new(parts.size, parts.hash, parts.owners, parts.epoch)
-    }
-}
-
-impl From<Ring> for Parts {
-    fn from(ring: Ring) -> Parts {
-        Parts {
-            size: ring.size,
-            hash: ring.hash,
-            owners: ring.owners,
-            epoch: ring.epoch,
-        }
     }
 }
 

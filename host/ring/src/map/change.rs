@@ -97,9 +97,7 @@ pub(super) fn stage(map: &mut ClusterMap, staged: &Staged) -> Result<(), MapErro
         Change::Join => return refuse("added again"),
         // A joining node has nothing to hand off, so just cancel its join.
         Change::Leave if status == MemberStatus::Joining => {
-            map.members.remove(node);
-            map.staged
-                .retain(|other| other.node != *node && other.change.by() != Some(node));
+            map.forget(node);
             return Ok(());
         }
         Change::Leave | Change::Replace { .. } if status != MemberStatus::Valid => {

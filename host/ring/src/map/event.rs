@@ -169,7 +169,7 @@ impl ClusterMap {
         let epoch = next.epoch().max(self.epoch() + 1);
         next.fit_groups(epoch);
         if next != *self {
-            next.ring = next.ring.at_epoch(epoch);
+            next.ring.set_epoch(epoch);
         }
         Ok(next)
     }
@@ -205,7 +205,7 @@ impl ClusterMap {
             MapChange::Rollout { service, event } => self.apply_rollout_event(&service, &event)?,
             MapChange::Resize(event) => resize::apply_event(self, &event)?,
             MapChange::Recovered(epoch) => {
-                self.ring = self.ring.at_epoch(epoch);
+                self.ring.set_epoch(epoch);
                 self.next_attempt = self.next_attempt.max(epoch);
                 self.renew_groups();
             }

@@ -197,7 +197,7 @@ impl ClusterMap {
         for (partition, attempt) in attempts {
             match self.transfers.remove(&partition) {
                 Some(transfer) if transfer.attempt == attempt => {
-                    self.ring = self.ring.with_owner(partition, transfer.to);
+                    self.ring.set_owner(partition, transfer.to);
                 }
                 _ => return Err(MapError::NoTransfer { partition, attempt }),
             }

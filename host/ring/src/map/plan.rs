@@ -238,7 +238,7 @@ pub(super) fn reassign(
         }
         let lossy = gone.contains(&from);
         if lossy {
-            after.ring = after.ring.with_owner(partition, to.clone());
+            after.ring.set_owner(partition, to.clone());
         } else {
             let transfer = under_way
                 .filter(|transfer| transfer.to == *to)

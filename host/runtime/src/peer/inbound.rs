@@ -368,15 +368,8 @@ impl Receiver {
         links: &mut InboundLinks,
         view: &View,
     ) -> Option<(Receiver, Vec<ServiceNames>)> {
-        let Arriving {
-            node,
-            stream,
-            names,
-            end,
-            unread: buffer,
-            read,
-        } = arriving;
-        let stream = match stream.map(net::attach) {
+        let node = arriving.node;
+        let stream = match arriving.stream.map(net::attach) {
             Ok(stream) => stream,
             Err(error) => {
                 tracing::warn!(%error, %node, "failed to attach an incoming data link to its executor");
@@ -386,16 +379,14 @@ impl Receiver {
         let (reader, writer) = stream.split(net::split);
         let link = links.open(node, writer);
         link.locate_peer(view);
-        link.set_end(end);
-        Some((
-            Receiver {
-                link,
-                reader,
-                buffer,
-                read,
-            },
-            names,
-        ))
+        link.set_end(arriving.end);
+        let receiver = Receiver {
+            link,
+            reader,
+            buffer: arriving.unread,
+            read: arriving.read,
+        };
+        Some((receiver, arriving.names))
     }
 
     /// Detaches a link from this executor so that it can move to another one. The link must already

@@ -15,15 +15,15 @@ use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::replica::{Fetched, Summed, fetched, leaves, listed};
-use vnode::request::{Held, Work};
+use vnode::request::Work;
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Stop};
-use vnode_replica::Digests;
+use vnode_replica::{Digests, cursor};
 use vnode_ring::{Holder, Leaves, PartitionId};
-use vnode_store::{Batch, RowKey};
+use vnode_store::Batch;
 
 use crate::replication::activity::Activity;
-use crate::replication::replicas::{self, To, page_words};
+use crate::replication::replicas::{self, To, held_words, page_words};
 use crate::replication::throttle::Turns;
 use crate::transfer::Amount;
 use crate::{Runtime, join_all};
@@ -342,29 +342,21 @@ impl Pair<'_> {
         (from, held): (To<'_>, &Digests),
         (to, has): (To<'_>, &Digests),
     ) -> Result<Amount, Failure> {
-        let mut words: Vec<Vec<u8>> = Vec::new();
-        let mut keys = Vec::new();
-        for (place, own) in held {
+        let differing = held.iter().filter_map(|(place, own)| {
             let digest = has.get(place).copied().unwrap_or(0);
-            if let Some((hash, key)) = place.split_first_chunk::<8>()
-                && *own != digest
-            {
-                let hash = u64::from_be_bytes(*hash);
-                words.push(key.to_vec());
-                words.push(Held { hash, digest }.to_bytes().to_vec());
-                keys.push((hash, key));
-            }
-        }
+            (*own != digest).then_some((cursor::decode(place)?, digest))
+        });
+        let keys = Vec::from_iter(differing);
         if keys.is_empty() {
             return Ok(Amount::default());
         }
-        let words = CommandArgs::copy(words.iter().map(Vec::as_slice));
+        let words = held_words(keys.iter().copied());
         let answer = self.call(from, Work::Fetch, words).await?;
         let answers = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
         let mut rows = Batch::new();
-        for ((hash, key), fetched) in keys.into_iter().zip(answers) {
+        for ((row, _), fetched) in keys.into_iter().zip(answers) {
             if let Fetched::Object(object) = fetched {
-                rows.pass_on(RowKey { hash, key }, object);
+                rows.pass_on(row, object);
             }
         }
         if !rows.is_empty() {

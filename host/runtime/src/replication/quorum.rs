@@ -77,6 +77,7 @@ use crate::peer::outbound::SendOptions;
 const REPLICAS: usize = 3;
 
 /// Coordinates the quorum reads and writes of one executor.
+#[derive(Default)]
 pub(crate) struct Replicator {
     /// The executor's index, which is part of the address that replicas answer to.
     executor: usize,
@@ -105,19 +106,8 @@ impl Replicator {
     pub(crate) fn new(executor: usize, view: &View) -> Replicator {
         Replicator {
             executor,
-            requests: InFlight::default(),
-            answers: Vec::new(),
-            pending_repairs: VecDeque::new(),
-            pulled: Pulled::default(),
-            fanout: Fanout::default(),
             rejoin_window: RejoinWindow::at_start(view),
-            duty: Duty::default(),
-            detours: Detours::default(),
-            handed_on: HandedOn::default(),
-            barriers: Barriers::default(),
-            has_stalled: false,
-            read_only: false,
-            counters: Arc::default(),
+            ..Replicator::default()
         }
     }
 

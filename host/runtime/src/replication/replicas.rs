@@ -11,6 +11,7 @@ use vnode::request::{Consistency, Held, ReplyTo, Request, Work};
 use vnode::service::Service;
 use vnode::trace::signed;
 use vnode_ring::{Holder, KeyHash, NodeName, Object, PartitionId, ReplicaKind, Role, View};
+use vnode_store::RowKey;
 
 use crate::scheduler::inbox::Message;
 use crate::{REPLY_GRACE, Runtime};
@@ -30,25 +31,14 @@ pub enum To<'a> {
     Here(PartitionId),
 }
 
-/// A request to one replica.
-struct ReplicaRequest {
-    work: Work,
-    words: CommandArgs,
-    /// Whether the replica must have the data on disk before it answers.
-    on_disk: bool,
-    /// Whether the response must include the replica's guest version.
-    traced: bool,
-}
-
-impl ReplicaRequest {
-    fn of(work: Work, words: CommandArgs) -> ReplicaRequest {
-        ReplicaRequest {
-            work,
-            words,
-            on_disk: false,
-            traced: false,
-        }
-    }
+/// What a request demands of the replica's answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Demand {
+    Nothing,
+    /// The replica has the data on disk before it answers.
+    OnDisk,
+    /// The answer includes the replica's guest version.
+    Version,
 }
 
 /// One replica's values for a key.
@@ -119,10 +109,7 @@ pub async fn inspect(
     let mut replicas = Vec::new();
     for holder in &holders(&view, service, range) {
         let words = CommandArgs::copy([key, &held.to_bytes()]);
-        let replica_request = ReplicaRequest {
-            traced: true,
-            ..ReplicaRequest::of(Work::Fetch, words)
-        };
+        let work = Work::Fetch;
         let node = view
             .nodes()
             .get(usize::from(holder.node))
@@ -131,7 +118,7 @@ pub async fn inspect(
             true => To::Vnode(node, range, Role::Fallback),
             false => To::Holder(*holder),
         };
-        let answer = send(runtime, service, range, to, replica_request).await;
+        let answer = send(runtime, service, range, to, work, words, Demand::Version).await;
         let (version, values) = match &answer {
             Ok(answer) => {
                 let (version, answer) = signed(answer);
@@ -160,8 +147,7 @@ pub async fn request(
     work: Work,
     words: CommandArgs,
 ) -> Result<Vec<u8>, Failure> {
-    let replica_request = ReplicaRequest::of(work, words);
-    send(runtime, service, range, to, replica_request).await
+    send(runtime, service, range, to, work, words, Demand::Nothing).await
 }
 
 /// Merges these rows into one replica, and waits until they are on its disk.
@@ -172,13 +158,9 @@ pub async fn merge_durably(
     to: To<'_>,
     rows: &[u8],
 ) -> Result<(), Failure> {
-    let replica_request = ReplicaRequest {
-        on_disk: true,
-        ..ReplicaRequest::of(Work::Merge, page_words(rows))
-    };
-    send(runtime, service, range, to, replica_request)
-        .await
-        .map(drop)
+    let (work, words) = (Work::Merge, page_words(rows));
+    send(runtime, service, range, to, work, words, Demand::OnDisk).await?;
+    Ok(())
 }
 
 /// Deprecated alias of [`merge_durably`].
@@ -201,11 +183,8 @@ pub async fn confirm(
     of: To<'_>,
     words: CommandArgs,
 ) -> Result<Vec<u8>, Failure> {
-    let replica_request = ReplicaRequest {
-        on_disk: true,
-        ..ReplicaRequest::of(Work::Fetch, words)
-    };
-    send(runtime, service, range, of, replica_request).await
+    let work = Work::Fetch;
+    send(runtime, service, range, of, work, words, Demand::OnDisk).await
 }
 
 /// Reads a page of a local vnode's rows from the cursor `place`. Returns the rows, packed as in a
@@ -216,16 +195,8 @@ pub async fn local_rows(
     partition: PartitionId,
     place: &[u8],
 ) -> Result<(Vec<u8>, Vec<u8>), Failure> {
-    let words = CommandArgs::copy([place]);
-    let answer = request(
-        runtime,
-        service,
-        partition,
-        To::Here(partition),
-        Work::Page,
-        words,
-    )
-    .await?;
+    let (here, words) = (To::Here(partition), CommandArgs::copy([place]));
+    let answer = request(runtime, service, partition, here, Work::Page, words).await?;
     let (rows, next) = page(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
     Ok((rows.to_vec(), next.to_vec()))
 }
@@ -235,7 +206,9 @@ async fn send(
     service: &Arc<Service>,
     range: PartitionId,
     to: To<'_>,
-    replica_request: ReplicaRequest,
+    work: Work,
+    words: CommandArgs,
+    demand: Demand,
 ) -> Result<Vec<u8>, Failure> {
     let (partition, role) = match to {
         To::Holder(holder) => (holder.partition, holder.role),
@@ -245,30 +218,23 @@ async fn send(
     vnode_cluster::worker::progress();
     let within = runtime.limits.request_timeout;
     let (reply_to, reply) = oneshot::channel();
+    let consistency = Consistency {
+        n: u8::try_from(service.n()).unwrap_or(u8::MAX),
+        dw: (demand == Demand::OnDisk).into(),
+        ..Consistency::single(within)
+    };
     let request = Request {
         service: service.index,
-        work: replica_request.work,
-        command: 0,
         partition,
-        range,
-        hash: 0,
-        words: replica_request.words,
-        now_ms: runtime.clock.now_ms(),
-        id: 0,
-        alone: false,
         role,
-        consistency: Consistency {
-            n: u8::try_from(service.n()).unwrap_or(u8::MAX),
-            dw: replica_request.on_disk.into(),
-            ..Consistency::single(within)
-        },
-        trace: replica_request.traced.then(Box::default),
+        now_ms: runtime.clock.now_ms(),
+        trace: (demand == Demand::Version).then(Box::default),
         tries: match to {
             To::Vnode(..) => TRIED,
             To::Holder(_) | To::Here(_) => 0,
         },
-        arrived: Instant::now(),
         reply_to: ReplyTo::Task(reply_to),
+        ..Request::internal(work, words, range, consistency, Instant::now())
     };
     let cell = runtime.scheduler.cell(service.index.into(), partition);
     let inbox = runtime.scheduler.inbox_of(cell).ok_or(Failure::Draining)?;
@@ -286,6 +252,13 @@ async fn send(
             limit: "request_timeout",
         }),
     }
+}
+
+/// The arguments of a request about some rows: each key, followed by its hash and a digest.
+pub(crate) fn held_words<'a>(rows: impl Iterator<Item = (RowKey<'a>, u64)>) -> CommandArgs {
+    let pairs = rows.map(|(RowKey { hash, key }, digest)| (key, Held { hash, digest }.to_bytes()));
+    let pairs = Vec::from_iter(pairs);
+    CommandArgs::copy(pairs.iter().flat_map(|(key, held)| [*key, held.as_slice()]))
 }
 
 /// The arguments of a merge request: the rows and their checksum.

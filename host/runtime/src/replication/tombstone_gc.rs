@@ -25,11 +25,11 @@ use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::replica::{Fetched, fetched, listed};
-use vnode::request::{Held, Work};
+use vnode::request::Work;
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Stop};
 use vnode_config::N_MAX;
-use vnode_replica::Digests;
+use vnode_replica::{Digests, cursor};
 use vnode_ring::{PartitionId, Role, View};
 
 use crate::replication::lineage;
@@ -145,13 +145,8 @@ impl Pass<'_> {
                 }
                 found = later;
             }
-            if self
-                .agreed
-                .iter()
-                .map(|(.., keys)| keys.len())
-                .sum::<usize>()
-                >= PER_CHECKPOINT
-            {
+            let count: usize = self.agreed.iter().map(|(_, keys)| keys.len()).sum();
+            if count >= PER_CHECKPOINT {
                 self.remove().await?;
             }
             if next.is_empty() {
@@ -280,16 +275,5 @@ fn candidate_vnodes(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Hol
 
 /// Encodes keys as request arguments: each key, followed by its hash and digest.
 fn words(keys: &Digests) -> CommandArgs {
-    let pairs: Vec<Vec<u8>> = keys
-        .iter()
-        .flat_map(|(place, digest)| {
-            let (hash, key) = place.split_first_chunk().unwrap_or((&[0; 8], &[]));
-            let held = Held {
-                hash: u64::from_be_bytes(*hash),
-                digest: *digest,
-            };
-            [key.to_vec(), held.to_bytes().to_vec()]
-        })
-        .collect();
-    CommandArgs::copy(pairs.iter().map(Vec::as_slice))
+    replicas::held_words(keys.iter().map(|(at, digest)| (cursor::row(at), *digest)))
 }

@@ -223,8 +223,7 @@ impl Replicas<'_> {
         for (node, partition) in writes.fallbacks() {
             if self.view.nodes().contains(node) {
                 let pair = self.pair(To::Vnode(node, *partition, Role::Fallback), target);
-                let mut pages = pair.push().await.ok()?;
-                while pages.next().await.ok()?.is_some() {}
+                pair.push_all().await.ok()?;
             }
         }
         for other in others {

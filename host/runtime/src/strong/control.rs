@@ -142,22 +142,14 @@ fn check_caught_up(runtime: &Runtime, view: &View) {
     let has_caught_up = &runtime.strong.has_caught_up;
     let is_done = |service: &Arc<Service>| {
         service.coordination.layout().is_some_and(|layout| {
-            let ranges = layout
-                .map
-                .ring()
-                .size()
-                .partitions()
-                .zip(layout.groups.all());
-            ranges
-                .zip(layout.placement.iter())
-                .all(|((range, group), wanted)| {
-                    !wanted.contains(&layout.identity.me)
-                        || group
-                            .members
-                            .iter()
-                            .any(|id| layout.conditions.down.contains(id))
-                        || status(runtime, service, range).is_in_sync
-                })
+            let is_down = |id| layout.conditions.down.contains(id);
+            let groups = layout.groups.all().iter().zip(layout.placement.iter());
+            let mut ranges = layout.map.ring().size().partitions().zip(groups);
+            ranges.all(|(range, (group, wanted))| {
+                !wanted.contains(&layout.identity.me)
+                    || group.members.iter().any(is_down)
+                    || status(runtime, service, range).is_in_sync
+            })
         })
     };
     if !has_caught_up.load(Ordering::Relaxed)

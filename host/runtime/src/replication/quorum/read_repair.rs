@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vnode::args::CommandArgs;
 use vnode::replica::{Fetched, done, fetched};
 use vnode::request::{Held, Request};
 use vnode_ring::{Holder, ObjectRef};
@@ -21,6 +20,7 @@ use super::in_flight::RequestId;
 use super::read::{Read, UniqueRows, merge_of, row_key};
 use super::request::{AnswerBytes, Purpose};
 use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
+use crate::replication::replicas::held_words;
 
 /// How long read repair waits before it compares the replicas again. The delay lets in-flight
 /// writes reach all reachable replicas.
@@ -123,14 +123,9 @@ fn targets(
 fn read_local_objects(port: &mut impl Port, read: Read, targets: Vec<Target>) {
     // Request the digest 0, which no object has, so that the vnode returns every requested object
     // that it stores.
-    let args = read.local.iter().enumerate().flat_map(|(nth, held)| {
-        let key = row_key(&read.fetch, nth, held).key;
-        let missing = Held { digest: 0, ..*held };
-        [key.to_vec(), missing.to_bytes().to_vec()]
-    });
-    let args: Vec<Vec<u8>> = args.collect();
+    let rows = read.local.iter().enumerate();
     let mut fetch = Box::new(Request {
-        words: CommandArgs::copy(args.iter().map(Vec::as_slice)),
+        words: held_words(rows.map(|(nth, held)| (row_key(&read.fetch, nth, held), 0))),
         arrived: Instant::now(),
         ..read.fetch.copy()
     });

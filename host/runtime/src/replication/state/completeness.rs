@@ -99,11 +99,14 @@ impl Completeness {
         found.copied().unwrap_or_default()
     }
 
+    fn of_mut(&mut self, service: &str, partition: PartitionId) -> Option<&mut Positions> {
+        let partitions = self.services.get_mut(service)?;
+        partitions.get_mut(usize::from(partition.number()))
+    }
+
     /// Marks replicas of a partition as complete.
     pub(crate) fn add(&mut self, service: &str, partition: PartitionId, more: Positions) {
-        let partitions = self.services.get_mut(service);
-        if let Some(found) = partitions.and_then(|all| all.get_mut(usize::from(partition.number())))
-        {
+        if let Some(found) = self.of_mut(service, partition) {
             found.0 |= more.0;
         }
     }
@@ -111,12 +114,7 @@ impl Completeness {
     /// Marks one replica as incomplete.
     pub(crate) fn remove(&mut self, service: &str, size: RingSize, replica: ReplicaId) {
         let at = position(size, replica.partition, replica.range);
-        let number = usize::from(replica.partition.number());
-        if let Some(found) = self
-            .services
-            .get_mut(service)
-            .and_then(|all| all.get_mut(number))
-        {
+        if let Some(found) = self.of_mut(service, replica.partition) {
             found.0 &= !Positions::default().with(at).0;
         }
     }
