@@ -14,7 +14,7 @@ import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from ssl import SSLContext
-from typing import Any, ClassVar, Generic, Literal, Self, TypeVar
+from typing import Any, ClassVar, Generic, Literal, Self, TypedDict, TypeVar
 from urllib.parse import urlsplit
 
 from websockets.asyncio.client import ClientConnection, connect
@@ -30,6 +30,8 @@ _TRANSIENT = _NOT_RUN | {"TIMEOUT"}
 _RESEND_SECONDS = 600.0
 """How long the host is sure to remember an idempotency key."""
 _FIRST_DELAY_SECONDS, _MAX_DELAY_SECONDS = 0.1, 10.0
+_UPLOAD_BYTES_PER_SECOND = 8000
+"""The slowest upload for which the heartbeat waits."""
 
 
 class CallError(Exception):
@@ -69,7 +71,7 @@ def _socket_url(url: str) -> str:
     if parts.scheme not in _SCHEMES or not parts.hostname or parts.port == 0:
         raise ValueError(f"{url!r} is not the URL of a web listener, like http://localhost:7382")
     path = parts.path.rstrip("/").removesuffix("/_vnode/socket")
-    return f"{_SCHEMES[parts.scheme]}://{parts.netloc}{path}/_vnode/socket"
+    return f"{_SCHEMES[parts.scheme]}://{parts.netloc}{path}/_vnode/socket?v=2"
 
 
 def _user_of(token: str | None) -> object:
@@ -92,9 +94,12 @@ class _Link:
         self._outbox: asyncio.Queue[str] = asyncio.Queue()
         self._calls: dict[asyncio.Future[Message], int] = {}
         """The size of each unanswered call."""
+        self._largest = 0, 0
+        """The size and the id of the largest message so far."""
 
     def send(self, message: Message) -> int:
         self._outbox.put_nowait(text := json.dumps(message, separators=(",", ":")))
+        self._largest = max(self._largest, (len(text), message.get("id", 0)))
         return len(text)
 
     def open(self, message: Message, receiver: Callable[[Message], None]) -> tuple[int, int]:
@@ -102,45 +107,52 @@ class _Link:
         self.receivers[id := next(self._ids)] = receiver
         return id, self.send({"id": id, **message})
 
-    async def call(self, message: Message) -> Any:
+    async def call(self, message: Message) -> Message:
         answer: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
         id, self._calls[answer] = self.open(message, lambda one: _resolve(answer, one))
         try:
-            answered = await answer
+            return await answer
         finally:
             del self.receivers[id], self._calls[answer]
-        if "error" in answered:
-            raise _error_of(answered)
-        return answered["value"]
 
     async def serve(self, ping_seconds: float) -> None:
         """Runs until the connection is lost, which it raises."""
         writer = asyncio.create_task(self._write())
         try:
             while True:
-                message = json.loads(await self._receive(ping_seconds))
+                message = json.loads(text := await self._receive(ping_seconds))
                 self.has_answered = True
                 if isinstance(message, dict) and message.get("id") in self.receivers:
-                    self.receivers[message["id"]](message)
+                    self.receivers[message["id"]]({**message, "text": text})
         finally:
             writer.cancel()
 
     def fail_calls(self) -> None:
-        if self._socket.close_code == CloseCode.MESSAGE_TOO_BIG and self._calls:
+        size, id = self._largest
+        if self._socket.close_code == CloseCode.MESSAGE_TOO_BIG and id in self.receivers:
             # Sending it again would only break the next connection.
-            error = {"code": "TOOBIG", "message": "the call is over the server's size limit"}
-            _resolve(max(self._calls, key=self._calls.__getitem__), {"error": error})
+            text = f"the message of {size} bytes is over the server's size limit"
+            self.receivers[id]({"error": {"code": "TOOBIG", "message": text}, "end": True})
         for answer in self._calls:
             error = {"code": "DISCONNECTED", "message": "the connection was lost"}
             _resolve(answer, {"error": error})
 
-    async def _receive(self, ping_seconds: float) -> str | bytes:
+    async def _receive(self, ping_seconds: float) -> str:
+        """Joins the parts of a message. The last one starts with `.`, and the others with `+`."""
+        parts = []
+        while (part := await self._receive_part(ping_seconds)).startswith("+"):
+            parts.append(part[1:])
+        return "".join(parts) + part.removeprefix(".")
+
+    async def _receive_part(self, ping_seconds: float) -> str:
         with suppress(TimeoutError):
             async with asyncio.timeout(ping_seconds):
-                return await self._socket.recv()
+                return str(await self._socket.recv())
         self.send({"id": next(self._ids), "ping": True})
-        async with asyncio.timeout(ping_seconds):
-            return await self._socket.recv()
+        # The ping waits behind the calls that are still being uploaded.
+        upload_seconds = sum(self._calls.values()) / _UPLOAD_BYTES_PER_SECOND
+        async with asyncio.timeout(ping_seconds + upload_seconds):
+            return str(await self._socket.recv())
 
     async def _write(self) -> None:
         # `serve` notices a lost connection too.
@@ -152,6 +164,14 @@ class _Link:
 def _resolve(answer: asyncio.Future[Message], message: Message) -> None:
     if not answer.done():
         answer.set_result(message)
+
+
+def _patched(last: bytes, patch: list[str | list[int]]) -> bytes:
+    """Each piece of a patch is literal text, or the offset and length of bytes of `last`."""
+    return b"".join(
+        piece.encode() if isinstance(piece, str) else last[piece[0] : piece[0] + piece[1]]
+        for piece in patch
+    )
 
 
 class _Watch:
@@ -166,6 +186,8 @@ class _Watch:
         """Whether a token was set after the watch was sent."""
         self._is_over = False
         self._latest: Message = {}
+        self._json = b""
+        """The text of the last value, to which the next patch applies."""
         self._changed = asyncio.Event()
         self._sent: tuple[_Link, int] | None = None
         self._delays = _backoff()
@@ -186,6 +208,12 @@ class _Watch:
             self._changed.clear()
             if link:
                 self.start(link)
+
+    def set_state(self, state: object) -> None:
+        # The copy also raises here what would otherwise fail on the next connection.
+        self._message["state"] = json.loads(json.dumps(state, allow_nan=False))
+        if self._sent:
+            self._sent[0].send({"id": self._sent[1], "state": state})
 
     def close(self) -> None:
         if self._sent:
@@ -213,6 +241,14 @@ class _Watch:
         self._sent = self._retry = None
 
     def _receive(self, message: Message) -> None:
+        if "patch" in message:
+            self._json = _patched(self._json, message["patch"])
+            message = {"value": json.loads(self._json)}
+        elif "value" in message:
+            self._json = message["text"].partition('"value":')[2][:-1].encode()
+        else:
+            # A repeated error differs only in this.
+            message["error"].pop("request_id", None)
         self.error = _error_of(message) if "error" in message else None
         if self.error is None:
             self._delays = _backoff()
@@ -225,15 +261,17 @@ class _Watch:
             self._changed.set()
 
     def _end(self, code: str) -> bool:
-        """Takes the end of the watch, and returns whether it will be sent again by itself."""
+        """Takes the end of the watch, and returns whether to hide it from the reader."""
         assert self._sent is not None, "only a watch that was sent gets messages"
         link = self._sent[0]
         self._stop()
         # The server may have sent the end before it had the new token.
-        if code in _TRANSIENT or (code == "UNAUTHORIZED" and self._has_newer_token):
+        is_hidden = code in _TRANSIENT or (code == "UNAUTHORIZED" and self._has_newer_token)
+        # A deploy may bring back a missing query.
+        if is_hidden or code == "NOTFOUND":
             loop = asyncio.get_running_loop()
             self._retry = loop.call_later(next(self._delays), self.start, link)
-            return True
+            return is_hidden
         self._needs_token = code == "UNAUTHORIZED"
         self._is_over = not self._needs_token
         return False
@@ -274,6 +312,22 @@ class Query(Generic[T]):
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+
+class Member(TypedDict, Generic[T]):
+    """One connection in a channel. The service sets `member`, and its client sets `state`."""
+
+    id: str
+    member: T
+    state: Any
+
+
+class Channel(Query[list[Member[T]]]):
+    """The members of a channel. The client is one of them from the first read until it closes."""
+
+    def set_state(self, state: object) -> None:
+        """Shows a JSON value of up to 1 KiB to all members, such as a cursor's position."""
+        self._watch.set_state(state)
 
 
 class Client:
@@ -356,7 +410,7 @@ class Client:
             if call.user != self._user:
                 raise CallError("USERCHANGED", "the user who made the call is no longer signed in")
             try:
-                return await call.attempt(link)
+                return await call.attempt(link, self._token)
             except CallError as error:
                 if not call.can_repeat_after(error):
                     raise
@@ -365,6 +419,9 @@ class Client:
 
     def _query(self, name: str, args: Sequence[str]) -> Query[Any]:
         return Query(self, {"service": self._service, "watch": name, "args": list(args)})
+
+    def _channel(self, name: str, args: Sequence[str]) -> Channel[Any]:
+        return Channel(self, {"service": self._service, "join": name, "args": list(args)})
 
     def _watch(self, watch: _Watch) -> None:
         if self._closed.is_set():
@@ -399,7 +456,8 @@ class Client:
             try:
                 async with self._connect(url) as socket:
                     await self._serve(link := _Link(socket))
-            except (OSError, ValueError, WebSocketException) as error:
+            # Before websockets 14.2, a handshake that is cut short raises EOFError.
+            except (OSError, EOFError, ValueError, WebSocketException) as error:
                 self._last_failure = f"{url}: {str(error) or 'no answer'}"
             if link and link.has_answered:
                 delays = _backoff()
@@ -432,25 +490,38 @@ class _Call:
         self.failure = "there was no answer"
         self._message, self._retry = message, retry
         self._first_sent: float | None = None
+        self._refused_token: str | None = None
+        self._needs_other_token = False
 
-    async def attempt(self, link: _Link) -> Any:
+    async def attempt(self, link: _Link, token: str | None) -> Any:
         # The wall clock also counts the time that the machine has been suspended.
         self._first_sent = self._first_sent or time.time()
         if self._is_expired():
             raise CallError("TIMEOUT", f"the call is too old to be sent again: {self.failure}")
         before, self.may_have_run = self.may_have_run, True
-        try:
-            return await link.call(self._message)
-        except CallError as error:
-            self.may_have_run = before or error.code in ("DISCONNECTED", "TIMEOUT")
-            self.failure = str(error)
-            raise
+        # An idempotency key belongs to its user, who must not change once the call may have run.
+        may_change_user = not before or self._retry == "always"
+        if may_change_user and token is not None and token == self._refused_token:
+            self._message["anonymous"] = True
+        answer = await link.call(self._message)
+        if "error" not in answer:
+            return answer["value"]
+        error = _error_of(answer)
+        self.may_have_run = before or error.code in ("DISCONNECTED", "TIMEOUT")
+        self.failure = str(error)
+        # A token that has expired must not prevent the calls that need none, such as signing in.
+        is_refused = error.code == "UNAUTHORIZED" and "end" in answer and token is not None
+        self._needs_other_token = is_refused and may_change_user and self._refused_token is None
+        if is_refused:
+            self._refused_token = token
+        raise error
 
     def can_repeat_after(self, error: CallError) -> bool:
         if self._is_expired():
             return False
         is_in_doubt = error.code in ("DISCONNECTED", "TIMEOUT")
-        return error.code in _NOT_RUN or (is_in_doubt and self._retry != "never")
+        has_not_run = error.code in _NOT_RUN or self._needs_other_token
+        return has_not_run or (is_in_doubt and self._retry != "never")
 
     def _is_expired(self) -> bool:
         age = time.time() - (self._first_sent or time.time())

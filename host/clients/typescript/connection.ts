@@ -1,22 +1,10 @@
-// The connection of a generated client: calls and live queries over one WebSocket, which it opens
-// again whenever it is lost. It runs in browsers and in Node, where versions before 22 need the
-// package `ws`.
+// The connection of a generated client: calls, live queries and channels over one WebSocket, which
+// it opens again whenever it is lost.
 
-export interface Options {
-  /** One or more web listeners, such as `https://shop.example`. Defaults to the page's origin. */
-  url?: string | readonly string[];
-  /** The token of the signed-in user. */
-  token?: string | null;
-  /** How long a call may take, including reconnecting and retrying. Defaults to one minute. */
-  timeoutMs?: number;
-  /** After this time without a message, the connection is tested. Defaults to 15 seconds. */
-  heartbeatMs?: number;
-  /** The delay before a retry doubles between these bounds. They default to 100 ms and 10 s. */
-  backoff?: { firstMs: number; maxMs: number };
-}
+import { delay, Link, type Options, type Status, type Timer } from './link.js';
+import { type Answer, inexactness, patched } from './wire.js';
 
-/** `idle` until the first call or subscription. */
-export type Status = 'idle' | 'connecting' | 'open' | 'closed';
+export type { Options, Status };
 
 /**
  * Whether a call may be sent again if its answer is missing: `always` for a read, `key` for a write
@@ -26,7 +14,7 @@ export type Resend = 'always' | 'key' | 'never';
 
 /**
  * An error of the service or its host, or one of the client's own: `TIMEOUT`, `DISCONNECTED`,
- * `USERCHANGED`, `CLOSED`, and `UNUSABLE` if it lacks a URL or a WebSocket.
+ * `USERCHANGED`, `INEXACT`, `CLOSED`, and `UNUSABLE` if it lacks a URL or a WebSocket.
  */
 export class CallError extends Error {
   override readonly name = 'CallError';
@@ -65,6 +53,21 @@ export interface Query<T> extends AsyncIterable<T> {
   ): () => void;
 }
 
+/** One connection in a channel. */
+export interface Member<M> {
+  id: string;
+  /** What the service says about it, such as its user's name. */
+  member: M;
+  /** What its client has set, or null. Nothing has validated it. */
+  state: unknown;
+}
+
+/** The members of a channel. The connection is one of them while it has a subscriber. */
+export interface Channel<M> extends Query<Member<M>[]> {
+  /** Shows a JSON value of up to 1 KiB to all members, such as a cursor's position. */
+  setState(state: unknown): void;
+}
+
 /** The errors after which a call has not been applied, and may succeed later. */
 const REFUSALS = ['BUSY', 'TRYAGAIN', 'LOADING', 'NOREPLICAS', 'CLUSTERDOWN', 'NOTACTIVE'];
 
@@ -74,20 +77,15 @@ const KEY_LIFETIME_MS = 10 * 60_000;
 /** The longest delay that `setTimeout` accepts. */
 const DELAY_MAX_MS = 2 ** 31 - 1;
 
-type Timer = ReturnType<typeof setTimeout>;
-
-interface Answer {
-  id?: number;
-  value?: unknown;
-  error?: { code: string; message: string };
-  end?: boolean;
-}
-
 interface Call {
-  message: { id: number; call: string };
+  message: { id: number; call: string; anonymous?: true | undefined };
   resend: Resend;
   /** Who has made it; see `userOf`. */
   user: string | null;
+  /** The token of its latest attempt. */
+  token?: string | null;
+  /** Why the host has refused that token. */
+  refusal?: string | undefined;
   /** Whether the current socket owes an answer. */
   isSent: boolean;
   /** Whether an earlier attempt has ended without a certain outcome. */
@@ -110,7 +108,9 @@ interface Subscriber {
 /** One watch serves all subscribers of equal queries. */
 interface Watch {
   key: string;
-  message: { id: number };
+  message: { id: number; state?: unknown };
+  /** The text of the last value, to which the next patch applies. */
+  json?: string | undefined;
   subscribers: Set<Subscriber>;
   latest?: { value: unknown } | CallError | undefined;
   /** The code of the error with which the host has ended it. */
@@ -174,10 +174,7 @@ export class Connection {
     }
     // With new ids, the watches ignore answers for the previous token that are still on their way.
     const watches = [...this.watches.values()].filter(
-      ({ endedBy, latest }) =>
-        endedBy === undefined ||
-        endedBy === 'UNAUTHORIZED' ||
-        (latest instanceof CallError && latest.isTransient),
+      ({ endedBy }) => endedBy === undefined || endedBy === 'UNAUTHORIZED' || mayPass(endedBy),
     );
     for (const watch of watches) this.unregister(watch);
     this.link.send({ auth: token });
@@ -212,16 +209,21 @@ export class Connection {
   }
 
   query<T>(name: string, args: readonly string[]): Query<T> {
-    const key = JSON.stringify([name, ...args]);
     const message = { service: this.service, watch: name, args };
-    const query: Query<T> = {
-      connection: this,
-      key,
-      subscribe: (onValue, onError = () => {}, onUserChange = () => {}) =>
-        this.subscribe(key, message, { onValue, onError, onUserChange }),
-      [Symbol.asyncIterator]: () => newestValues(query),
+    return this.follow(JSON.stringify([name, ...args]), message);
+  }
+
+  channel<M>(name: string, args: readonly string[]): Channel<M> {
+    const key = JSON.stringify({ name, args });
+    const message = { service: this.service, join: name, args, state: null as unknown };
+    const setState = (state: unknown = null) => {
+      message.state = state;
+      const watch = this.watchOf(key);
+      if (!watch) return;
+      watch.message.state = state;
+      this.link.send({ id: watch.message.id, state });
     };
-    return query;
+    return { ...this.follow<Member<M>[]>(key, message), setState };
   }
 
   /** Fails the unanswered calls and the queries with `CLOSED`. A Node process can then exit. */
@@ -241,6 +243,9 @@ export class Connection {
     if (call.resend === 'key' && Date.now() - call.firstSentAt > KEY_LIFETIME_MS) {
       return this.fail(call, 'TIMEOUT', 'it is too late to send the call again');
     }
+    if (call.token !== this.token && !call.isInDoubt) call.refusal = undefined;
+    call.message.anonymous = call.refusal === undefined ? undefined : true;
+    call.token = this.token;
     call.isSent = true;
     this.link.send(call.message);
   }
@@ -257,17 +262,46 @@ export class Connection {
     call.reject(new CallError(code, message, isUnknown));
   }
 
-  private answerCall(call: Call, { value, error }: Answer): void {
+  private answerCall(call: Call, { value, json = '', error, end }: Answer): void {
     if (!error) {
+      const inexact = inexactness(json);
+      if (inexact) return this.fail(call, 'INEXACT', inexact);
       this.finish(call);
       return call.resolve(value);
     }
     const { code, message } = error;
     call.isSent = false;
+    if (end && code === 'UNAUTHORIZED') return this.retryWithoutToken(call, message);
     call.isInDoubt ||= code === 'TIMEOUT';
     const mayRetry = REFUSALS.includes(code) || (code === 'TIMEOUT' && call.resend !== 'never');
     if (!mayRetry || call.user !== this.user) return this.fail(call, code, message);
     call.retry = setTimeout(() => this.transmit(call), delay(this.options, call.failures++));
+  }
+
+  /** A token that has expired must not prevent the calls that need none, such as signing in. */
+  private retryWithoutToken(call: Call, message: string): void {
+    // An idempotency key belongs to its user, so it would not protect an earlier attempt.
+    const isSafe = call.user === this.user && (call.resend === 'always' || !call.isInDoubt);
+    if (!isSafe || call.token === null || call.refusal !== undefined) {
+      return this.fail(call, 'UNAUTHORIZED', call.refusal ?? message);
+    }
+    call.refusal = message;
+    this.transmit(call);
+  }
+
+  private follow<T>(key: string, message: object): Query<T> {
+    const query: Query<T> = {
+      connection: this,
+      key,
+      subscribe: (onValue, onError = () => {}, onUserChange = () => {}) =>
+        this.subscribe(key, message, { onValue, onError, onUserChange }),
+      [Symbol.asyncIterator]: () => newestValues(query),
+    };
+    return query;
+  }
+
+  private watchOf(key: string): Watch | undefined {
+    return [...this.watches.values()].find((each) => each.key === key);
   }
 
   private subscribe(key: string, message: object, subscriber: Subscriber): () => void {
@@ -276,7 +310,7 @@ export class Connection {
       return () => {};
     }
     const watch =
-      [...this.watches.values()].find((each) => each.key === key) ??
+      this.watchOf(key) ??
       this.register({ key, message: { ...message, id: 0 }, subscribers: new Set(), failures: 0 });
     watch.subscribers.add(subscriber);
     this.link.start();
@@ -306,14 +340,17 @@ export class Connection {
     if (this.watches.delete(id) && endedBy === undefined) this.link.send({ id, cancel: true });
   }
 
-  private answerWatch(watch: Watch, { value, error, end }: Answer): void {
+  private answerWatch(watch: Watch, { value, json = '', patch, error, end }: Answer): void {
     if (!error) {
       watch.failures = 0;
-      return this.publish(watch, { value });
+      watch.json = patch ? patched(watch.json ?? '', patch) : json;
+      const inexact = inexactness(watch.json);
+      if (inexact) return this.publish(watch, new CallError('INEXACT', inexact));
+      return this.publish(watch, { value: patch ? (JSON.parse(watch.json) as unknown) : value });
     }
     const failure = new CallError(error.code, error.message);
     if (end) watch.endedBy = error.code;
-    if (end && failure.isTransient) {
+    if (end && mayPass(error.code)) {
       const again = () => {
         this.unregister(watch);
         this.register(watch);
@@ -354,154 +391,16 @@ export class Connection {
   }
 }
 
-interface LinkEvents {
-  onOpen(): void;
-  onAnswer(answer: Answer): void;
-  /** An open socket has been lost. */
-  onLoss(): void;
-  onStatus(status: Status): void;
-  /** No socket can ever be opened. */
-  onFailure(message: string): void;
-  /** A message that the host answers. */
-  ping(): object;
-}
-
-/** What the WebSockets of browsers, Node and the package `ws` have in common. */
-interface Socket {
-  addEventListener(type: string, listener: (event: { data: unknown }) => void): void;
-  send(text: string): void;
-  close(): void;
-  /** Closes it without waiting for the other side. */
-  terminate?(): void;
-}
-
-type SocketClass = new (url: string) => Socket;
-
-/** Keeps one socket open, to any of the URLs. */
-class Link {
-  status: Status = 'idle';
-
-  private readonly options: Options;
-  private readonly events: LinkEvents;
-  private readonly urls: string[];
-  private socket: Socket | undefined;
-  private attempts = 0;
-  private failures = 0;
-  private timer: Timer | undefined;
-
-  constructor(options: Options, events: LinkEvents) {
-    this.options = options;
-    this.events = events;
-    const { url = (globalThis as { location?: { origin: string } }).location?.origin } = options;
-    this.urls = [url ?? []].flat().map(socketUrl);
-  }
-
-  start(): void {
-    if (this.status !== 'idle') return;
-    this.change('connecting');
-    socketClass()
-      .then((type) => this.connect(type))
-      .catch((error: Error) => this.events.onFailure(error.message));
-  }
-
-  /** Does nothing unless a socket is open. */
-  send(message: object): void {
-    if (this.status === 'open') this.socket?.send(JSON.stringify(message));
-  }
-
-  close(): void {
-    this.discard();
-    this.change('closed');
-  }
-
-  private connect(type: SocketClass): void {
-    if (this.status === 'closed') return;
-    const url = this.urls[this.attempts++ % this.urls.length];
-    if (!url) throw new Error('outside a browser, the client needs the option `url`');
-    const socket = (this.socket = new type(url));
-    const on = (event: string, listener: (data: unknown) => void) =>
-      socket.addEventListener(event, ({ data }) => this.socket === socket && listener(data));
-
-    const lose = () => {
-      const wasOpen = this.status === 'open';
-      this.discard();
-      this.timer = setTimeout(() => this.connect(type), delay(this.options, this.failures++));
-      if (!wasOpen) return;
-      this.events.onLoss();
-      this.change('connecting');
-    };
-    const afterSilence = (action: () => void) => {
-      clearTimeout(this.timer);
-      this.timer = setTimeout(action, this.options.heartbeatMs ?? 15_000);
-    };
-    const probe = () => {
-      this.send(this.events.ping());
-      afterSilence(lose);
-    };
-
-    afterSilence(lose);
-    on('error', lose);
-    on('close', lose);
-    on('open', () => {
-      afterSilence(probe);
-      this.status = 'open';
-      this.events.onOpen();
-      this.events.onStatus('open');
-    });
-    on('message', (data) => {
-      const answer = parse(String(data));
-      if (!answer) return lose();
-      this.failures = 0;
-      afterSilence(probe);
-      this.events.onAnswer(answer);
-    });
-  }
-
-  private discard(): void {
-    const { socket } = this;
-    clearTimeout(this.timer);
-    this.socket = undefined;
-    if (socket?.terminate) socket.terminate();
-    else socket?.close();
-  }
-
-  private change(status: Status): void {
-    if (this.status !== status) this.events.onStatus((this.status = status));
-  }
-}
-
-function socketUrl(url: string): string {
-  const [, secure, host] = /^(?:http|ws)(s?):\/\/([^/?#]+)/i.exec(url) ?? [];
-  if (!host) throw new TypeError(`the URL must be like https://shop.example, not "${url}"`);
-  return `${secure ? 'wss' : 'ws'}://${host}/_vnode/socket`;
-}
-
-async function socketClass(): Promise<SocketClass> {
-  const { WebSocket } = globalThis as unknown as { WebSocket?: SocketClass };
-  if (WebSocket) return WebSocket;
-  try {
-    // The name is not a literal, so that bundlers for browsers leave it alone.
-    const name = 'ws';
-    const ws: unknown = await import(/* webpackIgnore: true */ /* @vite-ignore */ name);
-    return (ws as { WebSocket: SocketClass }).WebSocket;
-  } catch {
-    throw new Error('this runtime has no WebSocket; run `npm install ws`');
-  }
-}
-
-function parse(json: string): Record<string, unknown> | undefined {
-  try {
-    return JSON.parse(json) as Record<string, unknown>;
-  } catch {
-    return undefined;
-  }
+/** Whether a watch that has ended may succeed later. A deploy may bring back a missing query. */
+function mayPass(code: string): boolean {
+  return ['NOTFOUND', 'TIMEOUT', ...REFUSALS].includes(code);
 }
 
 /** Identifies a token's user, so that a renewed token counts as the same. */
 function userOf(token: string | null): string | null {
   try {
     const payload = token?.split('.')[1]?.replace(/-/g, '+').replace(/_/g, '/');
-    const { iss, sub } = parse(atob(payload ?? '')) ?? {};
+    const { iss, sub } = JSON.parse(atob(payload ?? '')) as Record<string, unknown>;
     return sub === undefined ? token : JSON.stringify([iss, sub]);
   } catch {
     return token;
@@ -512,11 +411,6 @@ function userOf(token: string | null): string | null {
 function randomKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
-}
-
-/** Has jitter, so that the clients of a stopped node do not all return at once. */
-function delay({ backoff = { firstMs: 100, maxMs: 10_000 } }: Options, failures: number): number {
-  return Math.min(backoff.firstMs * 2 ** failures, backoff.maxMs) * (0.5 + Math.random() / 2);
 }
 
 function tell(subscriber: Subscriber, latest: { value: unknown } | CallError): void {

@@ -68,7 +68,7 @@ class Server:
 
     async def handle(self, socket: ServerConnection) -> None:
         assert socket.request is not None
-        assert socket.request.path == "/_vnode/socket"
+        assert socket.request.path == "/_vnode/socket?v=2"
         self._peers.put_nowait(Peer(socket))
         await socket.wait_closed()
 

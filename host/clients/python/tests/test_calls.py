@@ -150,3 +150,21 @@ async def test_closing_fails_the_calls(server: Server, client: Poll) -> None:
 def test_a_bad_url_is_refused(url: str | list[str]) -> None:
     with pytest.raises(ValueError, match=r"URL|Port"):
         Poll(url)
+
+
+@with_server
+async def test_a_refused_token_is_left_out_once_if_safe(server: Server, client: Poll) -> None:
+    client.set_token("expired")
+    login, peer = client.vote("key"), await server.accept()
+    await peer.receive()
+    await peer.refuse(await peer.receive(), "UNAUTHORIZED", end=True)
+    await peer.answer(again := await peer.receive(), "new")
+    assert (again["anonymous"], await login) == (True, "new")
+
+    for before in ("UNAUTHORIZED", "TIMEOUT"):
+        vote = client.vote("key")
+        await peer.refuse(await peer.receive(), before, end=True)
+        await peer.refuse(await peer.receive(), "UNAUTHORIZED", end=True)
+        with pytest.raises(CallError, match="UNAUTHORIZED") as raised:
+            await vote
+        assert raised.value.outcome_unknown == (before == "TIMEOUT")

@@ -88,9 +88,9 @@ async def test_a_query_that_ends_as_busy_is_sent_again(server: Server, client: P
 @with_server
 async def test_a_query_that_has_ended_for_good_keeps_failing(server: Server, client: Poll) -> None:
     query, peer, request = await watching(server, client)
-    await peer.refuse(request, "NOTFOUND", end=True)
+    await peer.refuse(request, "INVALID", end=True)
     for _ in range(2):
-        with pytest.raises(CallError, match="NOTFOUND"):
+        with pytest.raises(CallError, match="INVALID"):
             await anext(query)
     peer.drop()
     await (await server.accept()).round_trip(client)
@@ -118,3 +118,35 @@ async def test_closing_the_client_ends_the_loop(server: Server, client: Poll) ->
     following = asyncio.ensure_future(anext(query, "ended"))
     await client.close()
     assert await following == "ended"
+
+
+@with_server
+async def test_a_query_returns_with_the_next_deploy(server: Server, client: Poll) -> None:
+    query, peer, request = await watching(server, client)
+    await peer.refuse(request, "NOTFOUND", end=True)
+    with pytest.raises(CallError, match="NOTFOUND"):
+        await anext(query)
+    await peer.answer(await peer.receive(), 1)
+    assert await anext(query) == 1
+
+
+@with_server
+async def test_values_arrive_in_parts_and_as_patches(server: Server, client: Poll) -> None:
+    query, peer, _ = await watching(server, client)
+    for part in ('+{"id":1,"value":', '+"é', '.😀"}'):
+        await peer.socket.send(part)
+    assert str(await anext(query)) == "é😀"
+    await peer.socket.send('{"id":1,"patch":[[0,3],"!",[3,5]]}')
+    assert str(await anext(query)) == "é!😀"
+
+
+@with_server
+async def test_a_channel_is_joined_again_with_its_state(server: Server, client: Poll) -> None:
+    channel = client._channel("ROOM", ["a"])
+    first, peer = asyncio.ensure_future(anext(channel)), await server.accept()
+    await peer.answer(join := await peer.receive(), [])
+    assert (join["join"], await first) == ("ROOM", [])
+    channel.set_state("typing")
+    assert await peer.receive() == {"id": join["id"], "state": "typing"}
+    peer.drop()
+    assert await (await server.accept()).receive() == {**join, "state": "typing"}

@@ -123,3 +123,54 @@ test('a missing or invalid URL is explained', async () => {
   assert.throws(() => new Connection('poll', { url: 'localhost:7382' }), /must be like https/);
   await assert.rejects(new Connection('poll').call('A', [], 'always'), /needs the option `url`/);
 });
+
+test('an oversized call fails alone, and is not sent again', async (t) => {
+  const { connection, accept } = await setUp(t);
+  const large = connection.call('VOTE', ['é'.repeat(6000)], 'key');
+  const small = connection.call('VOTE', ['e'.repeat(7000)], 'key');
+  await assert.rejects(large, { code: 'TOOBIG', isOutcomeUnknown: false });
+  await accept();
+  const peer = await accept();
+  peer.answer(await peer.next(), 1);
+  assert.equal(await small, 1);
+});
+
+test('a call whose token is refused is tried without it, unless it may have applied', async (t) => {
+  const { connection, accept } = await setUp(t, { token: 'expired' });
+  const login = connection.call('LOGIN', [], 'key');
+  const peer = await accept();
+  const [, first] = [await peer.next(), await peer.next()];
+  peer.refuse(first, 'UNAUTHORIZED', true);
+  assert.deepEqual(await peer.next(), { ...first, anonymous: true });
+  peer.answer(first, 'new');
+  assert.equal(await login, 'new');
+
+  for (const [before, isOutcomeUnknown] of [['UNAUTHORIZED', false], ['TIMEOUT', true]] as const) {
+    const vote = connection.call('VOTE', [], 'key');
+    peer.refuse(await peer.next(), before, true);
+    peer.refuse(await peer.next(), 'UNAUTHORIZED', true);
+    await assert.rejects(vote, { code: 'UNAUTHORIZED', isOutcomeUnknown });
+  }
+});
+
+test('an integer is exact or an error', async (t) => {
+  const { connection, accept } = await setUp(t);
+  const exact = connection.call('A', [], 'always');
+  const rounded = connection.call('B', [], 'always');
+  const json = String.raw`[9007199254740991,"\"9007199254740993",0.12345678901234568,1e300]`;
+  const { socket } = await accept();
+  socket.send(`{"id":1,"value":${json}}`);
+  assert.deepEqual(await exact, JSON.parse(json));
+  socket.send('{"id":2,"value":{"id":-9007199254740993}}');
+  await assert.rejects(rounded, { code: 'INEXACT' });
+});
+
+test("the path of a URL is a proxy's prefix or a page", async (t) => {
+  for (const prefix of ['/shop', '']) {
+    const { url, accept } = await listen(t, prefix);
+    const { connection } = await setUp(t, { url: `${url}/shop/` });
+    const [call, peer] = [connection.call('A', [], 'always'), await accept()];
+    peer.answer(await peer.next(), 1);
+    assert.equal(await call, 1);
+  }
+});

@@ -33,8 +33,8 @@ test("a new token restarts watches, and drops the previous user's values", async
   const [open, expired, unknown] = [await peer.next(), await peer.next(), await peer.next()];
   peer.refuse(await peer.next(), 'BUSY', true);
   peer.refuse(expired, 'UNAUTHORIZED', true);
-  peer.refuse(unknown, 'NOTFOUND', true);
-  assert.equal(await queries[2]!.next(), 'NOTFOUND');
+  peer.refuse(unknown, 'INVALID', true);
+  assert.equal(await queries[2]!.next(), 'INVALID');
 
   connection.setToken('T');
   peer.answer(open, 'of the previous user');
@@ -46,13 +46,41 @@ test("a new token restarts watches, and drops the previous user's values", async
   assert.equal(await queries[0]!.next(), 'new');
 });
 
-test('a watch that the host has ended with BUSY is sent again', async (t) => {
+test('a watch is sent again after an overload, and after a rollback has removed it', async (t) => {
   const { connection, accept } = await setUp(t);
   const query = watch(connection, 'p');
   const peer = await accept();
-  peer.refuse(await peer.next(), 'BUSY', true);
+  for (const code of ['BUSY', 'NOTFOUND']) {
+    peer.refuse(await peer.next(), code, true);
+    assert.equal(await query.next(), code);
+  }
   peer.answer(await peer.next(), 1);
-  assert.deepEqual([await query.next(), await query.next()], ['BUSY', 1]);
+  assert.equal(await query.next(), 1);
+});
+
+test('values arrive in parts and as patches of their bytes', async (t) => {
+  const { connection, accept } = await setUp(t);
+  const query = watch(connection, 'p');
+  const peer = await accept();
+  for (const part of ['+{"id":1,"value":', '+"é', '.\uFEFF😀"}']) peer.socket.send(part);
+  assert.equal(await query.next(), 'é\uFEFF😀');
+  peer.socket.send('{"id":1,"patch":[[0,3],"!",[3,8]]}');
+  assert.equal(await query.next(), 'é!\uFEFF😀');
+  peer.socket.send('{"id":1,"patch":["9007199254740993"]}');
+  peer.socket.send('{"id":1,"patch":[[0,4]]}');
+  assert.deepEqual([await query.next(), await query.next()], ['INEXACT', 9007]);
+});
+
+test('a channel is joined again with its latest state', async (t) => {
+  const { connection, accept } = await setUp(t);
+  connection.channel('ROOM', ['a']).subscribe(() => {});
+  const lost = await accept();
+  const join = await lost.next();
+  assert.deepEqual(join, { id: 1, service: 'poll', join: 'ROOM', args: ['a'], state: null });
+  connection.channel('ROOM', ['a']).setState('typing');
+  assert.deepEqual(await lost.next(), { id: 1, state: 'typing' });
+  lost.socket.terminate();
+  assert.deepEqual(await (await accept()).next(), { ...join, state: 'typing' });
 });
 
 test('iteration skips to the newest value, and waits out transient errors', async (t) => {

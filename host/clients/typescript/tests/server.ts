@@ -23,6 +23,7 @@ export class Peer {
 
   constructor(socket: WebSocket) {
     this.socket = socket;
+    socket.on('error', () => {});
     this.take = queueOf(socket, 'message');
   }
 
@@ -39,8 +40,9 @@ export class Peer {
   }
 }
 
-export async function listen(t: TestContext) {
-  const server = new WebSocketServer({ host: '127.0.0.1', port: 0, path: '/_vnode/socket' });
+export async function listen(t: TestContext, prefix = '') {
+  const path = `${prefix}/_vnode/socket`;
+  const server = new WebSocketServer({ host: '127.0.0.1', port: 0, path, maxPayload: 10_000 });
   const peers = new EventEmitter();
   server.on('connection', (socket) => peers.emit('peer', new Peer(socket)));
   await once(server, 'listening');

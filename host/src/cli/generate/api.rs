@@ -96,6 +96,20 @@ impl Api {
         }
     }
 
+    /// The type of a channel's members, if the call admits its caller to one.
+    pub(super) fn member_of<'a>(&'a self, call: &'a Call) -> Option<&'a Type> {
+        let reply = match &call.reply {
+            Type::Named(name) => &self.types.get(name)?.shape,
+            other => other,
+        };
+        let Type::Object(fields) = reply else {
+            return None;
+        };
+        let field = |name| fields.iter().find(|one| one.name == name);
+        let admits = call.is_live && fields.len() == 2 && self.is_text(&field("channel")?.shape);
+        admits.then_some(&field("member")?.shape)
+    }
+
     /// Whether an argument of this type is sent as its bare text, and not as JSON.
     pub(super) fn is_text<'a>(&'a self, mut shape: &'a Type) -> bool {
         for _ in 0..=self.types.len() {

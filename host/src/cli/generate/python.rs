@@ -119,6 +119,14 @@ impl Writer<'_> {
                 "\n    def {name}({parameters}) -> Query[{reply}]:\n{about}        return self._query({target})\n"
             );
         }
+        if let Some(member) = self.api.member_of(call) {
+            let name = methods.claim(&format!("{lower} channel"), Case::Snake);
+            let member = self.shape(member, &format!("{lower} member"));
+            text += &format!(
+                "\n    def {name}({parameters}) -> _connection.Channel[{member}]:\n\
+                 {about}        return self._channel({target})\n"
+            );
+        }
         text
     }
 

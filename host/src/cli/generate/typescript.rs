@@ -19,6 +19,14 @@ pub(super) fn files(api: &Api) -> Vec<(&'static str, String)> {
             include_str!("../../../clients/typescript/connection.ts").into(),
         ),
         (
+            "link.ts",
+            include_str!("../../../clients/typescript/link.ts").into(),
+        ),
+        (
+            "wire.ts",
+            include_str!("../../../clients/typescript/wire.ts").into(),
+        ),
+        (
             "react.ts",
             include_str!("../../../clients/typescript/react.ts").into(),
         ),
@@ -95,22 +103,29 @@ impl Writer<'_> {
         let (parameters, reply) = (parameters.join(", "), self.shape(&call.reply));
         let (about, lower) = (comment("  ", &call.summary), call.name.to_ascii_lowercase());
         let target = format!("{}, [{}]", quoted(&call.name), args.join(", "));
-        let mut method = |name: &str, wrapper: &str, body: String| {
+        let mut method = |name: &str, returns: String, body: String| {
             let name = methods.claim(name, Case::Camel);
             format!(
-                "\n{about}  {name}({parameters}): {wrapper}<{reply}> {{\n    return this.connection.{body};\n  }}\n"
+                "\n{about}  {name}({parameters}): {returns} {{\n    return this.connection.{body};\n  }}\n"
             )
         };
         let mut text = method(
             &lower,
-            "Promise",
+            format!("Promise<{reply}>"),
             format!("call({target}, {})", quoted(&call.retry)),
         );
         if call.is_live {
             text += &method(
                 &format!("watch {lower}"),
-                "vnode.Query",
+                format!("vnode.Query<{reply}>"),
                 format!("query({target})"),
+            );
+        }
+        if let Some(member) = self.api.member_of(call) {
+            text += &method(
+                &format!("{lower} channel"),
+                format!("vnode.Channel<{}>", self.shape(member)),
+                format!("channel({target})"),
             );
         }
         text
