@@ -1,6 +1,7 @@
 //! Web applications: procedures, the web listener, end users and their rollouts. Most tests use the
 //! guest `desk`.
 
+mod channels;
 mod clients;
 mod conduit;
 mod files;

@@ -21,7 +21,16 @@ impl Socket {
 
     /// Opens a socket as a page of this origin does.
     pub fn from_origin(site: &Site, origin: Option<&str>) -> Socket {
-        let url = format!("ws://{}/_vnode/socket", site.address());
+        Socket::connect(site, origin, "")
+    }
+
+    /// Opens a socket as a generated client does.
+    pub fn with_patches(site: &Site) -> Socket {
+        Socket::connect(site, None, "?v=2")
+    }
+
+    fn connect(site: &Site, origin: Option<&str>, query: &str) -> Socket {
+        let url = format!("ws://{}/_vnode/socket{query}", site.address());
         let mut request = url.into_client_request().expect("a URL");
         if let Some(origin) = origin {
             let origin = origin.parse().expect("a header");
@@ -48,9 +57,15 @@ impl Socket {
 
     /// The next message, or `None` if the socket has been closed.
     pub fn try_receive(&mut self) -> Option<Value> {
+        let mut json = String::new();
         loop {
             match self.0.read().ok()? {
-                Message::Text(text) => return Some(serde_json::from_str(&text).expect("JSON")),
+                Message::Text(text) => {
+                    json += text.strip_prefix(['+', '.']).unwrap_or(text.as_str());
+                    if !text.starts_with('+') {
+                        return Some(serde_json::from_str(&json).expect("JSON"));
+                    }
+                }
                 Message::Close(_) => return None,
                 _ => {}
             }

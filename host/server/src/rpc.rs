@@ -66,6 +66,8 @@ handlers! {
     messages::GetEpoch {} => runtime.view().map().epoch(),
     copies::GetCopies {} => copies::here(runtime, &health.damage).await,
     damage::GetScrub { start } => health.damage.scrub(runtime, start),
+    vnode_web::AnnounceMembers { announcement } =>
+        health.web.get().is_some_and(|listener| announcement.receive(&listener.web)),
     clocks::GetClocks {} => runtime.clock.report(),
     relay::CheckCongestion { names } =>
         names.iter().map(|name| runtime.pubsub.is_congested_here(name)).collect(),

@@ -299,6 +299,7 @@ impl<'a> Handler<'a> {
             executor: self.source.executor,
             token: identity::token_of(&self.request.headers)?.map(str::to_owned),
             foreign_origin,
+            version: socket::Version::of(self.request),
             wake: Arc::default(),
         })
     }

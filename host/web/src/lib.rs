@@ -10,10 +10,12 @@
 //!    or a command (`exchange`, `compression`).
 //!
 //! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
-//! one of the node's `live` queries. `openapi` describes a service to its clients.
+//! one of the node's `live` queries, which may admit it to a `channel`. `openapi` describes a
+//! service to its clients.
 //!
 //! `refusal` turns every failure into a response that reveals no internals.
 
+mod channel;
 mod clients;
 mod compression;
 mod conditional;
@@ -53,6 +55,8 @@ use tokio::sync::Semaphore;
 use vnode_cluster::tls::ClientTls;
 use vnode_runtime::Runtime;
 
+pub use self::channel::AnnounceMembers;
+use self::channel::Channels;
 use self::clients::Clients;
 pub use self::cors::parse_origin;
 use self::issuers::Issuers;
@@ -97,6 +101,7 @@ pub struct Web {
     compressors: Semaphore,
     issuers: Issuers,
     live: Live,
+    channels: Channels,
     /// The number of responses by the first digit of their status, from 2 to 5.
     responses: [AtomicU64; 4],
 }
@@ -111,6 +116,7 @@ impl Web {
             compressors: Semaphore::new(compression::THREADS_MAX),
             issuers: Issuers::default(),
             live: Live::default(),
+            channels: Channels::default(),
             responses: Default::default(),
             runtime,
             control,

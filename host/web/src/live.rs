@@ -1,10 +1,12 @@
 //! The live queries of this node. Equal queries share one task, which runs the query again whenever
 //! something that it has read changes, and keeps only the newest answer.
 
+mod patch;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -76,7 +78,34 @@ pub(crate) struct Answer {
     /// A value in JSON, or an error.
     pub(crate) result: Result<String, Shown>,
     pub(crate) audience: Audience,
+    /// The last patch that a watcher has needed, and the answer to which it applies.
+    patch: Mutex<(Weak<Answer>, Option<Arc<str>>)>,
     _memory: Option<Memory>,
+}
+
+impl Answer {
+    /// A value whose readers have already been authorised.
+    pub(crate) fn public(value: String) -> Answer {
+        Answer {
+            result: Ok(value),
+            audience: Audience {
+                visibility: Visibility::Anonymous,
+                only: None,
+            },
+            patch: Mutex::default(),
+            _memory: None,
+        }
+    }
+
+    /// This value as a patch of an earlier one, if that is shorter.
+    pub(crate) fn patch_of(&self, base: &Arc<Answer>) -> Option<Arc<str>> {
+        let (old, new) = (base.result.as_ref().ok()?, self.result.as_ref().ok()?);
+        let mut last = self.patch.lock();
+        if last.0.as_ptr() != Arc::as_ptr(base) {
+            *last = (Arc::downgrade(base), patch::encode(old, new).map(Arc::from));
+        }
+        last.1.clone()
+    }
 }
 
 /// Who may see an answer.
@@ -309,6 +338,7 @@ impl Query {
         state.answer = Some(Arc::new(Answer {
             result,
             audience,
+            patch: Mutex::default(),
             _memory: memory,
         }));
         state.watchers.values().for_each(|wake| wake.notify_one());

@@ -11,20 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
-use http::{HeaderValue, Method, StatusCode, Version, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use vnode_runtime::router::once::Token;
 use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness};
 
 use self::frames::Received;
-use self::message::{Id, Request};
+use self::message::{Call, Id, Request};
 use self::wire::{End, Wire};
+use crate::channel::membership::Membership;
 use crate::clients::{self, Ticket};
-use crate::live::Question;
 use crate::refusal::Refusal;
 use crate::watch::{Client, Watch};
 use crate::{Response, exchange, headers, identity};
@@ -33,10 +32,28 @@ use crate::{Response, exchange, headers, identity};
 const WATCHES_MAX: usize = 256;
 const CALLS_MAX: usize = 64;
 
+/// The version of the protocol. Older hosts ignore the query, so clients understand both.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Version {
+    V1,
+    /// Has patches and messages in parts, and marks the calls that have not begun.
+    V2,
+}
+
+impl Version {
+    pub(crate) fn of(request: &Parts) -> Version {
+        let query = request.uri.query().unwrap_or_default();
+        match query.split('&').any(|pair| pair == "v=2") {
+            true => Version::V2,
+            false => Version::V1,
+        }
+    }
+}
+
 /// Answers the opening handshake (RFC 6455, 4.2).
 pub(crate) fn accept(request: &Parts) -> Result<Response, Refusal> {
     let has = |name, token| headers::has(&request.headers, name, token);
-    let is_upgrade = (request.method == Method::GET && request.version == Version::HTTP_11)
+    let is_upgrade = (request.method == Method::GET && request.version == http::Version::HTTP_11)
         && has(header::UPGRADE, "websocket")
         && has(header::CONNECTION, "upgrade")
         && has(header::SEC_WEBSOCKET_VERSION, "13");
@@ -69,7 +86,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut socket = Socket {
-        wire: Wire::new(stream, &client.web, client.address),
+        wire: Wire::new(stream, &client),
         client,
         watches: BTreeMap::new(),
         calls: JoinSet::new(),
@@ -163,14 +180,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     async fn receive(&mut self, text: Vec<u8>) -> Result<(), End> {
         let ((id, request), bytes) = (message::parse(&text), text.len());
         drop(text);
-        let is_watch = matches!(request, Ok(Request::Watch(_)));
+        let is_end = match request {
+            Ok(Request::Watch(..)) => true,
+            Ok(Request::Call(_)) => self.client.version == Version::V2,
+            _ => false,
+        };
         match self.serve(&id, request, bytes).await {
             Ok(None) => Ok(()),
             Ok(Some(answer)) => self.wire.send(&[&answer]).await,
             Err(refusal) => {
                 let error = refusal.show(&self.client.web, None);
                 self.wire
-                    .send(&[&message::error(&id, &error, is_watch)])
+                    .send(&[&message::error(&id, &error, is_end)])
                     .await
             }
         }
@@ -183,6 +204,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         request: Result<Request, Refusal>,
         bytes: usize,
     ) -> Result<Option<String>, Refusal> {
+        // The channel paces states, so a moving cursor does not use up its client's rate.
+        if let Ok(Request::State(state)) = request {
+            let watch = self.watches.get_mut(id);
+            if let Some(membership) = watch.and_then(|watch| watch.membership.as_mut()) {
+                membership.set_state(state);
+            }
+            return Ok(None);
+        }
         let ticket = self.client.web.clients.begin(self.client.address);
         match request? {
             Request::Ping => return Ok(Some(message::answer(id, &Ok("null".into())))),
@@ -191,20 +220,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 self.client.token = token;
                 self.reauthorize(ticket.err()).await;
             }
-            Request::Watch(question) => {
+            Request::State(_) => {}
+            Request::Watch(question, state) => {
                 self.watches.remove(id);
                 if self.watches.len() >= WATCHES_MAX {
                     return Err(Refusal::too_big(format!(
                         "a socket may have at most {WATCHES_MAX} watches"
                     )));
                 }
-                let watch = Watch::open(&self.client, question, &ticket?).await?;
+                let mut watch = Watch::open(&self.client, question, &ticket?).await?;
+                watch.membership = state.map(|state| Box::new(Membership::new(state)));
                 self.watches.insert(id.clone(), Box::new(watch));
             }
-            Request::Call(question, key) => {
+            Request::Call(call) => {
                 let mut ticket = ticket?;
                 ticket.hold(bytes)?;
-                self.start_call(id.clone(), (question, key), ticket).await?;
+                self.start_call(id.clone(), call, ticket).await?;
             }
         }
         Ok(None)
@@ -213,11 +244,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     async fn start_call(
         &mut self,
         id: Id,
-        (question, key): (Question, Option<Token>),
+        Call {
+            question,
+            key,
+            is_anonymous,
+        }: Call,
         mut ticket: Ticket,
     ) -> Result<(), Refusal> {
         let (web, sites) = (Arc::clone(&self.client.web), self.client.web.sites());
-        let permitted = self.client.permit(&sites, &question).await?;
+        let token = self.client.token.as_deref().filter(|_| !is_anonymous);
+        let permitted = self.client.permit_as(token, &sites, &question).await?;
         let may_have_written = !sites.is_read(permitted.target);
         let invoke = Invoke {
             target: permitted.target,
@@ -266,10 +302,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     async fn send_news(&mut self) -> Result<(), End> {
         let mut ended = Vec::new();
         for (id, watch) in &mut self.watches {
+            let base = watch.sent().filter(|_| self.client.version == Version::V2);
             match watch.poll(&self.client).await {
                 Ok(None) => {}
                 Ok(Some(answer)) => match &answer.result {
-                    Ok(value) => self.wire.send(&message::with_value(id, value)).await?,
+                    Ok(value) => match base.and_then(|base| answer.patch_of(&base)) {
+                        Some(patch) => self.wire.send(&message::with_patch(id, &patch)).await?,
+                        None => self.wire.send(&message::with_value(id, value)).await?,
+                    },
                     Err(error) => self.wire.send(&[&message::error(id, error, false)]).await?,
                 },
                 Err(refusal) => {

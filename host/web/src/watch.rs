@@ -11,11 +11,13 @@ use tokio::sync::Notify;
 use vnode_protocol::app::Visibility;
 use vnode_protocol::resp::catalog::GuestCommand;
 
+use crate::channel::membership::Membership;
 use crate::clients::{self, Counted, Ticket};
 use crate::identity::{self, User};
 use crate::issuers::Proof;
 use crate::live::{Answer, Caller, Question, Starter, Subscription};
 use crate::refusal::Refusal;
+use crate::socket::Version;
 use crate::{Site, Sites, Web, cors, exchange};
 
 /// The limit on the arguments of a watch, which are kept as long as it lasts.
@@ -29,6 +31,7 @@ pub(crate) struct Client {
     pub(crate) token: Option<String>,
     /// The origin of the page that has opened a socket, unless it is the listener's own.
     pub(crate) foreign_origin: Option<HeaderValue>,
+    pub(crate) version: Version,
     /// Notified when one of the client's watches may have a new answer.
     pub(crate) wake: Arc<Notify>,
 }
@@ -47,14 +50,23 @@ impl Client {
         sites: &'a Sites,
         question: &Question,
     ) -> Result<Permitted<'a>, Refusal> {
+        self.permit_as(self.token.as_deref(), sites, question).await
+    }
+
+    /// The same with another token.
+    pub(crate) async fn permit_as<'a>(
+        &self,
+        token: Option<&str>,
+        sites: &'a Sites,
+        question: &Question,
+    ) -> Result<Permitted<'a>, Refusal> {
         let found = sites.public(&question.service, &question.name);
         let (site, target, visibility) = found.ok_or_else(Refusal::not_found)?;
         if let Some(origin) = &self.foreign_origin {
             cors::check_origin(&site.settings.cors, origin)?;
         }
         let is_optional = visibility == Visibility::Anonymous;
-        let user =
-            identity::authenticate(&self.web, site, self.token.as_deref(), is_optional).await?;
+        let user = identity::authenticate(&self.web, site, token, is_optional).await?;
         exchange::check_arity(&self.web, sites, target, question.args.len())?;
         Ok(Permitted { site, target, user })
     }
@@ -88,6 +100,8 @@ pub(crate) struct Watch<R> {
     /// The delayed replies, each with the refresh request that must be served first.
     held: VecDeque<(u64, Rc<R>)>,
     sent: Option<Arc<Answer>>,
+    /// If set, the client gets the members of the channel to which the query admits it.
+    pub(crate) membership: Option<Box<Membership>>,
     /// The error with which the next poll ends the watch.
     end: Option<Refusal>,
     counted: Counted,
@@ -129,6 +143,7 @@ impl<R> Watch<R> {
             permitted_in: sites.epoch,
             held: VecDeque::new(),
             sent: None,
+            membership: None,
             end: None,
             counted,
         })
@@ -188,8 +203,37 @@ impl<R> Watch<R> {
             || self.proof.as_ref().is_some_and(Proof::is_stale)
     }
 
+    /// The answer that the client has.
+    pub(crate) fn sent(&self) -> Option<Arc<Answer>> {
+        self.sent.clone()
+    }
+
+    fn is_new(&self, answer: &Arc<Answer>) -> bool {
+        self.sent
+            .as_ref()
+            .is_none_or(|sent| !Arc::ptr_eq(sent, answer))
+    }
+
     /// Returns the newest answer, unless it was already sent. An error ends the watch.
     pub(crate) async fn poll(&mut self, client: &Client) -> Result<Option<Arc<Answer>>, Refusal> {
+        let mut answer = self.permitted_answer(client).await?;
+        if let Some(membership) = &mut self.membership {
+            let question = self.subscription.question();
+            answer = membership.follow(&client.web, &client.wake, question, answer)?;
+        }
+        let Some(answer) = answer.filter(|answer| self.is_new(answer)) else {
+            return Ok(None);
+        };
+        self.counted
+            .hold(answer.result.as_deref().unwrap_or_default())?;
+        let sent = self.sent.replace(Arc::clone(&answer));
+        Ok(sent
+            .is_none_or(|sent| sent.result != answer.result)
+            .then_some(answer))
+    }
+
+    /// The query's newest answer for this client, once there is one.
+    async fn permitted_answer(&mut self, client: &Client) -> Result<Option<Arc<Answer>>, Refusal> {
         self.end.take().map_or(Ok(()), Err)?;
         if self.expires_ms < u64::MAX && self.expires_ms <= client.web.runtime.clock.now_ms() {
             return Err(Refusal::unauthorized("the token has expired"));
@@ -209,11 +253,7 @@ impl<R> Watch<R> {
                 self.resubscribe(client, true)?;
                 continue;
             }
-            let is_new = self
-                .sent
-                .as_ref()
-                .is_none_or(|sent| !Arc::ptr_eq(sent, &answer));
-            if is_new && self.may_be_revoked(client) {
+            if self.is_new(&answer) && self.may_be_revoked(client) {
                 let sites = client.web.sites();
                 let permitted =
                     Box::pin(client.permit(&sites, self.subscription.question())).await?;
@@ -225,14 +265,8 @@ impl<R> Watch<R> {
                 Visibility::Public if self.caller.is_none() => return Err(Refusal::signed_out()),
                 Visibility::Public | Visibility::Anonymous => {}
             }
-            if is_new {
-                self.counted
-                    .hold(answer.result.as_deref().unwrap_or_default())?;
-            }
             self.held.retain(|(request, _)| *request > served);
-            let sent = self.sent.replace(Arc::clone(&answer));
-            let differs = is_new && sent.is_none_or(|sent| sent.result != answer.result);
-            return Ok(differs.then_some(answer));
+            return Ok(Some(answer));
         }
     }
 }

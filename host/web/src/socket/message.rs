@@ -6,13 +6,14 @@ use serde_json::value::RawValue;
 use vnode_access::app::tokens::TOKEN_BYTES_MAX;
 use vnode_runtime::router::once::Token;
 
+use crate::channel::membership::MemberState;
 use crate::exchange;
 use crate::live::Question;
 use crate::refusal::{Refusal, Shown};
 
 const ID_BYTES_MAX: usize = 64;
 const USAGE: &str = concat!(
-    r#"send {"id": 1, "service": S, "call" or "watch": NAME, "args": […]}, "#,
+    r#"send {"id": 1, "service": S, "call", "watch" or "join": NAME, "args": […]}, "#,
     r#"{"id": 1, "cancel": true} or {"auth": TOKEN}"#,
 );
 
@@ -23,11 +24,20 @@ pub(crate) struct Id(Box<str>);
 /// A message from a client.
 pub(crate) enum Request {
     Auth(Option<String>),
-    /// A call, with its idempotency key.
-    Call(Question, Option<Token>),
-    Watch(Question),
+    Call(Call),
+    /// A watch. With a state, it joins a channel.
+    Watch(Question, Option<MemberState>),
+    State(MemberState),
     Cancel,
     Ping,
+}
+
+pub(crate) struct Call {
+    pub(crate) question: Question,
+    /// The idempotency key.
+    pub(crate) key: Option<Token>,
+    /// Whether the call ignores the socket's token.
+    pub(crate) is_anonymous: bool,
 }
 
 #[derive(Deserialize)]
@@ -40,6 +50,11 @@ struct Fields<'a> {
     service: Option<String>,
     call: Option<String>,
     watch: Option<String>,
+    join: Option<String>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    state: Option<&'a RawValue>,
+    #[serde(default)]
+    anonymous: bool,
     #[serde(borrow, default)]
     args: Vec<&'a RawValue>,
     key: Option<String>,
@@ -50,8 +65,8 @@ struct Fields<'a> {
 }
 
 /// Distinguishes a `null` field from a missing one.
-fn present<'a, D: Deserializer<'a>>(field: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(field).map(Some)
+fn present<'a, D: Deserializer<'a>, T: Deserialize<'a>>(field: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
 }
 
 /// Parses a message. The id is returned even if the rest is invalid.
@@ -84,29 +99,39 @@ fn request(fields: Fields<'_>, has_id: bool) -> Result<Request, Refusal> {
             args: exchange::decode_arguments(&fields.args)?,
         })
     };
-    Ok(
-        match (
-            fields.auth,
-            fields.call,
-            fields.watch,
-            fields.cancel,
-            fields.ping,
-        ) {
-            // Nothing that is longer can be valid, and the rest of it need not be kept.
-            (Some(token), None, None, false, false) => {
-                Request::Auth(token.map(|token| format!("{token:.*}", TOKEN_BYTES_MAX + 1)))
-            }
-            (None, Some(name), None, false, false) if has_id => {
-                let key = fields.key.map(|key| Token::new(key.as_bytes())).transpose();
-                let key = key.map_err(|failure| Refusal::invalid(failure.to_string()))?;
-                Request::Call(question(name)?, key)
-            }
-            (None, None, Some(name), false, false) if has_id => Request::Watch(question(name)?),
-            (None, None, None, true, false) if has_id => Request::Cancel,
-            (None, None, None, false, true) if has_id => Request::Ping,
-            _ => return Err(Refusal::invalid(USAGE)),
-        },
-    )
+    let kinds = [
+        fields.auth.is_some(),
+        fields.call.is_some(),
+        fields.watch.is_some(),
+        fields.join.is_some() || fields.state.is_some(),
+        fields.cancel,
+        fields.ping,
+    ];
+    if kinds.into_iter().filter(|is| *is).count() != 1 || !(has_id || fields.auth.is_some()) {
+        return Err(Refusal::invalid(USAGE));
+    }
+    let state = || MemberState::new(fields.state.map_or("null", RawValue::get));
+    Ok(if let Some(token) = fields.auth {
+        // Nothing that is longer can be valid, and the rest of it need not be kept.
+        Request::Auth(token.map(|token| format!("{token:.*}", TOKEN_BYTES_MAX + 1)))
+    } else if let Some(name) = fields.call {
+        let key = fields.key.map(|key| Token::new(key.as_bytes())).transpose();
+        Request::Call(Call {
+            key: key.map_err(|failure| Refusal::invalid(failure.to_string()))?,
+            question: question(name)?,
+            is_anonymous: fields.anonymous,
+        })
+    } else if let Some(name) = fields.watch {
+        Request::Watch(question(name)?, None)
+    } else if let Some(name) = fields.join {
+        Request::Watch(question(name)?, Some(state()?))
+    } else if fields.cancel {
+        Request::Cancel
+    } else if fields.ping {
+        Request::Ping
+    } else {
+        Request::State(state()?)
+    })
 }
 
 /// The message with a value in JSON, or with an error that does not end a watch.
@@ -120,6 +145,11 @@ pub(crate) fn answer(id: &Id, result: &Result<String, Shown>) -> String {
 /// The parts of the message with a value in JSON, which need not be copied to be sent.
 pub(crate) fn with_value<'a>(id: &'a Id, value: &'a str) -> [&'a str; 5] {
     [r#"{"id":"#, &id.0, r#","value":"#, value, "}"]
+}
+
+/// The same for a patch.
+pub(crate) fn with_patch<'a>(id: &'a Id, patch: &'a str) -> [&'a str; 5] {
+    [r#"{"id":"#, &id.0, r#","patch":"#, patch, "}"]
 }
 
 /// The message with an error, which may be the last one of a watch.
@@ -138,8 +168,13 @@ mod tests {
             let (Id(id), request) = parse(text.as_bytes());
             let kind = match request {
                 Ok(Request::Auth(token)) => format!("auth {token:?}"),
-                Ok(Request::Call(call, key)) => format!("call {:?} {}", call.args, key.is_some()),
-                Ok(Request::Watch(watch)) => format!("watch {}", watch.name),
+                Ok(Request::Call(Call {
+                    question: call,
+                    key,
+                    ..
+                })) => format!("call {:?} {}", call.args, key.is_some()),
+                Ok(Request::State(_)) => "state".into(),
+                Ok(Request::Watch(watch, _)) => format!("watch {}", watch.name),
                 Ok(Request::Cancel) => "cancel".into(),
                 Ok(Request::Ping) => "ping".into(),
                 Err(_) => "invalid".into(),
@@ -166,6 +201,7 @@ mod tests {
             (r#"{"id": 4, "call": "c"}"#, "4 invalid"),
             (r#"{"id": 5, "cancel": true, "cancle": true}"#, "5 invalid"),
             (r#"{"id": [6], "cancel": true}"#, "null invalid"),
+            (r#"{"id": 2, "state": null}"#, "2 state"),
             ("[7]", "null invalid"),
         ] {
             assert_eq!(parsed(text), expected);

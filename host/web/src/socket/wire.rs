@@ -1,6 +1,5 @@
 //! Reads and writes a socket's frames within its client's limits on memory and time.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -8,16 +7,19 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
+use super::Version;
 use super::frames::{Decoder, Received, Violation};
-use crate::Web;
 use crate::clients::{Memory, SMALL_BYTES};
 use crate::limits::Limit;
 use crate::listener::time_to_read;
+use crate::watch::Client;
 
 /// The time that each byte adds for the rest of its message, so a client must send 1 kB a second.
 const TIME_PER_BYTE: Duration = Duration::from_millis(1);
 /// How long a closing socket waits for its client to read the last message.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+/// The size of a long message's parts, which the slowest link carries within a heartbeat.
+const PART_BYTES: usize = 32 << 10;
 const HEADER_BYTES_MAX: usize = 10;
 
 /// Why a socket ends.
@@ -61,6 +63,7 @@ impl End {
 /// The server's end of a WebSocket.
 pub(super) struct Wire<S> {
     stream: S,
+    version: Version,
     decoder: Decoder,
     /// Covers what the decoder holds.
     memory: Memory,
@@ -70,11 +73,13 @@ pub(super) struct Wire<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    pub(super) fn new(stream: S, web: &Web, client: IpAddr) -> Wire<S> {
+    pub(super) fn new(stream: S, client: &Client) -> Wire<S> {
+        let web = &client.web;
         Wire {
             stream,
+            version: client.version,
             decoder: Decoder::new(web.settings.body_bytes_max),
-            memory: web.clients.memory(client),
+            memory: web.clients.memory(client.address),
             read_timeout: web.settings.read_timeout,
             deadline: None,
         }
@@ -122,7 +127,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Sends the parts as one message. Nothing queues behind it, so a slow client skips to the
     /// newest values.
     pub(super) async fn send(&mut self, parts: &[&str]) -> Result<(), End> {
-        self.write(OpCode::Data(Data::Text), parts).await
+        const TEXT: OpCode = OpCode::Data(Data::Text);
+        let length = parts.iter().map(|part| part.len()).sum();
+        if self.version == Version::V1 || length <= PART_BYTES {
+            return self.write(TEXT, parts).await;
+        }
+        let write = async {
+            for mut rest in parts.iter().copied() {
+                while !rest.is_empty() {
+                    let (part, after) = rest.split_at(rest.floor_char_boundary(PART_BYTES));
+                    self.write(TEXT, &["+", part]).await?;
+                    rest = after;
+                }
+            }
+            self.write(TEXT, &["."]).await
+        };
+        timeout(time_to_read(length), write)
+            .await
+            .unwrap_or(Err(End::Broken))
     }
 
     pub(super) async fn pong(&mut self, payload: &[u8]) -> Result<(), End> {

@@ -44,6 +44,20 @@ entity! {
             store::get_int(self.key())
         }
 
+        /// The stored text
+        #[read(anonymous)]
+        fn text(&self) -> Result<String> {
+            let stored = store::get(self.key())?.unwrap_or_default();
+            Ok(String::from_utf8_lossy(&stored).into_owned())
+        }
+
+        /// Append to the stored text
+        #[write(anonymous)]
+        fn append_text(&self, more: String) -> Result<()> {
+            let stored = store::get(self.key())?.unwrap_or_default();
+            store::put(self.key(), [&stored[..], more.as_bytes()].concat())
+        }
+
         /// Wait until the counter is not zero
         #[read(internal)]
         fn await_count(&self) -> Result<()> {
@@ -142,6 +156,16 @@ procedures! {
     async fn relay(service: String, command: String, key: String) -> Result<Option<String>> {
         let reply: Reply = procedure::call(Call::new(command).arg(key)).on(service).await?;
         Ok(reply.as_bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+    }
+
+    /// Admit a user who is not banned to a channel
+    #[procedure(public)]
+    async fn enter(room: String) -> Result<Value> {
+        let name = identity::user()?.subject().to_owned();
+        match Counter(format!("bans of {name}")).count().await? {
+            0 => Ok(json!({"channel": room, "member": name})),
+            _ => Err(Error::new("FORBIDDEN", "you are banned")),
+        }
     }
 
     /// Sign a token
