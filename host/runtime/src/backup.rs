@@ -112,7 +112,8 @@ fn commits(size: RingSize, rows: &[Change<'_>]) -> BTreeMap<PartitionId, Vec<Bat
 }
 
 /// Sends a request to the vnode that runs a range's commands.
-pub(crate) async fn call_range(
+#[doc(hidden)]
+pub async fn call_range(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,
@@ -123,4 +124,18 @@ pub(crate) async fn call_range(
         Submission::serial(runtime, service, range, Serial::Backup(&encode(request)));
     submission.place.consistency = consistency;
     BackupAnswer::of(&submission.send(runtime, false).await?)
+}
+
+/// Sends an encoded history request to the primary of `hash`. `writes` decides how a lost reply is
+/// reported.
+#[doc(hidden)]
+pub async fn call_history(
+    runtime: &Runtime,
+    service: &Service,
+    hash: u64,
+    request: &[u8],
+    writes: bool,
+) -> Result<Vec<u8>, Failure> {
+    let submission = Submission::for_tag(runtime, service, hash, Serial::History(request));
+    submission.send(runtime, writes).await
 }

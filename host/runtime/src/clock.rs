@@ -91,7 +91,7 @@ impl Clock {
     }
 
     /// Waits until [`Clock::is_verified`].
-    pub(crate) async fn verified(&self) {
+    pub async fn verified(&self) {
         // An unverified clock is reported as a problem of its own.
         vnode_cluster::worker::unmonitored(self.wait_until(Basis::is_verified)).await;
     }

@@ -26,8 +26,6 @@ mod executor;
 pub mod expiry;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
-#[doc(hidden)]
-pub mod history;
 mod install;
 pub mod keyspace;
 mod limits;

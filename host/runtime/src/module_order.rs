@@ -17,7 +17,7 @@ const ORDER: &str = "
     peer scheduler registry node_info observe pubsub
     replication keyspace strong router
     connection executor client event_loop
-    expiry quotas tasks backup history install compat fuzz";
+    expiry quotas tasks backup install compat fuzz";
 
 /// The files that may violate `ORDER`. Each defines a released API type that refers to a type in a
 /// later module.

@@ -18,7 +18,8 @@
 mod attempt;
 #[doc(hidden)]
 pub mod census;
-pub(crate) mod cleanup;
+#[doc(hidden)]
+pub mod cleanup;
 #[doc(hidden)]
 pub mod clearance;
 pub mod dead_letters;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_cluster::worker::{self, Next, Stop};
+use vnode_history::erasure;
 use vnode_ring::View;
 use vnode_ring::map::erasures::Intent;
 use vnode_runtime::Runtime;
-use vnode_runtime::history::erasure;
 
 use crate::problem::Problem;
 

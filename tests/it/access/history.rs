@@ -2,10 +2,10 @@
 
 use tests::resp::Reply;
 use tests::{Node, text};
+use vnode_history::past::{Outline, PastRequest};
 use vnode_replica::cursor;
 use vnode_replica::history::{BucketSpan, OlderPage, OlderQuery};
 use vnode_ring::strong::{decode, encode};
-use vnode_runtime::history::past::{Outline, PastRequest};
 
 use super::User;
 use crate::strong::{deploy, in_memory, retry};

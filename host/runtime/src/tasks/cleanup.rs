@@ -108,7 +108,7 @@ impl Senders {
 }
 
 /// The streams of all strong services that have a pending message or a dead letter.
-pub(crate) async fn pending_streams(runtime: &Runtime) -> Result<BTreeSet<u64>, Failure> {
+pub async fn pending_streams(runtime: &Runtime) -> Result<BTreeSet<u64>, Failure> {
     let senders = Senders::current(runtime);
     let streams = senders.streams(runtime).await?;
     (Senders::current(runtime) == senders)

@@ -22,10 +22,10 @@ use vnode::service::Service;
 use vnode_access::{Resource, Role};
 use vnode_api::history::{Feed, FeedQuery, HistoryChange, HistoryStatus, LATEST};
 use vnode_api::time;
+use vnode_history::feed::{Cursor, Start};
+use vnode_history::{History, HistoryError};
 use vnode_ring::map::history::RetentionChange;
 use vnode_ring::strong::decode;
-use vnode_runtime::history::feed::{Cursor, Start};
-use vnode_runtime::history::{History, HistoryError};
 
 use self::viewer::Viewer;
 use super::access::Identity;

@@ -14,7 +14,7 @@ use vnode_runtime::observe::slow_log;
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
-use vnode_runtime::{expiry, history, keyspace, pubsub, quotas, secrets, strong, tasks};
+use vnode_runtime::{expiry, keyspace, pubsub, quotas, secrets, strong, tasks};
 use vnode_store::data_dir::DataDir;
 
 use super::Shared;
@@ -53,7 +53,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("row expiry", runtime, expiry::sweep);
     supervisor.spawn("secrets key", runtime, secrets::keep_encrypted);
     supervisor.spawn("quotas", runtime, quotas::watch);
-    supervisor.spawn("history retention", runtime, history::retention::run);
+    supervisor.spawn("history retention", runtime, vnode_history::retention::run);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);
     supervisor.spawn("timers and messages", runtime, tasks::dispatch);
     supervisor.spawn("publication relay", runtime, pubsub::relay::run);

@@ -2,10 +2,10 @@
 
 use anyhow::Context;
 use vnode_api::{routes, time};
+use vnode_history::past::{Outline, PastRequest, Rows};
 use vnode_replica::cursor;
 use vnode_replica::history::{BucketSpan, ChangeId, OlderPage, OlderQuery, Record};
 use vnode_ring::strong::{decode, encode};
-use vnode_runtime::history::past::{Outline, PastRequest, Rows};
 
 use crate::cli::backup::remote::Remote;
 use crate::cli::report::Failure;

@@ -13,12 +13,12 @@ use vnode_api::text::count;
 use vnode_api::time;
 use vnode_backup::tables::{Header, lost_index_text};
 use vnode_backup::{Cluster, ClusterError, with_lease};
+use vnode_history::entity::is_irreversible;
 use vnode_replica::history::{BucketSpan, Record, RowChange, Source};
 use vnode_replica::is_internal;
 use vnode_replica::tasks::{Action, Deferred, TaskId, task_in};
 use vnode_ring::map::web::TOKEN_KEY;
 use vnode_ring::{ObjectRef, Release};
-use vnode_runtime::history::entity::is_irreversible;
 use vnode_store::{Batch, Changes, RowKey};
 
 use super::entity::effects_text;

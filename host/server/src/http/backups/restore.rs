@@ -16,13 +16,13 @@ use vnode_api::backup::{
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 use vnode_backup::format::decode_rows;
 use vnode_backup::tables::TableKey;
+use vnode_history::past;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::leases::Switch;
 use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
 use vnode_ring::{HashId, ObjectRef, View, database_order_row, is_database_order, is_private};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
-use vnode_runtime::history::past;
 use vnode_store::{Change, Changes};
 
 use super::super::access::Identity;

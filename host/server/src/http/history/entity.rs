@@ -16,13 +16,13 @@ use vnode_api::entity::{
 use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
 use vnode_api::workflows::ForceQuery;
+use vnode_history::{History, erasure, past};
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
-use vnode_runtime::history::{History, erasure, past};
 use vnode_runtime::replication::replicas::preflist;
 use vnode_store::{Change, Changes, RowKey};
 use vnode_workflow::{Head, State as WorkflowState};

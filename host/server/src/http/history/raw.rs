@@ -4,11 +4,11 @@
 //! replies. A call from which anything is removed is marked, so that a replay skips it.
 
 use serde_json::{Map, Value};
+use vnode_history::past::{PastRequest, Rows};
 use vnode_protocol::app::end_user::{EndUser, identity};
 use vnode_replica::history::{OlderPage, Record};
 use vnode_replica::{is_internal, is_workflow_key};
 use vnode_ring::strong::{decode, encode};
-use vnode_runtime::history::past::{PastRequest, Rows};
 use vnode_store::{Batch, Change, Changes};
 use vnode_workflow::commands::Command;
 

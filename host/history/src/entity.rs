@@ -7,7 +7,7 @@ use vnode::history::{HistoryRequest, Rewind, is_restored};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, RowChange, Source};
 use vnode_replica::tasks::Deferred;
 
-use super::{History, HistoryError, record_of};
+use crate::{History, HistoryError, record_of};
 
 /// How many effects a plan lists.
 const EFFECTS_MAX: usize = 100;
@@ -39,7 +39,7 @@ pub struct Plan {
     rewind: Rewind,
 }
 
-pub(super) fn query_of(hash: u64, before: Option<ChangeId>, after_ms: u64) -> OlderQuery {
+pub(crate) fn query_of(hash: u64, before: Option<ChangeId>, after_ms: u64) -> OlderQuery {
     OlderQuery {
         span: BucketSpan::of_hash(hash),
         before,

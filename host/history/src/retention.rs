@@ -12,9 +12,9 @@ use vnode::history::HistoryRequest;
 use vnode_cluster::worker::{self, Next, Stop};
 use vnode_replica::history::{BucketSpan, Summary};
 use vnode_ring::map::history::Retention;
+use vnode_runtime::{Runtime, join_all};
 
-use super::History;
-use crate::{Runtime, join_all};
+use crate::History;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A record may outlive its retention period by this fraction, so that deletions are batched.

@@ -12,9 +12,9 @@ use vnode::history::HistoryRequest;
 use vnode_replica::history::{BucketSpan, ChangeId, NewerPage, Record};
 use vnode_ring::RingSize;
 use vnode_ring::strong::{decode, encode};
+use vnode_runtime::join_all;
 
-use super::{History, HistoryError, record_of};
-use crate::join_all;
+use crate::{History, HistoryError, record_of};
 
 /// A page ends after this many bytes of records, or after this time.
 const PAGE_BYTES: usize = 4 << 20;

@@ -13,16 +13,14 @@ pub mod past;
 pub mod retention;
 
 use bincode::Decode;
-use vnode::Serial;
 use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_replica::history::{BucketSpan, Entry, OlderPage, OlderQuery, Record, Summary};
 use vnode_ring::strong::encode;
-
-use crate::router::submit::Submission;
-use crate::{Runtime, join_all};
+use vnode_runtime::backup::call_history;
+use vnode_runtime::{Runtime, join_all};
 
 /// Why a history cannot answer.
 #[derive(Debug, thiserror::Error)]
@@ -90,13 +88,9 @@ impl<'a> History<'a> {
         request: HistoryRequest,
     ) -> Result<T, Failure> {
         let (hash, _) = span.hashes();
-        let range = self.runtime.ring_size().range_of(hash);
         let writes = matches!(request, HistoryRequest::Restore(..));
         let request = encode(&(self.era, span, request));
-        let mut submission =
-            Submission::serial(self.runtime, self.service, range, Serial::History(&request));
-        submission.place.hash = hash;
-        answer_of(&submission.send(self.runtime, writes).await?)
+        answer_of(&call_history(self.runtime, self.service, hash, &request, writes).await?)
     }
 }
 

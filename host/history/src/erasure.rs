@@ -18,12 +18,12 @@ use vnode_ring::MapChange;
 use vnode_ring::map::erasures::Intent;
 use vnode_ring::map::sessions::Subject;
 use vnode_ring::service::Mode;
+use vnode_runtime::Runtime;
+use vnode_runtime::tasks::cleanup::pending_streams;
 use vnode_store::Changes;
 
-use super::entity::query_of;
-use super::{History, past, record_of};
-use crate::Runtime;
-use crate::tasks::cleanup::pending_streams;
+use crate::entity::query_of;
+use crate::{History, past, record_of};
 
 /// How long one attempt waits for workflows to record their replies, and how often it checks.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);

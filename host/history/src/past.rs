@@ -12,11 +12,11 @@ use vnode_replica::{Read, cursor, is_transient};
 use vnode_ring::service::Settings;
 use vnode_ring::strong::encode;
 use vnode_ring::{HashId, RingSize};
+use vnode_runtime::Runtime;
+use vnode_runtime::backup::call_range;
 use vnode_store::{Batch, Change, Changes};
 
-use super::{History, HistoryError};
-use crate::Runtime;
-use crate::backup::call_range;
+use crate::{History, HistoryError};
 
 /// A request of the client. The order of the variants is part of the wire format.
 #[derive(Debug, Encode, Decode)]
