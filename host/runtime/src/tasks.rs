@@ -5,6 +5,7 @@
 //! the outcome to the vnode. If the dispatcher loses a task, the task is offered again when its
 //! lease expires, or by the range's next leader.
 //!
+//! - `dispatcher` polls the ranges for due tasks.
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //!   `suspects` tells them which tasks will probably fail.
 //! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
@@ -23,6 +24,7 @@ pub mod cleanup;
 #[doc(hidden)]
 pub mod clearance;
 pub mod dead_letters;
+mod dispatcher;
 mod fair_queue;
 mod http;
 mod node_state;
@@ -34,19 +36,17 @@ mod trouble;
 #[doc(hidden)]
 pub mod workflows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 use vnode::Serial;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::tasks::{TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
-use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
+use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::Watcher;
 pub use vnode_replica::tasks::Kind;
@@ -63,16 +63,6 @@ use crate::router::submit::Submission;
 
 /// The delay before a range that did not answer is polled for due tasks again.
 const RETRY_AFTER_MS: u64 = 100;
-/// The longest sleep while a task is pending, in case the wall clock jumps.
-const SLEEP_MAX_MS: u64 = 1_000;
-
-/// How long a due task is leased to the dispatcher before its vnode offers it again.
-fn lease_ms(kind: Kind) -> u64 {
-    match kind {
-        Kind::Timer | Kind::Message => 5_000,
-        Kind::Http => 60_000,
-    }
-}
 
 /// Runs a dispatcher for each service that may have tasks, for as long as the node runs.
 pub async fn dispatch(runtime: Arc<Runtime>) {
@@ -114,7 +104,8 @@ impl Worker for Starter {
             if uses_tasks(&view, service) && self.started.insert(service.index) {
                 self.loops.spawn(record_use(of()));
                 for kind in Kind::ALL {
-                    self.loops.spawn(dispatch_kind(of(), kind));
+                    self.loops
+                        .spawn(dispatcher::run(Slots::new(runtime, service, kind)));
                 }
             }
         }
@@ -138,16 +129,18 @@ pub(crate) fn uses_tasks(view: &View, service: &Service) -> bool {
 /// Records in the cluster map that a service may have tasks. The record is needed because tasks can
 /// outlive the guest version that created them.
 async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
-    let is_recorded = || {
+    worker::run((), async move || {
         let view = runtime.view();
         let entry = view.map().services().get(service.name());
-        service.is_retired() || entry.is_some_and(|entry| entry.has_tasks)
-    };
-    while !is_recorded() {
+        if service.is_retired() || entry.is_some_and(|entry| entry.has_tasks) {
+            return Ok(Next::Done);
+        }
         let event = Box::new(ServiceEvent::UsesTasks(service.name().to_owned()));
-        drop(runtime.cluster.change_map(MapChange::Service(event)).await);
-        sleep(Duration::from_secs(1)).await;
-    }
+        let proposed = runtime.cluster.change_map(MapChange::Service(event)).await;
+        proposed.map_err(|error| Stop::in_view(&view, error))?;
+        Ok(Next::After(Duration::from_secs(1)))
+    })
+    .await;
 }
 
 /// Sends this service's changed tags to the nodes that watch them.
@@ -186,93 +179,6 @@ fn leads(view: &View, service: &Service, range: PartitionId) -> bool {
 pub fn backlog(view: &View, service: &Service) -> Backlog {
     let ranges = led_ranges(view, service).into_iter();
     ranges.map(|range| service.agenda.backlog(range)).sum()
-}
-
-async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
-    let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
-    let slots = Slots::new(&runtime, &service, kind);
-    // The ranges whose tasks this node dispatches, each with the time at which the node took it
-    // over.
-    let mut led = BTreeMap::new();
-    let (mut busy, mut polls) = (BTreeSet::new(), JoinSet::new());
-    let mut last_ms = 0;
-    views.mark_changed();
-    while !runtime.router.is_draining() && !service.is_retired() {
-        runtime.clock.trusted().await;
-        let now_ms = runtime.clock.now_ms();
-        if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
-            // The clock has jumped backwards, which would prolong every lease and backoff. To
-            // prevent that, poll all ranges for due tasks again.
-            views.mark_changed();
-        }
-        // While the local disk is read-only, other replicas serve this node's causal ranges, so the
-        // local timer schedule is not updated. Poll these ranges periodically for due tasks
-        // instead.
-        let is_causal = service.mode() == Mode::Causal;
-        if is_causal && runtime.peer_health.is_read_only() {
-            led.keys()
-                .for_each(|range| schedule.add(*range, now_ms + SLEEP_MAX_MS));
-        }
-        let (due, next_ms) = schedule.take_due(now_ms, |range| busy.contains(range));
-        for range in due {
-            let Some(&led_since_ms) = led.get(&range) else {
-                continue;
-            };
-            busy.insert(range);
-            let of = (Arc::clone(&runtime), Arc::clone(&service));
-            polls.spawn(poll(of, (range, kind), led_since_ms, Arc::clone(&slots)));
-        }
-        let next_ms = next_ms.or(is_causal.then_some(u64::MAX));
-        let pause_ms = next_ms.map(|next_ms| next_ms.saturating_sub(now_ms).min(SLEEP_MAX_MS));
-        tokio::select! {
-            biased;
-            Ok(()) = views.changed() => {
-                // Check every range for due tasks again. This loop may have missed a cluster view
-                // in which another node ran a range's tasks.
-                let ranges = led_ranges(&views.borrow_and_update(), &service).into_iter();
-                let now_ms = runtime.clock.now_ms();
-                let since_ms = |range| led.get(&range).copied().unwrap_or(now_ms);
-                led = ranges.map(|range| (range, since_ms(range))).collect();
-                led.keys().for_each(|range| schedule.add(*range, 0));
-            }
-            Some(polled) = polls.join_next() => match polled {
-                Ok(range) => drop(busy.remove(&range)),
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
-            },
-            () = schedule.advanced() => {}
-            () = sleep(Duration::from_millis(pause_ms.unwrap_or(0))), if pause_ms.is_some() => {}
-        }
-    }
-}
-
-/// Starts an attempt for each of a range's next due tasks, and schedules the range's next poll.
-async fn poll(
-    (runtime, service): (Arc<Runtime>, Arc<Service>),
-    (range, kind): (PartitionId, Kind),
-    led_since_ms: u64,
-    slots: Arc<Slots>,
-) -> PartitionId {
-    service.agenda.allow_identities(has_identities(&runtime));
-    let take = TaskRequest::Take(kind, lease_ms(kind));
-    let taken = match is_paused(&runtime, &service) {
-        // Index the range's tasks even while dispatching is paused, since the metrics and queue
-        // limits need the counts.
-        true => (census::of_range(&runtime, &service, range).await).map(|_| Default::default()),
-        false => request_tasks(&runtime, &service, (range, kind), &take).await,
-    };
-    let (tasks, more_at_ms) =
-        taken.unwrap_or_else(|_| (Vec::new(), Some(runtime.clock.now_ms() + RETRY_AFTER_MS)));
-    for taken in tasks {
-        // Treat a task as a repeat if it was set before this node took over the range. The previous
-        // node may have tried the task without recording the attempt.
-        let task = &taken.stored.task;
-        let is_repeat = task.attempts > 0 || task.set_ms < led_since_ms;
-        slots.start(taken, is_repeat).await;
-    }
-    if let Some(due_ms) = more_at_ms {
-        service.agenda.of(kind).add(range, due_ms);
-    }
-    range
 }
 
 /// Gets tasks of one kind to run from a range, and the time at which to poll it for more.

@@ -15,6 +15,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_cluster::features::FeatureLevel;
+use vnode_cluster::worker::{self, Next, Stop};
 use vnode_replica::tasks::{CleanupStep, Outboxes, Record, Records};
 use vnode_ring::service::{Mode, is_staged};
 use vnode_ring::strong::encode;
@@ -122,16 +123,26 @@ fn void() -> Failure {
 
 /// Cleans up the ranges of a service that this node leads, until the service is purged.
 pub(super) async fn run((runtime, service): (Arc<Runtime>, Arc<Service>)) {
-    while !service.is_retired() {
-        sleep(CHECK_EVERY).await;
-        runtime.clock.verified().await;
+    sleep(CHECK_EVERY).await;
+    worker::run((), async move || {
+        worker::unmonitored(runtime.clock.verified()).await;
+        if service.is_retired() {
+            return Ok(Next::Done);
+        }
+        let mut pause = CHECK_EVERY;
         if runtime.cluster.feature_level() >= FeatureLevel::V3
             && let Err(failure) = round(&runtime, &service).await
         {
-            tracing::debug!(service = service.name(), %failure, "cannot remove old receipts now");
-            sleep(Duration::from_millis(validity_ms(&runtime, &service))).await;
+            let why = format!(
+                "cannot remove old receipts of {}: {failure}",
+                service.name()
+            );
+            worker::note(Stop::in_view(&runtime.view(), why));
+            pause += Duration::from_millis(validity_ms(&runtime, &service));
         }
-    }
+        Ok(Next::After(pause))
+    })
+    .await;
 }
 
 async fn round(runtime: &Runtime, service: &Service) -> Result<(), Failure> {
@@ -159,7 +170,7 @@ async fn round(runtime: &Runtime, service: &Service) -> Result<(), Failure> {
         senders,
     };
     // One period for a listed message to be sent, one for it to go stale, and one for the clocks.
-    sleep(Duration::from_millis(3 * validity_ms)).await;
+    worker::unmonitored(sleep(Duration::from_millis(3 * validity_ms))).await;
     for range in ranges {
         agenda.begin_cleanup(range);
         let is_clean = round.sweep(range).await;
@@ -228,5 +239,6 @@ async fn call<T: Decode<()>>(
     range: PartitionId,
     step: &CleanupStep,
 ) -> Result<T, Failure> {
+    worker::progress();
     answer_of(&request(runtime, service, range, Serial::Cleanup(&encode(step))).await?)
 }

@@ -82,9 +82,9 @@ type Queue = FairQueue<Target, TaskVersion, Queued>;
 
 /// Limits how many tasks of one kind a service runs concurrently.
 pub(super) struct Slots {
-    runtime: Arc<Runtime>,
-    service: Arc<Service>,
-    kind: Kind,
+    pub(super) runtime: Arc<Runtime>,
+    pub(super) service: Arc<Service>,
+    pub(super) kind: Kind,
     queue: Mutex<Queue>,
     suspects: Mutex<Suspects>,
     /// Held while a range waits for a free slot, so that the ranges take turns.

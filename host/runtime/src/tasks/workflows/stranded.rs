@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_cluster::worker::{self, Next};
+use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_ring::service::Guarding;
 use vnode_ring::{Stage, View};
 use vnode_workflow::commands::Command;
@@ -26,19 +25,37 @@ const WOKEN_MAX: usize = 10_000;
 
 /// Searches after each such change of version, whenever this node is the claimant.
 pub async fn watch(runtime: Arc<Runtime>) {
-    let (mut seen, mut searches) = (BTreeMap::new(), JoinSet::new());
-    worker::run(runtime.router.views(), async move || {
-        let view = runtime.view();
-        for service in runtime.services() {
+    let watcher = Watcher {
+        runtime,
+        seen: BTreeMap::new(),
+        searches: Subtasks::default(),
+    };
+    worker::run(watcher.runtime.router.views(), watcher).await;
+}
+
+struct Watcher {
+    runtime: Arc<Runtime>,
+    /// The last [`unchecked_change`] of each service.
+    seen: BTreeMap<u16, Option<(u64, Stage)>>,
+    searches: Subtasks,
+}
+
+impl Worker for Watcher {
+    async fn round(&mut self) -> Round {
+        let view = self.runtime.view();
+        for service in self.runtime.services() {
             let change = unchecked_change(&view, service);
-            if seen.insert(service.index, change) != Some(change) && change.is_some() {
-                searches.spawn(search(Arc::clone(&runtime), Arc::clone(service)));
+            if self.seen.insert(service.index, change) != Some(change) && change.is_some() {
+                let search = search(Arc::clone(&self.runtime), Arc::clone(service));
+                self.searches.spawn(search);
             }
         }
-        while searches.try_join_next().is_some() {}
         Ok(Next::OnChange)
-    })
-    .await;
+    }
+
+    async fn woken(&mut self) {
+        self.searches.next_end().await;
+    }
 }
 
 /// The id and the stage of the service's last rollout, if this node must search because of it.
@@ -56,15 +73,21 @@ fn unchecked_change(view: &View, service: &Service) -> Option<(u64, Stage)> {
 
 /// Wakes stranded workflows until a search finds none, or the version changes again.
 async fn search(runtime: Arc<Runtime>, service: Arc<Service>) {
-    let change = || unchecked_change(&runtime.view(), &service);
-    let (first, mut delay) = (change(), DELAY_MIN);
-    loop {
-        sleep(delay).await;
-        if change() != first || matches!(wake(&runtime, &service).await, Ok(0)) {
-            return;
+    let (first, mut delay) = (unchecked_change(&runtime.view(), &service), DELAY_MIN);
+    sleep(delay).await;
+    worker::run((), async move || {
+        if unchecked_change(&runtime.view(), &service) != first {
+            return Ok(Next::Done);
+        }
+        match worker::unmonitored(wake(&runtime, &service)).await {
+            Ok(0) => return Ok(Next::Done),
+            Ok(_) => {}
+            Err(failure) => worker::note(Stop::in_view(&runtime.view(), failure)),
         }
         delay = DELAY_MAX.min(delay * 2);
-    }
+        Ok(Next::After(delay))
+    })
+    .await;
 }
 
 /// Wakes the running workflows that the serving version cannot continue, and counts them.
