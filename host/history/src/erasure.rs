@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
 use vnode::service::Service;
-use vnode_cluster::features::FeatureLevel;
 use vnode_replica::cursor;
 use vnode_replica::erasure::{Erase, StepId, answered_step};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
@@ -40,7 +39,7 @@ pub async fn erase(
 ) -> Result<(), Failure> {
     let history = History::even_if_off(runtime, service);
     let entity = Entity { history, hash };
-    if runtime.cluster.feature_level() < FeatureLevel::V4 {
+    if !runtime.is_at_level_4() {
         while entity
             .commit(HistoryRequest::Erase(hash, call.clone()))
             .await?

@@ -55,7 +55,10 @@ impl RolloutManager {
     #[doc(hidden)]
     pub async fn change_web(&self, service: &str, event: WebEvent) -> Result<(), DeployError> {
         if let WebEvent::Changed(change) = &event
-            && let Some(callable) = change.callable.as_ref().filter(|_| self.is_at_level_4())
+            && let Some(callable) = change
+                .callable
+                .as_ref()
+                .filter(|_| self.runtime.is_at_level_4())
         {
             let suspension = self
                 .runtime
@@ -73,12 +76,6 @@ impl RolloutManager {
         }
     }
 
-    /// Whether every member supports [`Self::change_app`], and restores with settings.
-    #[doc(hidden)]
-    pub fn is_at_level_4(&self) -> bool {
-        self.runtime.cluster.feature_level() >= FeatureLevel::V4
-    }
-
     /// Changes a service's encrypted secrets, sessions or suspended endpoints. Returns once every
     /// live node has applied the change.
     ///
@@ -86,7 +83,7 @@ impl RolloutManager {
     /// See [`DeployError`].
     #[doc(hidden)]
     pub async fn change_app(&self, service: &str, event: AppEvent) -> Result<(), DeployError> {
-        match self.is_at_level_4() {
+        match self.runtime.is_at_level_4() {
             true => {
                 self.control(service, MapChange::App(service.to_owned(), event))
                     .await

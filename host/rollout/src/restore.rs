@@ -160,7 +160,7 @@ impl RolloutManager {
         settings: BTreeMap<String, AppSettings>,
         is_dry_run: bool,
     ) -> Result<(), DeployError> {
-        if !self.is_at_level_4() {
+        if !self.runtime.is_at_level_4() {
             return Err(DeployError::OldMembers);
         }
         let event = MapChange::Restored(switch.clone(), settings);

@@ -54,7 +54,7 @@ use std::time::Duration;
 
 use vnode::service::Service;
 use vnode_access::AccessControl;
-use vnode_cluster::Cluster;
+use vnode_cluster::{Cluster, FeatureLevel};
 use vnode_ring::{RingSize, View};
 use vnode_store::{Acknowledge, Engine};
 
@@ -180,6 +180,12 @@ impl Runtime {
     /// Short for [`ServiceRegistry::services`].
     pub fn services(&self) -> registry::Services<'_> {
         self.registry.services()
+    }
+
+    /// Whether every member reads the formats of feature level 4.
+    #[doc(hidden)]
+    pub fn is_at_level_4(&self) -> bool {
+        self.cluster.feature_level() >= FeatureLevel::V4
     }
 
     /// The services that clients can call: all but those that an operator has removed.

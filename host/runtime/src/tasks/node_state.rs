@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 use vnode::service::Service;
 use vnode_access::app::keyring::Keyring;
-use vnode_cluster::features::FeatureLevel;
 use vnode_replica::tasks::{Action, NodeState};
 
 use super::{cleanup, is_sensitive};
@@ -70,6 +69,6 @@ impl NodeState for Node {
 
     fn is_at_level_4(&self) -> bool {
         let runtime = self.runtime.upgrade();
-        runtime.is_some_and(|runtime| runtime.cluster.feature_level() >= FeatureLevel::V4)
+        runtime.is_some_and(|runtime| runtime.is_at_level_4())
     }
 }

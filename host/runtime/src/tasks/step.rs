@@ -6,7 +6,6 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, result_of};
 use vnode::service::Service;
-use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
@@ -42,7 +41,7 @@ pub(super) async fn run(
             match send(runtime, service, (request, attempt), is_repeat).await {
                 Ok(answer) => answer,
                 Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
-                Err(Unanswered::Blocked(why, delay_ms)) if has_level_4(runtime) => {
+                Err(Unanswered::Blocked(why, delay_ms)) if runtime.is_at_level_4() => {
                     return Ok(Some(attempt.unsent(&why, delay_ms)));
                 }
                 Err(Unanswered::Blocked(why, delay_ms)) => {
@@ -161,7 +160,7 @@ async fn is_withdrawing(
     is_repeat: bool,
 ) -> Result<bool, Failure> {
     let is_possible = is_repeat || own.agenda.has_cancellation_since(taken.stored.task.set_ms);
-    if !is_possible || !has_level_4(runtime) {
+    if !is_possible || !runtime.is_at_level_4() {
         return Ok(false);
     }
     let log = workflows::excerpt(runtime, own, attempt).await?;
@@ -182,14 +181,10 @@ fn trigger((mut ticket, cause): (Ticket, Option<Cause>), withdraws: bool) -> Tri
 /// the SDKs retry the step.
 fn approve_continuation(runtime: &Runtime) -> Vec<u8> {
     let why = "a workflow can continue as new only from feature level 4 on";
-    match has_level_4(runtime) {
+    match runtime.is_at_level_4() {
         true => b"+OK\r\n".to_vec(),
         false => error("NOTACTIVE", why),
     }
-}
-
-fn has_level_4(runtime: &Runtime) -> bool {
-    runtime.cluster.feature_level() >= FeatureLevel::V4
 }
 
 /// Returns the result of a request, and the least delay before another attempt.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::service::Service;
-use vnode_cluster::features::FeatureLevel;
 use vnode_replica::tasks::{Action, Chain, Kind, StoredTask};
 use vnode_workflow::tasks::Attempt;
 
@@ -67,7 +66,7 @@ pub(super) fn follow_chain(
     } else {
         chain.without_last()
     };
-    (runtime.cluster.feature_level() >= FeatureLevel::V4).then_some(chain)
+    runtime.is_at_level_4().then_some(chain)
 }
 
 /// Describes a task without its keys, arguments or path, because every user may read the status.

@@ -20,7 +20,7 @@ pub(super) async fn change_settings(
     let (allowed, mut released) = (service.settings().endpoints, Vec::new());
     for (prefix, allows) in change.endpoints.clone() {
         let is_in = |all: &Endpoints| all.iter().any(|one| one == prefix.trim_end_matches('/'));
-        if !allows && is_in(&allowed) && rollouts.is_at_level_4() {
+        if !allows && is_in(&allowed) && node.runtime().is_at_level_4() {
             rollouts
                 .change_app(name, AppEvent::EndpointSuspended(prefix, true))
                 .await?;

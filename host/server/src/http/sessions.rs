@@ -125,7 +125,7 @@ pub(super) async fn require_no_workflow(
 /// operator may give it its old key afterwards.
 fn has_eras(node: &Shared, service: &Service) -> bool {
     let is_site = service.base_version().guest.manifest().faces_web();
-    node.rollouts().is_at_level_4() && (is_site || has_token_key(node, service.name()))
+    node.runtime().is_at_level_4() && (is_site || has_token_key(node, service.name()))
 }
 
 async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Result<(), Problem> {
@@ -142,7 +142,7 @@ async fn refuse_tokens_since(node: &Shared, service: &Service, to_ms: u64) -> Re
 /// Fails if a service has tokens below feature level 4, whose hosts check only a token's key. Only
 /// the operator may give that key up: it may be their own, and it identifies retried procedures.
 pub(super) fn require_revocable(node: &Shared, name: &str) -> Result<(), Problem> {
-    if node.rollouts().is_at_level_4() || !has_token_key(node, name) {
+    if node.runtime().is_at_level_4() || !has_token_key(node, name) {
         return Ok(());
     }
     let detail = format!("old tokens of {name} could open other accounts if its rows went back");

@@ -119,7 +119,7 @@ pub(super) fn validate(
 
 pub(super) async fn apply(node: &Shared, service: &str, change: WebChange) -> Result<(), Problem> {
     let mut issuers = change.issuers.iter().flatten();
-    if issuers.any(|(_, audiences)| audiences.contains('\n')) && !node.rollouts().is_at_level_4() {
+    if issuers.any(|(_, audiences)| audiences.contains('\n')) && !node.runtime().is_at_level_4() {
         let why = "several audiences for one issuer need feature level 4";
         return Err(Problem::new(StatusCode::CONFLICT, why).hint("upgrade every node first"));
     }

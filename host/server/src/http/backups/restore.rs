@@ -170,7 +170,7 @@ pub(in crate::http) async fn finish_restore(
     Query(query): Query<RestoreQuery>,
     JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
-    if node.rollouts().is_at_level_4() {
+    if node.runtime().is_at_level_4() {
         let request = SwitchRequest::new(request, BackupSettings::default());
         for warning in super::settings::switch(&node, &query, &request).await? {
             tracing::warn!("{warning}");

@@ -29,7 +29,7 @@ use crate::shared::Shared;
 pub(in crate::http) async fn backup_settings(
     State(node): Node,
 ) -> Result<Json<BackupSettings>, Problem> {
-    if !node.rollouts().is_at_level_4() {
+    if !node.runtime().is_at_level_4() {
         return Err(refused(DeployError::OldMembers));
     }
     let (view, mut settings) = (node.runtime().view(), BackupSettings::default());

@@ -8,7 +8,6 @@ use tokio::time::{Instant, timeout_at};
 use vnode::service::Service;
 use vnode_api::text::count;
 use vnode_api::users::UserChanged;
-use vnode_cluster::FeatureLevel;
 use vnode_ring::MapChange;
 use vnode_ring::access::UserEvent;
 use vnode_ring::map::apps::AppEvent;
@@ -45,7 +44,7 @@ pub(super) async fn apply_keeping_grant(
     let Some(grant) = lost.filter(|_| !services.is_empty()) else {
         return apply(node, name, event).await;
     };
-    let can_keep = node.cluster.feature_level() >= FeatureLevel::V4;
+    let can_keep = node.runtime().is_at_level_4();
     let fate = match (can_keep, &event) {
         (false, _) => "until every member is upgraded, such workflows lose its former rights too",
         (true, UserEvent::Changed(..)) => {
@@ -76,7 +75,7 @@ pub(super) async fn apply_keeping_grant(
 
 /// Adds a user, whose rights the workflows of a removed user with that name do not get.
 async fn add(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserChanged>, Problem> {
-    if !node.runtime().access.is_on() && node.cluster.feature_level() >= FeatureLevel::V4 {
+    if !node.runtime().access.is_on() && node.runtime().is_at_level_4() {
         suspend_calls(node).await?;
     }
     let view = node.runtime().view();
