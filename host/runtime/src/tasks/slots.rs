@@ -86,7 +86,7 @@ pub(super) struct Slots {
     pub(super) service: Arc<Service>,
     pub(super) kind: Kind,
     queue: Mutex<Queue>,
-    suspects: Mutex<Suspects>,
+    suspects: Suspects,
     /// Held while a range waits for a free slot, so that the ranges take turns.
     turn: tokio::sync::Mutex<()>,
     has_freed: Notify,
@@ -103,7 +103,7 @@ impl Slots {
             service: Arc::clone(service),
             kind,
             queue: Mutex::new(FairQueue::new(shares)),
-            suspects: Mutex::default(),
+            suspects: Suspects::default(),
             turn: tokio::sync::Mutex::default(),
             has_freed: Notify::new(),
         })
@@ -137,7 +137,7 @@ impl Slots {
 
     /// The target of a timer or message that must yield.
     fn yielding_target_of(&self, StoredTask { version, task }: &StoredTask) -> Option<Target> {
-        let suspicion = self.suspects.lock().find(&task.action);
+        let suspicion = self.suspects.find(&task.action);
         // Each attempt of a workflow's step is another task.
         let step = Attempt::of(version.id.queue, &task.action);
         let is_retry = self.kind == Kind::Message && step.is_some_and(|step| !step.is_first());
@@ -234,7 +234,7 @@ impl Slots {
 
     /// Records what an attempt says about similar tasks.
     fn learn(&self, stored: &StoredTask, outcome: TaskOutcome) {
-        let (mut suspects, action) = (self.suspects.lock(), &stored.task.action);
+        let (suspects, action) = (&self.suspects, &stored.task.action);
         match outcome {
             TaskOutcome::Done => suspects.note_success(action),
             TaskOutcome::Deferred => {}

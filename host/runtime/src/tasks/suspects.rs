@@ -2,7 +2,9 @@
 //! with the same bug yield before each has failed by itself. This module does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use vnode::runaways::digest;
 use vnode_replica::tasks::Action;
 
@@ -20,32 +22,42 @@ pub(super) enum Likeness {
     Command,
 }
 
-/// The number of failures since the last success in each group of similar tasks, by its digest.
+/// The groups of similar tasks that have failed lately.
 #[derive(Default)]
-pub(super) struct Suspects(BTreeMap<u64, u32>);
+pub(super) struct Suspects {
+    /// Spares the tasks of a healthy service the lock.
+    has_failures: AtomicBool,
+    /// The number of failures since the last success in each group, by its digest.
+    failures: Mutex<BTreeMap<u64, u32>>,
+}
 
 impl Suspects {
     /// The closest group of this task that keeps failing, and its digest.
     pub(super) fn find(&self, action: &Action) -> Option<(Likeness, u64)> {
-        if self.0.is_empty() {
+        if !self.has_failures.load(Relaxed) {
             return None;
         }
-        groups_of(action).find(|(_, group)| self.0.get(group) >= Some(&FAILURES_MIN))
+        let all = self.failures.lock();
+        groups_of(action).find(|(_, group)| all.get(group) >= Some(&FAILURES_MIN))
     }
 
-    pub(super) fn note_failure(&mut self, action: &Action) {
-        if self.0.len() >= GROUPS_MAX {
-            self.0.clear();
+    pub(super) fn note_failure(&self, action: &Action) {
+        let mut all = self.failures.lock();
+        if all.len() >= GROUPS_MAX {
+            all.clear();
         }
         for (_, group) in groups_of(action) {
-            let failures = self.0.entry(group).or_default();
+            let failures = all.entry(group).or_default();
             *failures = failures.saturating_add(1);
         }
+        self.has_failures.store(true, Relaxed);
     }
 
-    pub(super) fn note_success(&mut self, action: &Action) {
-        if !self.0.is_empty() {
-            groups_of(action).for_each(|(_, group)| _ = self.0.remove(&group));
+    pub(super) fn note_success(&self, action: &Action) {
+        if self.has_failures.load(Relaxed) {
+            let mut all = self.failures.lock();
+            groups_of(action).for_each(|(_, group)| _ = all.remove(&group));
+            self.has_failures.store(!all.is_empty(), Relaxed);
         }
     }
 }
@@ -86,7 +98,7 @@ mod tests {
 
     #[test]
     fn tasks_are_suspected_while_all_similar_ones_fail() {
-        let mut suspects = Suspects::default();
+        let suspects = Suspects::default();
         let verdicts = |suspects: &Suspects| {
             [("RING", "bad"), ("RING", "good"), ("PAY", "bad")].map(|(command, argument)| {
                 let found = suspects.find(&message(command, "new", argument));
