@@ -10,7 +10,7 @@ use vnode_store::{Batch, Store, StoreError};
 use crate::backup::Watches;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
-use crate::internal::{deletes_private, is_internal_key};
+use crate::internal::{deletes_private, is_internal_key, is_workflow_head};
 use crate::key_counts::KeyCounters;
 use crate::memo::LegacyMemos;
 use crate::rows::Observer;
@@ -61,7 +61,7 @@ impl Observer for Indexes {
             }
             has_deletion |= deletes_private(&change);
             if is_internal_key(change.row.key) {
-                has_task |= is_task(change.row);
+                has_task |= is_task(change.row) || is_workflow_head(change.row.key);
                 if let Some(object) = change.object {
                     has_task |= is_record(change.row.key, object);
                     self.legacy_memos.note_row(change.row.key);

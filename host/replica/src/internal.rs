@@ -35,6 +35,13 @@ pub fn is_workflow_key(key: &[u8]) -> bool {
     key.starts_with(WORKFLOW_PREFIX)
 }
 
+/// Whether a key is that of a workflow's head.
+#[inline]
+pub fn is_workflow_head(key: &[u8]) -> bool {
+    let name = key.strip_prefix(WORKFLOW_PREFIX);
+    name.is_some_and(|name| !name.contains(&b':'))
+}
+
 /// The row that stores a strong replica's log position. Its hash is outside the replica's range, so
 /// the row is not replicated.
 pub(crate) fn position_row(size: RingSize, partition: PartitionId) -> RowKey<'static> {

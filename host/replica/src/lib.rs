@@ -69,7 +69,7 @@ pub use self::gaps::{Alias, AliasState, Gaps};
 pub use self::id::{ReplicaId, position};
 pub use self::internal::{is_internal, is_internal_key};
 #[doc(hidden)]
-pub use self::internal::{is_workflow_key, workflow_key};
+pub use self::internal::{is_workflow_head, is_workflow_key, workflow_key};
 pub use self::key_counts::{KeyCount, KeyCounter};
 #[doc(hidden)]
 pub use self::keyspace_counters::{KeyEvent, KeyspaceCounters};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::replay::Cursor;
 use crate::turn::{End, Turn};
-use crate::{Action, Code, Entry, Fault, Head, Log, Phase, error};
+use crate::{Action, Code, Concern, Entry, Fault, Head, Log, Phase, error};
 
 /// How much longer a finished workflow is kept, each time that an attempt is still in flight.
 const REMOVAL_DELAY_MS: u64 = 10_000;
@@ -139,6 +139,11 @@ impl Execution {
 }
 
 impl Snapshot {
+    /// The concern that the workflow would have by now if it had not changed.
+    pub fn concern(&self, now_ms: u64) -> Option<Concern> {
+        Concern::of(&self.head, self.open.values(), now_ms)
+    }
+
     /// The positions at which `log` may differ by now, including those of removed entries.
     pub fn touched(&self, log: &Log) -> Vec<usize> {
         match self.head.course.run == log.head.course.run {

@@ -9,6 +9,7 @@
 
 mod code;
 pub mod commands;
+mod concern;
 mod execution;
 mod limits;
 mod log;
@@ -19,6 +20,7 @@ mod tests;
 mod turn;
 
 pub use self::code::{Action, Call, Code, Fault, Moment, Progress, Retry, Step};
+pub use self::concern::Concern;
 pub use self::execution::{Attempts, Execution, Snapshot, advance};
 pub use self::log::{Entry, Event, Head, Kind, Log, Phase, Refusal, State};
 pub use self::replay::check;

@@ -209,6 +209,16 @@ impl Head {
         self.course.cancellation != Cancellation::None
     }
 
+    /// Whether it has failed before taking all its events.
+    #[doc(hidden)]
+    pub fn has_lost_events(&self) -> bool {
+        self.has_failed() && !self.events.is_empty()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.state_name() == "failed"
+    }
+
     /// The state as users see it.
     pub fn state_name(&self) -> &'static str {
         match &self.state {
@@ -439,7 +449,7 @@ impl Log {
                             && result != ERASED_REPLY
                     })
             });
-            let entry = entry.filter(|_| self.head.state_name() == "failed");
+            let entry = entry.filter(|_| self.head.has_failed());
             let entry = entry.ok_or(Refusal::Final)?;
             entry.last_error = entry.result().and_then(error_text);
             (entry.phase, entry.begun_ms, entry.attempts) = (Phase::Abandoned, now_ms, 0);

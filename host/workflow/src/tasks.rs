@@ -8,11 +8,11 @@ use vnode_replica::tasks::{self, Deferred, Invocation, digest};
 use vnode_ring::strong::{decode, encode};
 
 use crate::commands::Command;
-use crate::{Action, Call, Head, Log};
+use crate::{Action, Call, Concern, Head, Log};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
-/// The start of the year 9999.
-const NEVER_MS: u64 = 253_370_764_800_000;
+/// The delay of a timer that only exists to carry a [`Concern`].
+const REMINDER_MS: u64 = 600_000;
 /// The last argument of a command that takes an attempt back.
 const UNSENT: &[u8] = b"unsent";
 
@@ -71,28 +71,33 @@ pub fn is_timer(effect: &Deferred) -> bool {
     }
 }
 
-/// Sets the timer that wakes a workflow. One that waits for no time has a timer too, so that every
-/// report of a service's pending tasks includes it.
+/// Sets or removes the timer that wakes a workflow.
 pub fn timer(head: &Head) -> Deferred {
+    timer_with(head, Concern::of(head, [], 0), 0)
+}
+
+/// Like [`timer`], for a workflow that the status may have to report.
+#[doc(hidden)]
+pub fn timer_with(head: &Head, concern: Option<Concern>, now_ms: u64) -> Deferred {
     let name = [TIMER_PREFIX, &vnode_replica::workflow_key(head.id(), None)].concat();
+    let Some(at_ms) = head.wake_ms.or(concern.map(|_| now_ms + REMINDER_MS)) else {
+        return Deferred::Cancel(name);
+    };
     let mut args = vec![head.id().to_vec()];
-    args.extend(head.is_stuck().then(|| b"stuck".to_vec()));
+    args.extend(concern.into_iter().flat_map(Concern::words).map(text));
     let command = Command::Wake.name().into();
     let timer = tasks::Action::Timer {
         name,
-        at_ms: head.wake_ms.unwrap_or(NEVER_MS),
+        at_ms,
         every_ms: None,
         run: Invocation { command, args },
     };
     Deferred::Add(0, timer)
 }
 
-/// The number of stuck workflows among these tasks. Their timers have an extra argument, so that
-/// counting them reads no rows.
+/// The number of stuck workflows among these tasks.
 pub fn count_stuck(census: &tasks::Census) -> u64 {
-    let is_stuck = |call: &tasks::Call| call.command == Command::Wake.name() && call.words == 3;
-    let calls = census.calls.iter().filter(|(call, _)| is_stuck(call));
-    calls.map(|(_, count)| count).sum()
+    Concern::Stuck.count(census)
 }
 
 /// The command of an attempt's task.

@@ -396,6 +396,22 @@ fn a_finished_workflow_is_kept_until_its_last_attempt_has_ended() {
 }
 
 #[test]
+fn a_step_that_keeps_failing_is_a_concern_however_slowly_it_is_retried() {
+    let mut log = Run::start("c:a*").log;
+    let waiting = || Phase::Waiting { until_ms: u64::MAX };
+    for (attempts, phase, now_ms, wanted) in [
+        (3, waiting(), 100, None),
+        (3, Phase::InFlight, 86_400_000, None),
+        (3, waiting(), 86_400_000, Some(Concern::FailingStep)),
+        (4, Phase::InFlight, 86_400_000, Some(Concern::FailingStep)),
+        (4, Phase::Abandoned, 86_400_000, None),
+    ] {
+        (log.entries[0].attempts, log.entries[0].phase) = (attempts, phase);
+        assert_eq!(Concern::of(&log.head, &log.entries, now_ms), wanted);
+    }
+}
+
+#[test]
 fn a_log_and_its_tasks_have_a_fixed_encoding() {
     let mut run = Run::start("c:a h:b&s:9");
     run.end("a", OK);

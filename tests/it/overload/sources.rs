@@ -151,12 +151,20 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
         ("fail", "effects_failing steps has steps of workflows"),
         ("continue", "effects_looping steps has steps of workflows"),
         ("spin", "workflows_stuck 1 workflow of steps"),
+        ("give-up", "events_unread 1 workflow of steps"),
     ];
     for (how, _) in table {
         retry(node, &format!("steps.RESTLESS {how} {how}"));
     }
+    for event in ["other", "go"] {
+        retry(node, &format!("steps.WORKFLOW.SIGNAL give-up {event} x"));
+    }
     for (_, problem) in table {
         await_problem(node, problem);
+    }
+    for (id, code) in [("give-up", "events_unread"), ("fail", "effects_failing")] {
+        node.must(&["workflow", "terminate", "steps", id, "--force"]);
+        eventually(code, || problem(node, code).is_none().then_some(()));
     }
     retry(node, "steps.THREE healthy");
     eventually("the healthy workflow to finish", || {

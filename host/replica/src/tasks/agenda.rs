@@ -53,6 +53,7 @@ pub struct Agenda {
     calls: Schedule,
     backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
     tallies: Mutex<BTreeMap<PartitionId, Tally>>,
+    workflows: Mutex<BTreeMap<PartitionId, usize>>,
     stores_identities: AtomicBool,
     /// The time of the last command on a cancelled workflow.
     cancelled_ms: AtomicU64,
@@ -124,6 +125,16 @@ impl Agenda {
 
     pub(super) fn set_backlog(&self, range: PartitionId, backlog: Backlog) {
         self.backlogs.lock().insert(range, backlog);
+    }
+
+    /// Like [`backlog`](Self::backlog), for the stored workflows.
+    #[doc(hidden)]
+    pub fn workflows(&self, range: PartitionId) -> usize {
+        self.workflows.lock().get(&range).copied().unwrap_or(0)
+    }
+
+    pub(super) fn set_workflows(&self, range: PartitionId, count: usize) {
+        self.workflows.lock().insert(range, count);
     }
 
     /// Counts a range's pending and dead-lettered tasks, and the commands that its tasks will run.

@@ -3,13 +3,14 @@
 //! A replica builds a range's index when the range is first polled for tasks. It scans the range
 //! once, and then updates the index on every commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use vnode_ring::{PartitionId, RingSize};
 use vnode_store::{Batch, Page, Scan};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::queues::{Due, Queues, TaskState};
 use super::task::Row;
@@ -17,7 +18,7 @@ use super::{
     Agenda, Call, Census, Kind, Outboxes, StoredTask, TaskId, find_task, hold, is_record, read,
 };
 use crate::rows::RowStore;
-use crate::{ReplicaError, cursor};
+use crate::{ReplicaError, cursor, internal, is_workflow_head};
 
 /// The row and byte limits for one step of the scan that builds the task index.
 const STEP_ROWS: usize = 2048;
@@ -48,6 +49,8 @@ pub(crate) struct TaskQueues {
 #[derive(Default)]
 struct RangeIndex {
     queues: Queues,
+    /// A digest for each stored workflow, which may have no task.
+    workflows: BTreeSet<u64>,
     /// The cursor of the scan.
     reached: Vec<u8>,
     /// Whether the scan that builds the task index has finished. No task may run before then,
@@ -56,6 +59,15 @@ struct RangeIndex {
     /// A backup has paused the range's message delivery, and the resulting backlog has not been
     /// delivered yet.
     is_behind: bool,
+}
+
+impl RangeIndex {
+    fn set_workflow(&mut self, key: &[u8], head: Option<&[u8]>) {
+        match head.and_then(|object| internal::version(key, object)?.value) {
+            Some(_) => self.workflows.insert(xxh3_64(key)),
+            None => self.workflows.remove(&xxh3_64(key)),
+        };
+    }
 }
 
 fn state_of(key: &[u8], object: Option<&[u8]>) -> TaskState {
@@ -74,17 +86,19 @@ impl TaskQueues {
     /// Updates the index for a write batch that has been applied.
     pub(crate) fn note_batch(&mut self, ring_size: RingSize, batch: &Batch) {
         for change in batch.changes() {
+            let (key, range) = (change.row.key, ring_size.range_of(change.row.hash));
             let Some(id) = TaskId::of_row(change.row) else {
-                if (change.object).is_some_and(|object| is_record(change.row.key, object)) {
-                    self.agenda
-                        .note_records(ring_size.range_of(change.row.hash));
+                if change.object.is_some_and(|object| is_record(key, object)) {
+                    self.agenda.note_records(range);
+                } else if is_workflow_head(key)
+                    && let Some(index) = self.ranges.get_mut(&range)
+                {
+                    index.set_workflow(key, change.object);
+                    self.agenda.set_workflows(range, index.workflows.len());
                 }
                 continue;
             };
-            let (range, state) = (
-                ring_size.range_of(id.hash),
-                state_of(change.row.key, change.object),
-            );
+            let state = state_of(key, change.object);
             let due_ms = match (self.ranges.get_mut(&range), state) {
                 (Some(RangeIndex { queues, .. }), state) => {
                     let is_clock_jump = matches!(&state, TaskState::At(due, _) if queues.is_clock_jump(due.since_ms));
@@ -285,12 +299,15 @@ impl TaskQueues {
                 cursor::set(&mut index.reached, row);
                 if let Some(id) = TaskId::of_row(row) {
                     index.queues.set(id, state_of(row.key, Some(object)));
+                } else if is_workflow_head(row.key) {
+                    index.set_workflow(row.key, Some(object));
                 }
                 ControlFlow::Continue(())
             })?;
             index.is_complete = page == Page::Last;
             let agenda = &self.agenda;
             agenda.set_backlog(range, index.queues.backlog());
+            agenda.set_workflows(range, index.workflows.len());
             agenda.set_tally(range, index.queues.tally.clone());
         }
         Ok(index.is_complete.then_some(&mut index.queues))

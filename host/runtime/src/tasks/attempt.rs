@@ -119,7 +119,7 @@ pub(super) async fn run(
     let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
     if outcome != TaskOutcome::Deferred && !is_of_workflow() {
         let has_failed = outcome == TaskOutcome::Rejected && !is_last;
-        trouble::note_attempt(service, &taken.stored, has_failed);
+        trouble::note_attempt(service, &taken.stored, has_failed.then_some(delay_ms));
     }
     if let Some(settlement) = settlement {
         let range = runtime.ring_size().range_of(version.id.hash);

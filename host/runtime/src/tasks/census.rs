@@ -28,6 +28,12 @@ pub fn local(view: &View, service: &Service) -> Census {
     ranges.map(|range| service.agenda.census(range)).sum()
 }
 
+/// Counts the workflows in those ranges. One that only awaits an event has no task.
+pub fn workflows(view: &View, service: &Service) -> usize {
+    let ranges = led_ranges(view, service).into_iter();
+    ranges.map(|range| service.agenda.workflows(range)).sum()
+}
+
 /// Counts those of the [`local`] tasks that need a secrets key which is no longer in use.
 pub fn with_old_key(view: &View, service: &Service) -> u64 {
     let count = |range| {

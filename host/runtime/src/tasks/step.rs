@@ -55,7 +55,6 @@ pub(super) async fn run(
             Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
         },
     };
-    trouble::note_attempt(service, &taken.stored, result.starts_with(b"-"));
     Ok(Some(attempt.ended(result, retry_after_ms)))
 }
 
@@ -113,7 +112,7 @@ async fn call(
     let result = result_of(&reply)?;
     // The step waits for room in its own service, where a compensation would be refused too.
     if receiver.index == own.index && lacks_room(result) {
-        trouble::note_attempt(own, &taken.stored, true);
+        trouble::note_attempt(own, &taken.stored, Some(0));
         return Err(Failure::of_answer(result).into());
     }
     Ok(result.to_vec())

@@ -12,22 +12,22 @@ use crate::observe::overloads::{Cause, origin_of};
 
 /// The longest backoff of a task.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The further time that a request may need to fail again, for its timeout or a `Retry-After`.
+/// The further time that a request may need to fail again, for its timeout.
 const REQUEST_ALLOWANCE: Duration = Duration::from_secs(30);
 
-/// Records whether a task has failed by its own fault and may be tried again. Failures are counted
-/// by queue, since each attempt of a workflow's step is another task.
-pub(super) fn note_attempt(service: &Service, stored: &StoredTask, has_failed: bool) {
+/// Records an attempt. If the task has failed by its own fault and will be tried again, `retry_ms`
+/// is the least delay before that. A queue runs one task at a time, so failures count by queue.
+pub(super) fn note_attempt(service: &Service, stored: &StoredTask, retry_ms: Option<u64>) {
     let (id, streaks) = (stored.version.id, &service.failing_tasks);
     let queue = (id.hash, id.queue);
-    if !has_failed {
+    let Some(retry_ms) = retry_ms else {
         return streaks.end(&queue);
-    }
+    };
     // The backoff doubles, so the next pause is as long as all earlier ones together.
     let now = Instant::now();
     let mut pause = streaks.age(&queue, now).min(PAUSE_MAX);
     if id.kind == Kind::Http {
-        pause += REQUEST_ALLOWANCE;
+        pause = pause.max(Duration::from_millis(retry_ms)) + REQUEST_ALLOWANCE;
     }
     streaks.note((queue, &describe(stored)), now, pause);
 }

@@ -4,7 +4,8 @@ use vnode_api::text::count;
 use vnode_ring::View;
 use vnode_runtime::Runtime;
 use vnode_runtime::tasks::census;
-use vnode_workflow::tasks::count_stuck;
+use vnode_runtime::tasks::workflows::has_workflows;
+use vnode_workflow::Concern;
 
 use super::Problem;
 
@@ -26,8 +27,9 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             problems.push(Problem::new("old_key_needed", text, hint).about(name));
         }
         let census = census::local(view, service);
+        let workflows = census::workflows(view, service);
         if view.map().services().is_removed(name) {
-            problems.extend(halted(name, census.pending.iter().sum()));
+            problems.extend(halted(name, census.pending.iter().sum(), workflows));
             continue;
         }
         if let dead @ 1.. = census.dead {
@@ -38,7 +40,7 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             );
             problems.push(Problem::new("dead_letters", text, hint).about(name));
         }
-        if let stuck @ 1.. = count_stuck(&census) {
+        if let stuck @ 1.. = Concern::Stuck.count(&census) {
             let text = format!("{} of {name} cannot continue", count(stuck, "workflow"));
             let hint = format!(
                 "`host workflow list {name} --state stuck` says why; they continue once a version \
@@ -46,26 +48,48 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             );
             problems.push(Problem::new("workflows_stuck", text, hint).about(name));
         }
-        if let Some(stranded) = census::stranded(runtime, service, &census).first() {
+        problems.extend(unread_events(name, Concern::UnreadEvents.count(&census)));
+        let stranded = census::stranded(runtime, service, &census);
+        let stranded = stranded.first().map(ToString::to_string).or_else(|| {
+            let stored = count(workflows, "workflow");
+            (workflows > 0 && !has_workflows(runtime, service))
+                .then(|| format!("{name} stores {stored}, but its guest has none"))
+        });
+        if let Some(text) = stranded {
             let hint = format!(
                 "deploy a version that has the command; workflows and messages to a removed \
                  service wait for it, but other tasks become dead letters unless `host effects \
                  pause {name}` suspends them"
             );
-            problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
+            problems.push(Problem::new("effects_stranded", text, hint).about(name));
         }
     }
     problems
 }
 
-/// Reports the pending tasks of a removed service.
-fn halted(name: &str, pending: u64) -> Option<Problem> {
-    let text = format!("{name} is removed with {}", count(pending, "pending task"));
+fn unread_events(name: &str, workflows: u64) -> Option<Problem> {
+    let failed = count(workflows, "workflow");
+    let text = format!("{failed} of {name} failed with accepted events unread");
+    let hint = format!(
+        "see `host workflow list {name} --state failed`; `host workflow retry {name} ID` continues \
+         one, and `host workflow terminate {name} ID` discards its events"
+    );
+    (workflows > 0).then(|| Problem::new("events_unread", text, hint).about(name))
+}
+
+/// Reports the pending tasks or the workflows of a removed service.
+fn halted(name: &str, tasks: u64, workflows: usize) -> Option<Problem> {
+    let work = match (tasks, workflows) {
+        (0, 0) => return None,
+        (0, _) => count(workflows, "workflow"),
+        _ => count(tasks, "pending task"),
+    };
+    let text = format!("{name} is removed with {work}");
     let hint = format!(
         "deploy it again to let its timers, messages and workflows continue, or delete them with \
          `host service remove {name} --purge`"
     );
-    (pending > 0).then(|| Problem::new("effects_halted", text, hint).about(name))
+    Some(Problem::new("effects_halted", text, hint).about(name))
 }
 
 /// Reports a problem for each service whose effects an operator has paused.

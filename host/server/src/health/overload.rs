@@ -4,9 +4,11 @@
 use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_api::text::count;
-use vnode_ring::PartitionId;
+use vnode_ring::{PartitionId, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::observe::overloads::{Cause, Resource, origin_of};
+use vnode_runtime::tasks::census;
+use vnode_workflow::Concern;
 
 use super::Problem;
 
@@ -43,7 +45,7 @@ pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
     let mut problems = Vec::from_iter(problems);
     for service in runtime.served(&runtime.view()) {
         problems.extend(failing_command(runtime, service));
-        problems.extend(failing_tasks(service));
+        problems.extend(failing_tasks(&runtime.view(), service));
     }
     problems
 }
@@ -58,8 +60,15 @@ fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
     Some(Problem::new("commands_failing", text, hint).about(name))
 }
 
-fn failing_tasks(service: &Service) -> Option<Problem> {
-    let (name, tasks) = (service.name(), service.failing_tasks.worst(Instant::now())?);
+fn failing_tasks(view: &View, service: &Service) -> Option<Problem> {
+    let name = service.name();
+    let tasks = service.failing_tasks.worst(Instant::now()).or_else(|| {
+        let entry = view.map().services().get(name)?;
+        let has_failing_step = entry.has_tasks
+            && !view.map().has_paused_effects(name)
+            && Concern::FailingStep.count(&census::local(view, service)) > 0;
+        has_failing_step.then(|| "steps of workflows".into())
+    })?;
     let text = format!("{name} has {tasks} that keep failing");
     let hint = format!(
         "fix their command or endpoint before their attempts run out; `host effects pause {name}` \

@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use vnode_replica::{Replica, cursor, is_workflow_key, workflow_key};
+use vnode_replica::{Replica, cursor, is_workflow_head, workflow_key};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Page, RowKey, Scan};
 use vnode_workflow::{Entry, Head, Log, Snapshot};
@@ -85,10 +85,9 @@ impl Transaction {
             max_bytes: PAGE_BYTES_MAX,
         };
         let (mut heads, mut reached) = (Vec::new(), Vec::new());
-        let head_key_bytes = workflow_key(b"", None).len();
         let page = self.replica.scan(&scan, &mut |row, object| {
             cursor::set(&mut reached, row);
-            if is_workflow_key(row.key) && row.key.len() == head_key_bytes {
+            if is_workflow_head(row.key) {
                 let head = Replica::internal_value(row.key, object).and_then(decode::<Head>);
                 heads.extend(head.map(|head| (reached.clone(), head)));
             }

@@ -8,7 +8,7 @@ use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_workflow::commands::Command;
-use vnode_workflow::{Attempts, Execution, Head, Log, Snapshot, State, tasks};
+use vnode_workflow::{Attempts, Concern, Execution, Head, Log, Snapshot, State, tasks};
 
 use super::Workflows;
 use super::code::Run;
@@ -217,6 +217,10 @@ impl Serving<'_> {
             (Command::Signal, [name, payload]) => log.signal(name, payload)?,
             (Command::Cancel, _) => log.cancel(),
             (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
+            (Command::Terminate, _) if log.head.has_lost_events() => {
+                log.head.events.clear();
+                true
+            }
             (Command::Terminate, [b"force"]) => log.cancel() && self.terminate(log)?,
             (Command::Terminate, _) => self.terminate(log)?,
             (Command::Step, _) => tasks::record_at(log, args, self.now_ms).is_some(),
@@ -307,9 +311,13 @@ impl Serving<'_> {
             task.into_iter()
                 .try_for_each(|task| self.state.effects().defer(task, 0))?;
         }
-        let timer = |head: &Head| head.wake_ms.map(|at_ms| (at_ms, head.is_stuck()));
-        if lacks_timer || timer(&log.head) != timer(&before.head) {
-            self.state.effects().defer(tasks::timer(&log.head), 0)?;
+        let concern = Concern::of(&log.head, &log.entries, self.now_ms);
+        if log.head.wake_ms != before.head.wake_ms.filter(|_| !lacks_timer)
+            || concern.is_some()
+            || before.concern(self.now_ms).is_some()
+        {
+            let timer = tasks::timer_with(&log.head, concern, self.now_ms);
+            self.state.effects().defer(timer, 0)?;
         }
         Ok(())
     }

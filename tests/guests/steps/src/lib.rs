@@ -48,12 +48,16 @@ workflows! {
         workflow::step("deposit", deposit.on("wallet")).await.map(drop)
     }
 
-    /// Keep failing, spin, or keep continuing as new
+    /// Keep failing, fail after an event, spin, or keep continuing as new
     #[workflow]
     async fn restless(id: String, how: String) -> Result<()> {
         let retry = workflow::Retry::attempts(100);
         match &*how {
             "fail" => workflow::step("fail", Counter(0).refuse()).retry(retry).await,
+            "give-up" => {
+                workflow::event::<String>("go").await?;
+                workflow::step("fail", Counter(0).refuse()).await
+            }
             "spin" => loop {
                 std::hint::black_box(());
             },

@@ -19,7 +19,7 @@ use vnode_api::workflows::ForceQuery;
 use vnode_history::{History, erasure, past};
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
-use vnode_replica::{Replica, is_internal, is_workflow_key, workflow_key};
+use vnode_replica::{Replica, is_internal, is_workflow_head};
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
@@ -162,8 +162,7 @@ fn describe(viewer: &Viewer<'_>, task: &Task, now_ms: u64) -> EntityTask {
 
 /// The workflow whose head a row holds.
 fn workflow_in(row: RowKey<'_>, object: &[u8]) -> Option<Head> {
-    let is_head = is_workflow_key(row.key) && row.key.len() == workflow_key(b"", None).len();
-    decode(Replica::internal_value(row.key, object).filter(|_| is_head)?)
+    decode(Replica::internal_value(row.key, object).filter(|_| is_workflow_head(row.key))?)
 }
 
 pub(in crate::http) async fn show_entity_history(
