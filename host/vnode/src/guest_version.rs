@@ -34,6 +34,8 @@ pub struct GuestVersion {
     pub runaways: Runaways,
     /// The traps and timeouts of each command and procedure, by number.
     failures: Streaks<u16>,
+    /// The commands that keep being refused for an incomplete index.
+    unindexed: Streaks<u16>,
     version: Arc<str>,
     digest: Arc<str>,
     /// The commands, indexed by command number. An entry is `None` if only other guest versions
@@ -101,6 +103,7 @@ impl GuestVersion {
             procedures: ProcedurePool::new(executors),
             runaways: Runaways::default(),
             failures: Streaks::default(),
+            unindexed: Streaks::default(),
             commands,
             counters,
             shared_memory_bytes: AtomicUsize::new(0),
@@ -119,6 +122,22 @@ impl GuestVersion {
     #[doc(hidden)]
     pub fn failing_command(&self) -> Option<String> {
         self.failures.worst(Instant::now())
+    }
+
+    /// Records the guest's refusal of a command. Only `INDEXING` is more than an answer, since it
+    /// lasts until someone fills the index.
+    pub(crate) fn note_refusal(&self, number: u16, code: &str) {
+        const RECURS_WITHIN: Duration = Duration::from_secs(60);
+        if let ("INDEXING", Some(spec)) = (code, self.command(number)) {
+            let command = (number, spec.name.as_str());
+            self.unindexed.note(command, Instant::now(), RECURS_WITHIN);
+        }
+    }
+
+    /// The name of a command that keeps answering `INDEXING`.
+    #[doc(hidden)]
+    pub fn unindexed_command(&self) -> Option<String> {
+        self.unindexed.worst(Instant::now())
     }
 
     /// Returns a copy of this version that uses other settings and shares the same counters.
@@ -150,6 +169,7 @@ impl GuestVersion {
             procedures: ProcedurePool::new(self.counters.stats.len() - 1),
             runaways: Runaways::default(),
             failures: Streaks::default(),
+            unindexed: Streaks::default(),
             counters: Arc::clone(&self.counters),
             shared_memory_bytes: AtomicUsize::new(0),
             guest,

@@ -95,6 +95,7 @@ pub(crate) fn invoke(
         match trial.execute(runner, &job, budget) {
             Ok(Done::Ok(reply, commit)) => Ok(Ok((reply.items, commit))),
             Ok(Done::Refused { code, message }) => {
+                runner.serving().note_refusal(request.command, &code);
                 let refusal = Failure::of_refusal((code, message), runner.try_state()?);
                 if refusal.is_of_guest() {
                     let mut reply = Vec::new();
@@ -246,7 +247,10 @@ pub(crate) fn cover(
             }
             Ok((page, commit))
         }
-        Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+        Ok(Done::Refused { code, message }) => {
+            runner.serving().note_refusal(job.number, &code);
+            Err(Failure::Refused { code, message })
+        }
         Ok(Done::Store(error)) => {
             // Stop the guest instance, because it may have cached writes that were not applied.
             runner.stop();

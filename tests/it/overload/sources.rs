@@ -146,6 +146,7 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
     let cluster = node_with_short_budget();
     let node = cluster.node(1);
     deploy(node, "steps", &[]);
+    deploy(node, "steps", &["--as", "indexed"]);
     await_in_sync(&cluster);
     let table = [
         ("fail", "effects_failing steps has steps of workflows"),
@@ -159,6 +160,13 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
     for event in ["other", "go"] {
         retry(node, &format!("steps.WORKFLOW.SIGNAL give-up {event} x"));
     }
+    eventually("a report of the index", || {
+        assert!(retry(node, "indexed.UNINDEXED counter:1").is_error("INDEXING"));
+        let wanted = "commands_failing indexed.UNINDEXED keeps answering INDEXING";
+        problems(node)
+            .into_iter()
+            .find(|one| one.starts_with(wanted))
+    });
     for (_, problem) in table {
         await_problem(node, problem);
     }

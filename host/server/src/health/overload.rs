@@ -52,11 +52,17 @@ pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
 
 fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
     let (name, table) = (service.name(), runtime.registry.command_table());
-    let command = table
-        .guest_version(service.index.into())?
-        .failing_command()?;
-    let text = format!("{name}.{command} keeps trapping or exceeding a limit");
-    let hint = format!("`host logs {name}` shows the failures; deploy a fix, or roll back");
+    let version = table.guest_version(service.index.into())?;
+    let (command, how, remedy) = match version.failing_command() {
+        Some(command) => (command, "trapping or exceeding a limit", "deploy a fix"),
+        None => (
+            version.unindexed_command()?,
+            "answering INDEXING",
+            "run the guest's command that fills the index",
+        ),
+    };
+    let text = format!("{name}.{command} keeps {how}");
+    let hint = format!("`host logs {name}` shows the failures; {remedy}, or roll back");
     Some(Problem::new("commands_failing", text, hint).about(name))
 }
 

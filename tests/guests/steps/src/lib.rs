@@ -21,6 +21,13 @@ entity! {
             Ok(sum)
         }
 
+        /// Fail like a large table whose index is not complete
+        #[write]
+        fn unindexed(&self) -> Result<()> {
+            store::get(format!("{{counter:{}}}:index", self.0))?;
+            Err(Error::new("INDEXING", "as asked"))
+        }
+
         /// Always fail
         #[write(internal)]
         fn refuse(&self) -> Result<()> {
