@@ -131,6 +131,15 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// The position of its step, if it belongs to this workflow.
+    #[doc(hidden)]
+    pub fn position_in(self, head: &Head) -> Option<usize> {
+        match self.place {
+            [id, at, _] if id == head.id() => number(at),
+            _ => None,
+        }
+    }
+
     /// Whether it is the step's first.
     pub fn is_first(self) -> bool {
         self.place.last().is_some_and(|number| number == b"1")

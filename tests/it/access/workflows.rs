@@ -102,6 +102,10 @@ fn a_step_waits_while_its_service_may_no_longer_call_another() {
     let await_report = |exists| await_problem(node, &root, "may no longer call wallet", exists);
     root.must(node, "effects resume steps");
     await_report(true);
+    eventually("the step to show its reason", || {
+        let shown = text(&root.cli(node, "workflow show steps early", ""));
+        shown.contains("waits: steps may no longer").then_some(())
+    });
     may_call("wallet");
     assert_eq!(outcome(node, &root, "early"), "completed");
     await_report(false);

@@ -106,6 +106,13 @@ impl TaskId {
         at(0)..=at(u64::MAX)
     }
 
+    /// The start of the row keys of a tag's tasks of one kind.
+    #[doc(hidden)]
+    pub fn key_prefix(hash: u64, kind: Kind) -> Vec<u8> {
+        let start = format!("{hash:x}-{}-", kind as u8);
+        [PREFIX, TASK_PREFIX, start.as_bytes()].concat()
+    }
+
     /// The key of the task's row. It has no braces, so no guest key can address the same row.
     pub(super) fn key(self) -> Vec<u8> {
         [PREFIX, TASK_PREFIX, self.to_string().as_bytes()].concat()

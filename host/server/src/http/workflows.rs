@@ -1,5 +1,6 @@
 //! Lists, shows and controls workflows, and checks them against a new version.
 
+mod delays;
 pub(super) mod report;
 
 use std::cmp::Reverse;
@@ -157,7 +158,10 @@ async fn show(
     id: &str,
 ) -> Result<Json<WorkflowDetails>, Problem> {
     let log = workflows::show(node.runtime(), service, id.as_bytes()).await;
-    Ok(Json(report::details(&log.map_err(problem)?)))
+    let mut log = log.map_err(problem)?;
+    // The log is worth showing even without the reasons.
+    drop(delays::explain(node.runtime(), service, &mut log).await);
+    Ok(Json(report::details(&log)))
 }
 
 fn problem(failure: Failure) -> Problem {
