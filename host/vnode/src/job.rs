@@ -124,6 +124,7 @@ impl<'a> Job<'a> {
                 .conclude(
                     instance.state(),
                     (hash, self.command.scope.now_ms),
+                    self.command.args,
                     &mut items,
                 )
                 .map_err(|error| GuestError::TooBig(format!("cannot store a receipt: {error}")))?,

@@ -143,6 +143,9 @@ pub enum Trigger {
     /// Withdraws a workflow's call. It gets the call's reply if that has been applied, and
     /// otherwise stores a receipt with which the call fails. It needs feature level 4.
     Withdrawal(Ticket),
+    /// Like [`Trigger::Step`], for the start of a workflow that keeps the rights which its user had
+    /// at this time. It needs feature level 4.
+    Child(Ticket, Cause, u64),
 }
 
 /// Commands that commit together.

@@ -34,7 +34,10 @@ impl Trigger {
                 return Err(Failure::NotActive("a backup has paused messages".into()));
             }
             Trigger::Task(task) => (!replica.has_task(task)?).then(|| encode_receipt(&Ok(()))),
-            Trigger::Message(..) | Trigger::Step(..) | Trigger::Withdrawal(_)
+            Trigger::Message(..)
+            | Trigger::Step(..)
+            | Trigger::Child(..)
+            | Trigger::Withdrawal(_)
                 if (replica.agenda().node()).is_some_and(|node| node.is_stale(begun_ms)) =>
             {
                 let why = "the delivery attempt is too old; check the clocks if this continues";
@@ -44,7 +47,7 @@ impl Trigger {
                 .earlier_receipt(hash, &ticket)?
                 .as_ref()
                 .map(encode_receipt),
-            Trigger::Step(ticket, _) => replica
+            Trigger::Step(ticket, _) | Trigger::Child(ticket, ..) => replica
                 .tasks()
                 .earlier_receipt(hash, &ticket)?
                 .map(encode_result),
@@ -65,8 +68,13 @@ impl Trigger {
         self,
         state: &mut VnodeState,
         (hash, now_ms): (u64, u64),
+        args: &[&[u8]],
         reply: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
+        // A start answers false if the workflow exists already, and that one must gain nothing.
+        if let (Trigger::Child(.., authorized_ms), [id, ..], b"#t\r\n") = (self, args, &**reply) {
+            state.effects().pass_on_rights(id, authorized_ms)?;
+        }
         match self {
             Trigger::Query(_) => return Ok(true),
             Trigger::Waiter(watcher) => {
@@ -82,7 +90,9 @@ impl Trigger {
             Trigger::Message(Some(Ticket { stream, nonce, .. }), None) => {
                 state.effects().set_cause(Cause::of_message(stream, nonce));
             }
-            Trigger::Message(_, Some(cause)) | Trigger::Step(_, cause) => {
+            Trigger::Message(_, Some(cause))
+            | Trigger::Step(_, cause)
+            | Trigger::Child(_, cause, _) => {
                 state.effects().set_cause(cause);
             }
         }
@@ -106,7 +116,7 @@ impl Trigger {
             Trigger::Task(task) if task.id.kind == Kind::Timer => Source::Timer,
             Trigger::Task(_) => Source::Response,
             Trigger::Message(..) => Source::Message,
-            Trigger::Step(..) | Trigger::Withdrawal(_) => Source::Workflow,
+            Trigger::Step(..) | Trigger::Child(..) | Trigger::Withdrawal(_) => Source::Workflow,
         }
     }
 
@@ -117,7 +127,9 @@ impl Trigger {
         (hash, now_ms): (u64, u64),
         result: Result<Vec<u8>, String>,
     ) -> Result<Vec<u8>, ReplicaError> {
-        if let Trigger::Step(ticket, _) | Trigger::Withdrawal(ticket) = self {
+        if let Trigger::Step(ticket, _) | Trigger::Child(ticket, ..) | Trigger::Withdrawal(ticket) =
+            self
+        {
             replica
                 .tasks()
                 .stage_receipt((hash, &ticket), &result, now_ms)?;

@@ -404,6 +404,7 @@ impl Log {
         (head.args, head.started_ms, head.state) = (args, now_ms, State::New);
         (self.entries, head.delivered, head.steps) = (Vec::new(), Vec::new(), 0);
         head.course.run += 1;
+        head.course.inherited_ms = None;
         // Each run draws other random numbers.
         if let Some(counter) = head.seed.first_chunk_mut() {
             *counter = u64::from_le_bytes(*counter).wrapping_add(1).to_le_bytes();

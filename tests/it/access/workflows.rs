@@ -91,6 +91,29 @@ fn a_run_that_starts_after_its_users_removal_waits_until_that_user_is_reinstated
 }
 
 #[test]
+fn children_inherit_the_rights_that_a_user_has_lost_and_a_new_run_waits_for_them() {
+    let cluster = cluster_of(1, "steps", &in_memory());
+    let (node, root) = (cluster.node(1), User::first(cluster.node(1)));
+    let ada = root.add(node, "ada", "--role write");
+    ada.resp(node).run("DESCEND w-early 2");
+    ada.resp(node).run("DESCEND loop 1");
+    root.must(node, "user set ada --role write --prefix w-");
+    ada.resp(node).run("DESCEND w-late 1");
+    let go = |id| root.resp(node).call(&["WORKFLOW.SIGNAL", id, "go", "on"]);
+    for id in ["w-early", "w-early+", "w-late"] {
+        go(id);
+        assert_eq!(outcome(node, &root, id), "completed");
+    }
+    assert_eq!(outcome(node, &root, "w-early++"), "completed");
+    assert_eq!(outcome(node, &root, "w-late+"), "failed");
+
+    go("loop");
+    await_problem(node, &root, "the former rights of ada", true);
+    root.must(node, "user set ada --role write");
+    assert_eq!(outcome(node, &root, "loop"), "completed");
+}
+
+#[test]
 fn a_step_waits_while_its_service_may_no_longer_call_another() {
     let cluster = cluster_of(1, "steps", &in_memory());
     let node = cluster.node(1);

@@ -6,6 +6,7 @@ use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Annotated, Trigger, receipt_of};
+use vnode::service::blocked::Obstacle;
 use vnode::service::{Service, TaskOutcome};
 use vnode::spans::{Label, SpanKind};
 use vnode::tasks::TaskRequest;
@@ -17,7 +18,7 @@ use vnode_replica::tasks::{
 };
 use vnode_ring::strong::encode;
 
-use super::clearance::{Unanswered, check_receiver, decrypted};
+use super::clearance::{self, Unanswered, decrypted};
 use super::{
     cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of, trouble,
 };
@@ -88,35 +89,24 @@ pub(super) async fn run(
         let failed = Settlement::Failed(why, Some(attempts_max));
         (TaskOutcome::Rejected, Some(failed), delay_ms)
     };
+    let defer = |why, delay_ms| {
+        let failed = Settlement::Failed(why, None);
+        (TaskOutcome::Deferred, Some(failed), delay_ms)
+    };
+    let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
     let attempting = pin!(attempt(runtime, service, taken, (is_repeat, is_last)));
     let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());
     let attempted = spans::within(runtime, taken.trace, attempting, describe).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
-        Err(Failed::Deferred(failure)) => {
-            let failed = Settlement::Failed(failure.to_string(), None);
-            (TaskOutcome::Deferred, Some(failed), 0)
-        }
-        Err(Failed::Blocked(why, delay_ms)) => (
-            TaskOutcome::Deferred,
-            Some(Settlement::Failed(why, None)),
-            delay_ms,
-        ),
+        Err(Failed::Deferred(failure)) => defer(failure.to_string(), 0),
+        Err(Failed::Blocked(why, delay_ms)) => defer(why, delay_ms),
         // As a dead letter, it would halt its workflow or let a step apply twice.
-        Err(Failed::Rejected(why))
-            if vnode_workflow::tasks::is_own(version.id.queue, &task.action) =>
-        {
-            (
-                TaskOutcome::Deferred,
-                Some(Settlement::Failed(why, None)),
-                0,
-            )
-        }
+        Err(Failed::Rejected(why)) if is_of_workflow() => defer(why, 0),
         Err(Failed::Rejected(why)) => reject(why, 0),
         Err(Failed::Postponed(why, delay_ms)) => reject(why, delay_ms),
     };
     service.tasks.count(version.id.kind, outcome);
-    let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
     if outcome != TaskOutcome::Deferred && !is_of_workflow() {
         let has_failed = outcome == TaskOutcome::Rejected && !is_last;
         trouble::note_attempt(service, &taken.stored, has_failed.then_some(delay_ms));
@@ -186,7 +176,6 @@ async fn attempt(
     match &*action {
         Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
-            check_receiver(runtime, service, to)?;
             let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let (ticket, cause) = taken.ticket(runtime, (service, receiver));
             let trigger = Trigger::Message(task.is_sequenced.then_some(ticket), cause);
@@ -300,6 +289,8 @@ pub(super) fn receiver<'a>(
     let services = view.map().services();
     let mut hosted = services.hosted().into_iter().map(|(known, _)| known);
     if !hosted.any(|known| known.eq_ignore_ascii_case(name) && !services.is_removed(known)) {
+        // The task waits for a service that is removed, but may return with its rows.
+        clearance::check(runtime, sender, Obstacle::Service(name.into()))?;
         return Err(Failed::Rejected(format!("there is no service {name}")));
     }
     let service = runtime.registry.service(name).map(|service| &**service);

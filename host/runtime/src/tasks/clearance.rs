@@ -3,7 +3,6 @@
 //! do messages and the calls of workflows.
 
 use std::borrow::Cow;
-use vnode::failure::Failure;
 
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
@@ -11,7 +10,6 @@ use vnode_replica::tasks::{Action, HttpRequest};
 use vnode_wasm::app::SECRET_HEADER;
 
 use super::attempt::Failed;
-use super::is_own_name;
 use crate::Runtime;
 use crate::router::permissions;
 use crate::secrets::{self, Unusable};
@@ -60,14 +58,6 @@ pub(super) fn clear(
     Ok(request)
 }
 
-/// Makes a message or a call wait for a service that is removed, but may return with its rows.
-pub(super) fn check_receiver(runtime: &Runtime, own: &Service, name: &str) -> Result<(), Failed> {
-    let Some(why) = removal(runtime, name).filter(|_| !is_own_name(own, name)) else {
-        return Ok(());
-    };
-    Err(wait(runtime, own, Obstacle::Service(name.into()), why))
-}
-
 /// Decrypts a task's sensitive arguments, or makes the task wait for their key.
 pub(super) fn decrypted<'a>(
     runtime: &Runtime,
@@ -75,104 +65,70 @@ pub(super) fn decrypted<'a>(
     action: &'a Action,
 ) -> Result<Cow<'a, Action>, Failed> {
     let action = action.decrypted(|context, value| runtime.access.keyring.decrypt(context, value));
-    action.ok_or_else(|| {
-        let delay_ms = service
-            .blocked
-            .note(Obstacle::SecretsKey, runtime.clock.now_ms());
-        Failed::Blocked(NO_KEY.into(), delay_ms)
-    })
+    action.ok_or_else(|| wait(runtime, service, Obstacle::SecretsKey))
 }
 
-/// Makes a workflow's call wait for a service that `own` may no longer call. The inner error
-/// refuses a call that was never allowed.
-pub(super) fn check_callable(
-    runtime: &Runtime,
-    own: &Service,
-    receiver: &Service,
-) -> Result<Result<(), Failure>, Failed> {
-    let Err(refusal) = permissions::check_callable(runtime, own, receiver) else {
-        return Ok(Ok(()));
-    };
-    match suspension(runtime, own, receiver) {
-        Some(why) => Err(wait(
-            runtime,
-            own,
-            Obstacle::Callee(receiver.name().into()),
-            why,
-        )),
-        None => Ok(Err(refusal)),
+/// Makes a task of `own` wait if this obstacle exists.
+pub(super) fn check(runtime: &Runtime, own: &Service, obstacle: Obstacle) -> Result<(), Failed> {
+    match describe(runtime, own, &obstacle) {
+        Some(_) => Err(wait(runtime, own, obstacle)),
+        None => Ok(()),
     }
 }
 
-/// Makes a workflow's call wait for its user, who may be of the cluster that a backup came from.
-pub(super) fn await_user(runtime: &Runtime, own: &Service, name: &str) -> Failed {
-    wait(runtime, own, Obstacle::User(name.into()), no_user(name))
-}
-
-/// Makes a workflow's call wait until its user is added again with the same rights.
-pub(super) fn await_removed_user(runtime: &Runtime, own: &Service, name: &str) -> Failed {
-    let obstacle = Obstacle::RemovedUser(name.into());
-    wait(runtime, own, obstacle, removed_user(name))
-}
-
-fn wait(runtime: &Runtime, own: &Service, obstacle: Obstacle, why: String) -> Failed {
+/// Makes a task of `own` wait for an operator.
+pub(super) fn wait(runtime: &Runtime, own: &Service, obstacle: Obstacle) -> Failed {
+    let why = describe(runtime, own, &obstacle).unwrap_or_default();
     Failed::Blocked(why, own.blocked.note(obstacle, runtime.clock.now_ms()))
 }
 
-fn suspension(runtime: &Runtime, own: &Service, receiver: &Service) -> Option<String> {
-    let (view, name) = (runtime.view(), receiver.name().to_ascii_lowercase());
-    let is_suspended = view.map().app(own.name())?.suspended_calls.contains(&name);
-    is_suspended.then(|| format!("{} may no longer call {name}", own.name()))
-}
-
-fn removed_user(name: &str) -> String {
-    let name = name.escape_debug();
-    format!("the rights of the removed user {name} do not pass to child workflows or new runs")
-}
-
-fn removal(runtime: &Runtime, name: &str) -> Option<String> {
-    let (view, name) = (runtime.view(), runtime.registry.service(name)?.name());
-    let services = view.map().services();
-    let may_return = services.is_removed(name) && services.get(name)?.is_hosted();
-    may_return.then(|| format!("the service {name} is removed"))
-}
-
-fn no_user(name: &str) -> String {
-    format!("there is no user {}", name.escape_debug())
-}
-
-/// What the requests that this node dispatches for a service are waiting for, with descriptions.
+/// What the tasks that this node dispatches for a service are waiting for, with descriptions.
 pub fn obstacles(runtime: &Runtime, service: &Service) -> Vec<(Obstacle, String)> {
-    let describe = |obstacle: Obstacle| {
-        let why = match &obstacle {
-            Obstacle::Secret(name) => header_secret(runtime, service, name)
-                .err()?
-                .describe(service.name(), name),
-            Obstacle::SecretsKey => NO_KEY.into(),
-            Obstacle::Endpoint(prefix) if service.settings().endpoints.allows(prefix) => {
-                return None;
-            }
-            Obstacle::Endpoint(prefix) => {
-                suspended_prefix(runtime, service, prefix)? + " is no longer an allowed URL"
-            }
-            Obstacle::Service(name) => removal(runtime, name)?,
-            Obstacle::Callee(name) => {
-                let receiver = runtime.registry.service(name)?;
-                permissions::check_callable(runtime, service, receiver).err()?;
-                suspension(runtime, service, receiver)?
-            }
-            Obstacle::RemovedUser(name) => removed_user(name),
-            Obstacle::User(name)
-                if !runtime.access.is_on() || runtime.access.caller(name).is_some() =>
-            {
-                return None;
-            }
-            Obstacle::User(name) => no_user(name),
-        };
-        Some((obstacle, why))
-    };
     let recent = service.blocked.obstacles(runtime.clock.now_ms());
-    recent.into_iter().filter_map(describe).collect()
+    let described = |one| describe(runtime, service, &one).map(|why| (one, why));
+    recent.into_iter().filter_map(described).collect()
+}
+
+/// Describes an obstacle, unless it is known to be gone.
+fn describe(runtime: &Runtime, own: &Service, obstacle: &Obstacle) -> Option<String> {
+    let view = runtime.view();
+    match obstacle {
+        Obstacle::Secret(name) => {
+            let why = header_secret(runtime, own, name).err()?;
+            Some(why.describe(own.name(), name))
+        }
+        Obstacle::SecretsKey => Some(NO_KEY.into()),
+        Obstacle::Endpoint(prefix) if own.settings().endpoints.allows(prefix) => None,
+        Obstacle::Endpoint(prefix) => {
+            Some(suspended_prefix(runtime, own, prefix)? + " is no longer an allowed URL")
+        }
+        Obstacle::Service(name) => {
+            let (all, name) = (
+                view.map().services(),
+                runtime.registry.service(name)?.name(),
+            );
+            let may_return = all.is_removed(name) && all.get(name)?.is_hosted();
+            may_return.then(|| format!("the service {name} is removed"))
+        }
+        Obstacle::Callee(name) => {
+            permissions::check_callable(runtime, own, runtime.registry.service(name)?).err()?;
+            let name = name.to_ascii_lowercase();
+            let is_suspended = view.map().app(own.name())?.suspended_calls.contains(&name);
+            is_suspended.then(|| format!("{} may no longer call {name}", own.name()))
+        }
+        Obstacle::RemovedUser(name) => Some(format!(
+            "the rights of the removed user {} do not pass to child workflows or new runs",
+            name.escape_debug()
+        )),
+        Obstacle::NarrowedUser(name) => Some(format!(
+            "the former rights of {} do not pass to new runs",
+            name.escape_debug()
+        )),
+        Obstacle::User(name) => {
+            let is_unknown = runtime.access.is_on() && runtime.access.caller(name).is_none();
+            is_unknown.then(|| format!("there is no user {}", name.escape_debug()))
+        }
+    }
 }
 
 fn suspended_prefix(runtime: &Runtime, service: &Service, url: &str) -> Option<String> {

@@ -1,79 +1,78 @@
 //! Decides whether a workflow may make a call for the cluster's user who started it.
 //!
 //! A call must be within the user's latest rights, or those at the start of the run. So a change of
-//! the user never stops a run between two steps. A run that starts after its user's removal waits.
+//! the user never stops a run between two steps. Its children inherit its rights, unless the user
+//! is removed. A loop's next run does not, or it would keep them for ever; it waits instead.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode::service::blocked::Obstacle;
 use vnode_access::Caller;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_ring::access::Grant;
 use vnode_workflow::tasks::Attempt;
 
 use super::attempt::Failed;
 use super::{clearance, workflows};
 use crate::Runtime;
-use crate::router::permissions::{check_command, check_not_reserved, not_permitted};
+use crate::router::permissions::{check_command, not_permitted};
 
-/// Checks the call of an attempt. The inner error is its refusal, and the outer one means that it
-/// must wait.
+/// The decision about a call that need not wait.
+pub(super) enum Verdict {
+    Allowed,
+    /// The call starts a child, which keeps the rights that its user had at this time.
+    Inherits(u64),
+    Refused(Failure),
+}
+
+/// Checks the call of an attempt, or without a `command` its continuing as new.
 pub(super) async fn check(
-    runtime: &Runtime,
-    of: (&Service, Attempt<'_>),
-    target: GuestCommand,
-    words: &CommandArgs,
-) -> Result<Result<(), Failure>, Failed> {
-    if let Err(reserved) = check_not_reserved(runtime, target) {
-        return Ok(Err(reserved));
-    }
-    let caller = words.caller().map(|name| &**name);
-    authorize(runtime, of, caller, Some((target, words))).await
-}
-
-/// Makes the attempt to continue as new wait, unless the run may start another.
-pub(super) async fn check_continuation(
-    runtime: &Runtime,
-    of: (&Service, Attempt<'_>),
-    caller: Option<&str>,
-) -> Result<(), Failed> {
-    Ok(authorize(runtime, of, caller, None).await??)
-}
-
-/// Like [`check`]. Without a `command`, the attempt continues as new.
-async fn authorize(
     runtime: &Runtime,
     (own, attempt): (&Service, Attempt<'_>),
     caller: Option<&str>,
     command: Option<(GuestCommand, &CommandArgs)>,
-) -> Result<Result<(), Failure>, Failed> {
+) -> Result<Verdict, Failed> {
     let user = caller.filter(|name| EndUser::decode(name).is_none());
     let Some(name) = user.filter(|_| runtime.access.is_on()) else {
-        return Ok(Ok(()));
+        return Ok(Verdict::Allowed);
     };
     let check = |caller: Caller| match command {
         Some((target, words)) => check_command(runtime, &caller, target, words)
             .map_err(|forbidden| not_permitted(forbidden.to_string())),
         None => Ok(()),
     };
+    let wait = |obstacle| clearance::wait(runtime, own, obstacle);
     let (current, view) = (runtime.access.caller(name).map(check), runtime.view());
     let lost = view.map().former_grants();
-    let former = || lost.of(name);
+    let former = || lost.of(name).map(|one| one.grant.as_ref());
     if former().next().is_none() {
-        return current.ok_or_else(|| clearance::await_user(runtime, own, name));
+        let checked = current.ok_or_else(|| wait(Obstacle::User(name.into())))?;
+        return Ok(checked.map_or_else(Verdict::Refused, |()| Verdict::Allowed));
     }
+    let starts_child = command.is_some_and(|(target, _)| is_workflow(runtime, target));
     // Unless the name has had another user, the start of the run only matters for a refusal.
-    if matches!(current, Some(Ok(()))) && former().all(|one| one.grant.is_some()) {
-        return Ok(Ok(()));
+    if matches!(current, Some(Ok(()))) && !starts_child && former().all(|one| one.is_some()) {
+        return Ok(Verdict::Allowed);
     }
     let head = workflows::excerpt(runtime, own, attempt).await?.head;
-    let starts_run = command.is_none_or(|(target, _)| is_workflow(runtime, target));
     let grant = view.map().users().get(name).map(|one| &one.grant);
-    let rights = (lost.rights(name, grant, head.started_ms))
-        .filter(|rights| rights.may_start_runs || !starts_run)
-        .ok_or_else(|| clearance::await_removed_user(runtime, own, name))?;
-    let [at_start, latest] = rights.grants.map(|one| Caller::former(name, one.clone()));
-    Ok(check(at_start).or_else(|_| check(latest)))
+    let rights = (lost.rights(name, grant, head.authorized_ms()))
+        .filter(|rights| rights.may_start_runs || !starts_child && command.is_some())
+        .ok_or_else(|| wait(Obstacle::RemovedUser(name.into())))?;
+    let check = |grant: &Grant| check(Caller::former(name, grant.clone()));
+    let [at_start, latest] = rights.grants;
+    match check(at_start).or_else(|_| check(latest)) {
+        Ok(()) if starts_child && current.is_some() && at_start != latest => {
+            Ok(Verdict::Inherits(head.authorized_ms()))
+        }
+        Ok(()) => Ok(Verdict::Allowed),
+        Err(_) if head.is_later_run() && former().flatten().any(|one| check(one).is_ok()) => {
+            Err(wait(Obstacle::NarrowedUser(name.into())))
+        }
+        Err(refusal) => Ok(Verdict::Refused(refusal)),
+    }
 }
 
 fn is_workflow(runtime: &Runtime, target: GuestCommand) -> bool {

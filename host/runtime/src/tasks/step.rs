@@ -6,6 +6,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, result_of};
 use vnode::service::Service;
+use vnode::service::blocked::Obstacle;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
@@ -16,10 +17,11 @@ use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Call, Entry, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
-use super::clearance::{Unanswered, check_callable, check_receiver};
+use super::clearance::{self, Unanswered};
+use super::rights::Verdict;
 use super::{http, rights, stream_of, trouble, workflows};
 use crate::Runtime;
-use crate::router::{read, retry};
+use crate::router::{permissions, read, retry};
 
 /// Runs a task if it is an attempt of a step, and returns the command that records its result. An
 /// error means that the result is unknown, so that the same attempt must be made again.
@@ -67,14 +69,11 @@ async fn call(
     let damaged = || Failed::Rejected("the stored call cannot be decoded".into());
     let (call, caller) = attempt.call().ok_or_else(damaged)?;
     if call.is_continuation() {
-        rights::check_continuation(runtime, (own, attempt), caller.as_deref()).await?;
+        rights::check(runtime, (own, attempt), caller.as_deref(), None).await?;
         return Ok(approve_continuation(runtime));
     }
     let Call { service, run } = call;
-    let receiver = service.map_or(Ok(own), |name| {
-        check_receiver(runtime, own, &name)?;
-        receiver(runtime, own, &name)
-    })?;
+    let receiver = service.map_or(Ok(own), |name| receiver(runtime, own, &name))?;
     let (table, caller) = (runtime.registry.command_table(), caller.map(Arc::from));
     let plain = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
     let plain = plain.sent_by(caller.as_ref());
@@ -85,11 +84,13 @@ async fn call(
     // A causal service keeps no receipts, so it cannot tell whether a write has been applied.
     let withdraws = (read.is_some() || receiver.mode() == Mode::Strong)
         && is_withdrawing(runtime, own, (taken, attempt), is_repeat).await?;
-    if !withdraws {
-        let command = found.map(|(target, _)| (target, &plain));
-        if let Err(refusal) = check(runtime, (own, attempt), receiver, command).await? {
-            return Ok(error(refusal.code(), &refusal.to_string()));
-        }
+    let command = found.map(|(target, _)| (target, &plain));
+    let verdict = match withdraws {
+        true => Verdict::Allowed,
+        false => check(runtime, (own, attempt), receiver, command).await?,
+    };
+    if let Verdict::Refused(refusal) = &verdict {
+        return Ok(error(refusal.code(), &refusal.to_string()));
     }
     if let Some((target, _)) = read {
         if withdraws {
@@ -102,7 +103,7 @@ async fn call(
         };
     }
     let key = found.and_then(|(target, spec)| table.keys(target, spec, &plain).next());
-    let trigger = trigger(taken.ticket(runtime, (own, receiver)), withdraws);
+    let trigger = trigger(taken.ticket(runtime, (own, receiver)), withdraws, &verdict);
     let words = trigger.words(runtime.cluster.feature_level(), taken.chain, args_of(&run));
     let words = words.sent_by(caller.as_ref());
     let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
@@ -131,23 +132,33 @@ fn lacks_room(result: &[u8]) -> bool {
         .any(|one| result.starts_with(one.as_bytes()))
 }
 
-/// Checks a call of `receiver`, whose `command` may not exist. The inner error is the call's
-/// refusal, and the outer one means that it must wait.
+/// Checks a call of `receiver`, whose `command` may not exist. An error means that it must wait.
 async fn check(
     runtime: &Runtime,
     (own, attempt): (&Service, Attempt<'_>),
     receiver: &Service,
     command: Option<(GuestCommand, &CommandArgs)>,
-) -> Result<Result<(), Failure>, Failed> {
-    let callable = check_callable(runtime, own, receiver)?;
-    let Some((target, words)) = command.filter(|_| callable.is_ok()) else {
-        return Ok(callable);
+) -> Result<Verdict, Failed> {
+    let callable = || permissions::check_callable(runtime, own, receiver);
+    if callable().is_err() {
+        // The call waits if it was once allowed, and may be allowed again by now.
+        clearance::check(runtime, own, Obstacle::Callee(receiver.name().into()))?;
+        if let Err(refusal) = callable() {
+            return Ok(Verdict::Refused(refusal));
+        }
+    }
+    let Some((target, words)) = command else {
+        return Ok(Verdict::Allowed);
     };
     if runtime.registry.command_table().policy(target).is_sensitive {
         let (code, message) = ("ERR".into(), SENSITIVE.into());
-        return Ok(Err(Failure::Refused { code, message }));
+        return Ok(Verdict::Refused(Failure::Refused { code, message }));
     }
-    rights::check(runtime, (own, attempt), target, words).await
+    if let Err(reserved) = permissions::check_not_reserved(runtime, target) {
+        return Ok(Verdict::Refused(reserved));
+    }
+    let caller = words.caller().map(|name| &**name);
+    rights::check(runtime, (own, attempt), caller, command).await
 }
 
 /// Whether a cancellation has asked for the call to be withdrawn. The log is read only if that may
@@ -166,14 +177,21 @@ async fn is_withdrawing(
     Ok(log.entries.iter().any(Entry::is_withdrawing))
 }
 
-fn trigger((mut ticket, cause): (Ticket, Option<Cause>), withdraws: bool) -> Trigger {
+fn trigger(
+    (mut ticket, cause): (Ticket, Option<Cause>),
+    withdraws: bool,
+    verdict: &Verdict,
+) -> Trigger {
     if withdraws {
         // A receiver runs a failed call again for a higher attempt, so leave none.
         ticket.attempt = u32::MAX;
         return Trigger::Withdrawal(ticket);
     }
     let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
-    Trigger::Step(ticket, cause)
+    match *verdict {
+        Verdict::Inherits(authorized_ms) => Trigger::Child(ticket, cause, authorized_ms),
+        _ => Trigger::Step(ticket, cause),
+    }
 }
 
 /// Lets a workflow continue as new, once every member can read the head of a later run. Until then

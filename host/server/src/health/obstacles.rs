@@ -26,9 +26,7 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
                     ("requests_blocked", "HTTP requests")
                 }
                 Obstacle::Service(_) => ("calls_blocked", "messages or workflows"),
-                Obstacle::Callee(_) | Obstacle::User(_) | Obstacle::RemovedUser(_) => {
-                    ("calls_blocked", "workflows")
-                }
+                _ => ("calls_blocked", "workflows"),
             };
             let text = format!("{what} of {name} are waiting, because {why}");
             let hint = match obstacle {
@@ -43,7 +41,7 @@ pub(super) fn problems(runtime: &Runtime, view: &View) -> Vec<Problem> {
                     "allow it with `host service set {name} --may-call SERVICE`; to let their \
                      steps fail instead, set --may-call to its present value"
                 ),
-                Obstacle::RemovedUser(_) => format!(
+                Obstacle::RemovedUser(_) | Obstacle::NarrowedUser(_) => format!(
                     "they continue once a user of that name has the same rights again; `host \
                      workflow terminate {name} ID --force` ends one"
                 ),

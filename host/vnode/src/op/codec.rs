@@ -464,6 +464,11 @@ mod tests {
             ),
             (v3, Trigger::Query(Watcher::EVERY), &[0xfd, 4, 0]),
             (v4, Trigger::Withdrawal(ticket), &[0xfd, 5, 1, 2, 3, 4]),
+            (
+                v4,
+                Trigger::Child(ticket, Cause(5), 6),
+                &[0xfd, 6, 1, 2, 3, 4, 5, 6],
+            ),
         ] {
             assert_eq!(trigger.words(level, None, [].into_iter()).get(0), name);
             assert_eq!(EncodedOrigin(name).decode(), Some(trigger));

@@ -30,6 +30,8 @@ pub enum Obstacle {
     User(String),
     /// A workflow of this removed user has started a child or a new run, or is about to.
     RemovedUser(String),
+    /// A workflow has continued as new, and needs a right that this user has lost.
+    NarrowedUser(String),
 }
 
 /// The obstacles that this node has met, each with the time of its last scheduled check.

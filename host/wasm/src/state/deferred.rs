@@ -10,6 +10,7 @@ use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
 };
 use vnode_replica::{Replica, ReplicaError};
+use vnode_ring::strong::encode;
 use vnode_store::{Commit, StoreError};
 
 use super::Transaction;
@@ -332,6 +333,16 @@ impl Effects<'_> {
     /// Records the message that caused the running command's effects.
     pub fn set_cause(&mut self, cause: Cause) {
         self.deferrals.cause = Some(cause);
+    }
+
+    /// Gives the workflow that the command has started the rights of its parent.
+    ///
+    /// # Errors
+    /// If its head cannot be read or written.
+    pub fn pass_on_rights(&mut self, id: &[u8], authorized_ms: u64) -> Result<(), Refusal> {
+        let mut head = self.txn.workflow_head(id)?.ok_or(Refusal::BadRows)?;
+        head.inherit_rights(authorized_ms);
+        self.txn.put_workflow_row((id, None), Some(&encode(&head)))
     }
 
     /// Commits the staged rows together with the deferred effects.

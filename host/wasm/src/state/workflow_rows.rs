@@ -109,7 +109,7 @@ impl Transaction {
         Ok(object.and_then(|object| Replica::internal_value(key, object)))
     }
 
-    fn put_workflow_row(
+    pub(super) fn put_workflow_row(
         &mut self,
         (id, step): (&[u8], Option<usize>),
         value: Option<&[u8]>,

@@ -1,18 +1,23 @@
-//! The last field of a head, which has two encodings.
+//! The last field of a head, which has optional parts from feature level 4 on.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-/// Precedes the number of a later run, from feature level 4 on. No [`Cancellation`] has this value.
+use super::Head;
+
+/// The tags that precede the optional parts. No [`Cancellation`] has these values.
 const LATER_RUN: u8 = 3;
+const INHERITED: u8 = 4;
 
 /// Whether a workflow has been cancelled, and how often it has continued as new.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Course {
     pub(crate) cancellation: Cancellation,
     pub(crate) run: u64,
+    /// The start of the ancestor whose rights the run has, if those differ from its user's.
+    pub(crate) inherited_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +34,9 @@ impl Encode for Course {
         if self.run > 0 {
             (LATER_RUN, self.run).encode(encoder)?;
         }
+        if let Some(at_ms) = self.inherited_ms {
+            (INHERITED, at_ms).encode(encoder)?;
+        }
         (self.cancellation as u8).encode(encoder)
     }
 }
@@ -39,14 +47,40 @@ impl<Context> Decode<Context> for Course {
             LATER_RUN => Decode::decode(decoder)?,
             tag => (0, tag),
         };
+        let (inherited_ms, tag) = match tag {
+            INHERITED => (Some(u64::decode(decoder)?), u8::decode(decoder)?),
+            tag => (None, tag),
+        };
         let cancellation = match tag {
             0 => Cancellation::None,
             1 => Cancellation::Requested,
             2 => Cancellation::Raised,
             _ => return Err(DecodeError::Other("an unknown state of cancellation")),
         };
-        Ok(Course { cancellation, run })
+        Ok(Course {
+            cancellation,
+            run,
+            inherited_ms,
+        })
     }
 }
 
 bincode::impl_borrow_decode!(Course);
+
+#[doc(hidden)]
+impl Head {
+    /// The time whose rights of its user the run keeps.
+    pub fn authorized_ms(&self) -> u64 {
+        self.course.inherited_ms.unwrap_or(self.started_ms)
+    }
+
+    /// Gives a child the rights of its parent.
+    pub fn inherit_rights(&mut self, authorized_ms: u64) {
+        self.course.inherited_ms = Some(authorized_ms);
+    }
+
+    /// Whether it has continued as new.
+    pub fn is_later_run(&self) -> bool {
+        self.course.run > 0
+    }
+}

@@ -72,6 +72,19 @@ workflows! {
         }
     }
 
+    /// After the event `go`, add to a counter in a descendant, or in a new run of the id `loop`
+    #[workflow]
+    async fn descend(id: String, depth: u64) -> Result<()> {
+        if depth == 0 {
+            return workflow::step("add", Counter(0).add()).await.map(drop);
+        }
+        workflow::event::<String>("go").await?;
+        match &*id {
+            "loop" => workflow::continue_as_new(descend(id, 0)).await,
+            _ => workflow::step("child", descend(id + "+", depth - 1)).await.map(drop),
+        }
+    }
+
     /// Sleep for a day
     #[workflow]
     async fn nap(_id: String) -> Result<()> {

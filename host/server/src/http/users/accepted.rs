@@ -48,7 +48,7 @@ pub(super) async fn apply_keeping_grant(
     let fate = match (can_keep, &event) {
         (false, _) => "until every member is upgraded, such workflows lose its former rights too",
         (true, UserEvent::Changed(..)) => {
-            "such workflows keep its former rights, but their later children and runs do not"
+            "such workflows and their children keep its former rights until they continue as new"
         }
         (true, _) => "such workflows keep its rights, but their later children and runs wait",
     };
