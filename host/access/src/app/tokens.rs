@@ -49,6 +49,9 @@ pub enum TokenError {
     /// A restore may have given its subject to another user.
     #[error("a restore or an erasure has ended the session of this token; sign in again")]
     Undone,
+    /// It does not say whether it is older than a restore or an erasure.
+    #[error("after a restore or an erasure, a token needs an `iat` claim")]
+    Undated,
 }
 
 /// The contents of a valid token.
@@ -70,18 +73,19 @@ impl Verified {
     /// its user has been erased since.
     ///
     /// # Errors
-    /// Only [`TokenError::Undone`].
+    /// [`TokenError::Undone`] or [`TokenError::Undated`].
     pub fn check_session(&self, sessions: &Sessions) -> Result<(), TokenError> {
-        let is_valid = match self.stamp {
-            Some(stamp) => sessions.accepts(stamp),
-            None => self
-                .issued_seconds
-                .is_none_or(|seconds| sessions.accepts_unstamped(seconds, self.has_host_header)),
+        let is_erased = |signed_ms| sessions.is_signed_out(&self.subject, signed_ms);
+        let (is_valid, signed_ms) = match (self.stamp, self.issued_seconds) {
+            (Some(stamp), _) => (sessions.accepts(stamp), stamp.at_ms),
+            (None, Some(seconds)) => (
+                sessions.accepts_unstamped(seconds, self.has_host_header),
+                seconds.saturating_mul(1000),
+            ),
+            (None, None) if sessions.era() == 0 && !is_erased(0) => return Ok(()),
+            (None, None) => return Err(TokenError::Undated),
         };
-        let issued_ms = self.issued_seconds.map(|at| at.saturating_mul(1000));
-        let signed_ms = self.stamp.map(|stamp| stamp.at_ms).or(issued_ms);
-        let is_erased = signed_ms.is_some_and(|at| sessions.is_signed_out(&self.subject, at));
-        (is_valid && !is_erased)
+        (is_valid && !is_erased(signed_ms))
             .then_some(())
             .ok_or(TokenError::Undone)
     }
@@ -293,7 +297,11 @@ fn verify(
     Ok(Verified {
         subject: subject.to_owned(),
         stamp: decoded.header.kid.as_deref().and_then(Stamp::parse),
-        issued_seconds: claims.get("iat").and_then(Value::as_u64),
+        #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
+        issued_seconds: claims
+            .get("iat")
+            .and_then(Value::as_f64)
+            .map(|at| at as u64),
         has_host_header: token.starts_with(UNSTAMPED_HEADER),
         #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
         expires_ms: (ends * 1000.0).ceil() as u64,
@@ -428,6 +436,20 @@ mod tests {
             keys.verify(&token.unwrap(), SHOP).unwrap_err(),
             TokenError::UnknownKey
         );
+    }
+
+    #[test]
+    fn a_token_of_unknown_age_is_valid_only_until_a_restore() {
+        let token = sign(KEY, SHOP, ("ada", "{}"), 60, None).unwrap();
+        let undated = Verified {
+            issued_seconds: None,
+            ..verify_own(KEY, &token, SHOP).unwrap()
+        };
+        let mut sessions = Sessions::default();
+        assert_eq!(undated.check_session(&sessions), Ok(()));
+        let (era, at_ms, to_ms) = (1, 9000, 5000);
+        sessions.rewind(vnode_ring::map::sessions::Rewind { era, at_ms, to_ms });
+        assert_eq!(undated.check_session(&sessions), Err(TokenError::Undated));
     }
 
     #[test]

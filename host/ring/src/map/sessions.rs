@@ -129,7 +129,8 @@ impl Sessions {
     pub fn is_signed_out(&self, subject: &str, signed_ms: u64) -> bool {
         !self.signed_out.is_empty() && {
             let own_ms = self.signed_out.get(&Subject::of(subject)).copied();
-            signed_ms <= own_ms.unwrap_or(0).max(self.all_signed_out_ms)
+            let until_ms = own_ms.unwrap_or(0).max(self.all_signed_out_ms);
+            until_ms > 0 && signed_ms <= until_ms
         }
     }
 
@@ -210,6 +211,8 @@ mod tests {
         assert!(sessions.is_signed_out("Ada@example.com", 10));
         assert!(!sessions.is_signed_out("ada@example.com", 11));
         assert!(!sessions.is_signed_out("bob@example.com", 10));
+        assert!(sessions.is_signed_out("ada@example.com", 0));
+        assert!(!sessions.is_signed_out("bob@example.com", 0));
         for nth in 0..4400 {
             sessions.sign_out(&[Subject::of(&nth.to_string())], 20 + nth);
         }
