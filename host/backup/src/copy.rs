@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use vnode_api::backup::{ReadQuery, ServiceDefinition};
+use vnode_replica::Memo;
 
 use crate::changes::Tracker;
 use crate::error::random_id;
@@ -101,6 +102,26 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
         Ok(())
     }
 
+    /// Adds the reservations of idempotency keys that are newer than a completed draft. A procedure
+    /// reserves its key before it writes, but in another range. Without the reservation, its retry
+    /// after a restore would repeat the writes that the backup has.
+    pub(crate) fn add_reservations(&mut self, draft: &mut Draft<'a>) -> Result<(), Error> {
+        let (name, Some(writer)) = (&draft.definition.name, &mut draft.rows) else {
+            return Ok(());
+        };
+        let mut add = |rows: &[u8]| {
+            let mut rows = format::decode_rows(rows)?;
+            rows.retain(|one| Memo::is_reservation(one.row.key, one.object.unwrap_or_default()));
+            rows.into_iter().try_for_each(|one| writer.correct(one))
+        };
+        if let Some(tracker) = &mut draft.tracker
+            && tracker.catch_up(&mut add)?
+        {
+            return Ok(());
+        }
+        until_whole(name, || self.scan(name, |page| add(page.rows)))
+    }
+
     /// Stores the rest of a draft, after reading its rows if it has none.
     pub(crate) fn finish(&mut self, draft: Draft<'a>) -> Result<(), Error> {
         let name = &draft.definition.name;
@@ -117,7 +138,11 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
         Ok(())
     }
 
-    fn empty_draft(&mut self, definition: &'a ServiceDefinition) -> Result<Draft<'a>, Error> {
+    /// A draft that [`Copier::complete`] reads in one step.
+    pub(crate) fn empty_draft(
+        &mut self,
+        definition: &'a ServiceDefinition,
+    ) -> Result<Draft<'a>, Error> {
         Ok(Draft {
             definition,
             component: self.component(definition)?,
@@ -157,26 +182,28 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
         Ok(chunk)
     }
 
-    /// Reads all rows of a service, and starts over if the scan is interrupted.
+    /// Reads all rows of a service.
     fn read(&mut self, name: &str) -> Result<SegmentWriter<'a>, Error> {
-        let mut attempts = (0..ATTEMPTS_MAX).map(|_| self.scan(name));
-        attempts.find_map(Result::transpose).unwrap_or_else(|| {
-            Err(Error::Refused {
-                why: format!(
-                    "the replicas of {name} kept changing while the backup was reading a large \
-                     group of keys with the same tag"
-                ),
-                next: "start the backup again once the cluster is stable, or to a faster \
-                       destination",
-            })
+        let earlier = self.earlier.iter().find(|one| one.definition.name == name);
+        let earlier = earlier.map_or(&[][..], |one| &one.segments);
+        until_whole(name, || {
+            let mut writer = SegmentWriter::new(self.repository, earlier);
+            let scanned = self.scan(name, |page| {
+                for change in format::decode_rows(page.rows)? {
+                    writer.push(change)?;
+                }
+                correct(&mut writer, page.corrections)
+            })?;
+            Ok(scanned.map(|()| writer))
         })
     }
 
-    /// Returns `None` if the scan was interrupted.
-    fn scan(&mut self, name: &str) -> Result<Option<SegmentWriter<'a>>, Error> {
-        let earlier = self.earlier.iter().find(|one| one.definition.name == name);
-        let earlier = earlier.map_or(&[][..], |one| &one.segments);
-        let mut writer = SegmentWriter::new(self.repository, earlier);
+    /// Passes each page of a service to `take`. Returns `None` if the scan was interrupted.
+    fn scan(
+        &mut self,
+        name: &str,
+        mut take: impl FnMut(&Page<'_>) -> Result<(), Error>,
+    ) -> Result<Option<()>, Error> {
         let query = ReadQuery {
             reader: Some(random_id()?),
             bytes: self.pacer.page_bytes(),
@@ -184,21 +211,32 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
         let mut position = Vec::new();
         while let Some(answer) = self.cluster.read(name, &query, &position)? {
             let page = Page::decode(&answer)?;
-            for change in format::decode_rows(page.rows)? {
-                writer.push(change)?;
-            }
-            correct(&mut writer, page.corrections)?;
+            take(&page)?;
             // Apply the rate limit to the page's rows, but not to its corrections (rows that
             // changed during the read). Throttling the corrections would prolong the read, so even
             // more rows would change.
             self.pacer.pass(name, page.rows.len())?;
             if page.next.is_empty() {
-                return Ok(Some(writer));
+                return Ok(Some(()));
             }
             position = page.next.to_vec();
         }
         Ok(None)
     }
+}
+
+/// Repeats a scan of a service until it is not interrupted.
+fn until_whole<T>(name: &str, scan: impl FnMut() -> Result<Option<T>, Error>) -> Result<T, Error> {
+    let mut attempts = std::iter::repeat_with(scan).take(ATTEMPTS_MAX);
+    attempts.find_map(Result::transpose).unwrap_or_else(|| {
+        Err(Error::Refused {
+            why: format!(
+                "the replicas of {name} kept changing while the backup was reading a large group \
+                 of keys with the same tag"
+            ),
+            next: "start the backup again once the cluster is stable, or to a faster destination",
+        })
+    })
 }
 
 fn correct(writer: &mut SegmentWriter<'_>, rows: &[u8]) -> Result<(), Error> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use vnode_api::backup::{Catalog, CatalogEntry};
+use vnode_ring::map::web::TOKEN_KEY;
 use vnode_ring::service::{Mode, is_staged};
 
 use crate::copy::{AGAIN, Copier};
@@ -55,13 +56,23 @@ pub fn create(
     // Strong services, and services that send messages, must be copied as they are during one pause
     // of message delivery. Other causal services can be read afterwards, because they must tolerate
     // duplicate messages anyway.
-    let (held, others): (Vec<_>, Vec<_>) = definitions().partition(|one| {
-        !senders.is_empty() && (one.has_tasks || one.settings.mode == Mode::Strong)
-    });
-    let mut drafts = copier.draft_all(&held)?;
+    let (held, others): (Vec<_>, Vec<_>) =
+        definitions().partition(|one| one.has_tasks || one.settings.mode == Mode::Strong);
+    let mut drafts = if senders.is_empty() && with_token_key(cluster)?.is_empty() {
+        let untracked = held.iter().map(|one| copier.empty_draft(one));
+        untracked.collect::<Result<_, _>>()?
+    } else {
+        copier.draft_all(&held)?
+    };
     while_held(cluster, &senders, || {
         drafts.iter_mut().try_for_each(|one| copier.complete(one))
     })?;
+    let keyed = with_token_key(cluster)?;
+    for (draft, definition) in drafts.iter_mut().zip(&held) {
+        if keyed.contains(&definition.name) {
+            copier.add_reservations(draft)?;
+        }
+    }
     drafts.into_iter().try_for_each(|one| copier.finish(one))?;
     others.iter().try_for_each(|one| copier.copy(one))?;
 
@@ -96,6 +107,13 @@ pub fn create(
     };
     repository.finish(&manifest, additions.as_ref())?;
     Ok(manifest)
+}
+
+/// The services that have a token key. No other has run a procedure with an idempotency key.
+fn with_token_key(cluster: &dyn Cluster) -> Result<Vec<String>, Error> {
+    let mut services = cluster.settings()?.unwrap_or_default().services;
+    services.retain(|_, one| one.app.secrets.contains_key(TOKEN_KEY));
+    Ok(services.into_keys().collect())
 }
 
 /// The catalog, without the staged services that a restore is loading.

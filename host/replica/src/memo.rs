@@ -33,6 +33,8 @@ const SWEEP_ROWS: usize = 256;
 
 /// The end of a slot's key.
 const SLOT: &[u8] = b"ffffffffffffffff";
+/// The same for a slot that reserves a token, and so stands for no write.
+const RESERVATION: &[u8] = b"fffffffffffffffe";
 /// The kinds of slots. Neither a RESP value nor a ciphertext starts with these bytes.
 const ORDINARY: u8 = 2;
 const SENSITIVE: u8 = 3;
@@ -59,6 +61,21 @@ impl Memo {
     #[doc(hidden)]
     pub fn slot(hash: u64, id: u64) -> Memo {
         Memo::new(hash, u128::from(id) << 64 | u128::from(u64::MAX))
+    }
+
+    /// The slot that reserves the token with this id.
+    #[doc(hidden)]
+    pub fn reservation(hash: u64, id: u64) -> Memo {
+        Memo::new(hash, u128::from(id) << 64 | u128::from(u64::MAX - 1))
+    }
+
+    /// Whether a row of a backup reserves a token, and lets a retry with that token run.
+    #[doc(hidden)]
+    pub fn is_reservation(key: &[u8], object: &[u8]) -> bool {
+        let value = || internal::version(key, object)?.value;
+        key.ends_with(RESERVATION)
+            && is_memo(key)
+            && value().is_some_and(|one| one != NOT_BACKED_UP)
     }
 
     /// The value of a slot, before encryption.
@@ -111,7 +128,7 @@ impl LegacyMemos {
 
     /// Records that a row with this key is stored.
     pub(crate) fn note_row(&mut self, key: &[u8]) {
-        if is_memo(key) && !key.ends_with(SLOT) {
+        if is_memo(key) && !is_slot(key) {
             *self = LegacyMemos::new(true);
         }
     }
@@ -124,10 +141,14 @@ pub(crate) fn ordinary_reply(value: &[u8]) -> &[u8] {
         .unwrap_or(value)
 }
 
+fn is_slot(key: &[u8]) -> bool {
+    key.ends_with(SLOT) || key.ends_with(RESERVATION)
+}
+
 /// The object that a backup stores for a slot; `None` for any other row. Older stored replies do
 /// not say whether they are sensitive.
 pub(crate) fn backed_up(key: &[u8], object: &[u8]) -> Option<Vec<u8>> {
-    let version = internal::version(key, object).filter(|_| key.ends_with(SLOT))?;
+    let version = internal::version(key, object).filter(|_| is_slot(key))?;
     let value = match version.value? {
         [SENSITIVE, ..] => Some(NOT_BACKED_UP),
         value => Some(value),

@@ -38,7 +38,10 @@ impl Memos {
         };
         let name = u128::from(request.id) << 64 | u128::from(arguments);
         Some(Memos {
-            slot: Memo::slot(request.hash, request.id),
+            slot: match request.work {
+                Work::Claim => Memo::reservation(request.hash, request.id),
+                _ => Memo::slot(request.hash, request.id),
+            },
             legacy: with_legacy.then(|| Memo::new(request.hash, name)),
             arguments,
         })

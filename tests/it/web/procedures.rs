@@ -161,6 +161,28 @@ fn a_retry_with_an_idempotency_key_repeats_no_write_and_belongs_to_its_user() {
 }
 
 #[test]
+fn a_retry_after_a_restore_repeats_no_write_of_a_procedure_that_ran_during_the_backup() {
+    let cluster = super::cluster_of(1, "desk", &in_memory());
+    let (node, folder) = (cluster.node(1), cluster.folder().join("backup"));
+    let (mut client, mut sent) = (node.client(), 0);
+    let mut add = |nth: u32| {
+        let command = format!("VNODE.WITH ID {nth} -- ADD_VIA k{nth} 1");
+        assert_eq!(client.run(&command).int(), 1, "{command}");
+    };
+    add(0);
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| node.must(&["backup", "create", tests::arg(&folder)]));
+        while !backup.is_finished() {
+            sent += 1;
+            add(sent);
+        }
+    });
+    node.must(&["backup", "restore", tests::arg(&folder), "--yes"]);
+    await_in_sync(&cluster);
+    (0..=sent).for_each(add);
+}
+
+#[test]
 fn a_retry_fails_rather_than_repeat_a_write() {
     let (node, _site) = desk(&[]);
     let mut client = node.client();
