@@ -276,7 +276,9 @@ fn a_copy_is_not_published_and_its_messages_do_not_overtake_the_originals() {
     retry(node, "NOTE k a");
     let before = moment(node, "courier k");
     retry(node, "TELL k wallet DEPOSIT ann 1");
-    node.refuses(&["entity", "erase", "courier", "k", "--yes"], &["message"]);
+    for flag in ["--dry-run", "--yes"] {
+        node.refuses(&["entity", "erase", "courier", "k", flag], &["message"]);
+    }
     host(
         node,
         &format!("service restore courier --to {before} --as copy"),

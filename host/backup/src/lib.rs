@@ -33,4 +33,4 @@ pub use self::create::{CreateOptions, create};
 pub use self::error::Error;
 pub use self::lease::with_lease;
 pub use self::repository::{Listed, Repository};
-pub use self::restore::{RestoreOptions, restore, restore_with_warnings, verify};
+pub use self::restore::{RestoreOptions, preview_restore, restore, restore_with_warnings, verify};

@@ -2,9 +2,10 @@
 
 use std::time::UNIX_EPOCH;
 
-use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
+use vnode_api::backup::{LoadQuery, RestoreRequest};
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 
+use crate::error::random_id;
 use crate::format::{Additions, Manifest};
 use crate::pace::Pacer;
 use crate::segments::fold;
@@ -57,20 +58,14 @@ pub fn restore_with_warnings(
     let [verifying, loading] = progress;
     let additions = read_additions(cluster, repository, manifest)?;
     if !options.replace {
-        check_unused(&cluster.catalog()?, manifest)?;
+        check_unused(cluster, manifest)?;
     }
     verify(repository, manifest, verifying)?;
     for service in &manifest.services {
         cluster.offer(&repository.chunk(&service.component)?)?;
     }
-    let definitions = manifest.services.iter().map(|one| one.definition.clone());
     with_lease(cluster, |id| {
-        let request = RestoreRequest {
-            id,
-            hash: manifest.hash,
-            services: definitions.collect(),
-            replace: options.replace,
-        };
+        let request = request_of(manifest, id, options.replace);
         cluster.begin_restore(&request)?;
         let paused = &additions.paused_effects;
         let switch = additions
@@ -90,6 +85,34 @@ pub fn restore_with_warnings(
                 .map(|()| Vec::new())?,
         })
     })?
+}
+
+/// Returns the services that a restore would replace and what they would lack, as warnings.
+#[doc(hidden)]
+pub fn preview_restore(
+    cluster: &dyn Cluster,
+    repository: &Repository,
+    manifest: &Manifest,
+) -> Result<Vec<String>, Error> {
+    let additions = read_additions(cluster, repository, manifest)?;
+    let warn = |name| format!("the restore would replace {name} and delete its rows");
+    let mut warnings = Vec::from_iter(replaced(cluster, manifest)?.into_iter().map(warn));
+    if let Some(settings) = additions.settings {
+        let mut trial = SwitchRequest::new(request_of(manifest, random_id()?, true), settings);
+        trial.dry_run = true;
+        warnings.extend(cluster.switch(&trial, &additions.paused_effects)?);
+    }
+    Ok(warnings)
+}
+
+fn request_of(manifest: &Manifest, id: u64, replace: bool) -> RestoreRequest {
+    let definitions = manifest.services.iter().map(|one| one.definition.clone());
+    RestoreRequest {
+        id,
+        hash: manifest.hash,
+        services: definitions.collect(),
+        replace,
+    }
 }
 
 fn load(
@@ -160,18 +183,17 @@ fn empty_settings(manifest: &Manifest) -> BackupSettings {
     settings
 }
 
-/// Fails if the restore would replace an existing service. Services left over from an interrupted
-/// restore do not count.
-fn check_unused(catalog: &Catalog, manifest: &Manifest) -> Result<(), Error> {
-    let is_restored = |name: &&str| {
-        manifest
-            .services
-            .iter()
-            .any(|one| one.definition.name == *name)
-    };
-    let existing = catalog.services.iter().filter(|entry| !entry.is_restoring);
-    let existing = existing.map(|entry| entry.definition.name.as_str());
-    let existing = Vec::from_iter(existing.filter(is_restored));
+/// The services that a restore would replace. Those left over from an interrupted one do not count.
+fn replaced(cluster: &dyn Cluster, manifest: &Manifest) -> Result<Vec<String>, Error> {
+    let restored = Vec::from_iter(manifest.services.iter().map(|one| &one.definition.name));
+    let mut all = cluster.catalog()?.services;
+    all.retain(|one| !one.is_restoring && restored.contains(&&one.definition.name));
+    Ok(all.into_iter().map(|one| one.definition.name).collect())
+}
+
+/// Fails if the restore would replace an existing service.
+fn check_unused(cluster: &dyn Cluster, manifest: &Manifest) -> Result<(), Error> {
+    let existing = replaced(cluster, manifest)?;
     match existing.is_empty() {
         true => Ok(()),
         false => Err(Error::Refused {

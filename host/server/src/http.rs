@@ -163,6 +163,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         events { events }
         history { show_history, change_history, read_changes, read_past }
         history::entity { show_entity, show_entity_history, restore_entity, erase_entity }
+        history::entity { check_erasure }
         monitoring { liveness, readiness, metrics, status, openapi }
         observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
         plan { plan, commit_plan }

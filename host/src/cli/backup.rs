@@ -157,19 +157,14 @@ fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Summary, Error> {
     Ok(Summary::of(&manifest))
 }
 
-/// Verifies a backup, and warns of each service that a restore would replace.
+/// Verifies a backup, and warns of what a restore would replace and lack.
 fn preview_restore(session: &Session<'_>, chosen: &Chosen) -> Result<Summary, Error> {
     let remote = Remote::new(session).map_err(boxed)?;
-    let catalog = remote.fetch_catalog().map_err(boxed)?;
-    let mut summary = verify(session, chosen)?;
-    for existing in catalog.services.iter().filter(|one| !one.is_restoring) {
-        let name = &existing.definition.name;
-        if summary.services.iter().any(|one| one.name == *name) {
-            let warning = format!("the restore would replace {name} and delete its rows");
-            summary.warnings.push(warning);
-        }
-    }
-    Ok(summary)
+    let (repository, manifest) = chosen.open()?;
+    Ok(Summary {
+        warnings: vnode_backup::preview_restore(&remote, &repository, &manifest)?,
+        ..verify(session, chosen)?
+    })
 }
 
 fn restore(

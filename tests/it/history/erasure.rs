@@ -213,6 +213,9 @@ fn an_account_is_erased_only_once_its_users_workflows_have_ended() {
 
     let erase = ["entity", "erase", "parity", "user:ada", "--yes"];
     node.refuses(&erase, &["unfinished workflow bet", "--force"]);
+    let preview = [&erase[..], &["--dry-run"]].concat();
+    node.refuses(&preview, &["unfinished workflow bet"]);
+    host(node, "entity erase parity user:ada --dry-run --force");
     host(node, "entity erase parity user:bob --yes");
     assert_eq!(ada.call("parity/WHOAMI", &json!([])).status, 200);
     host(node, "entity erase parity note:ada --yes --force");

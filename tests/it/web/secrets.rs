@@ -80,9 +80,11 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     let status = |token: String| Site::of(new).signed_in(&token).get("/me").status;
     assert_eq!([early, late, own].map(status), [200, 401, 200]);
 
-    let said = text(&keyless.cli(&restore));
-    assert_has(&said, "\"API\" of desk needs a key");
-    assert_has(&said, "must sign in again");
+    for flags in [&["--dry-run"][..], &[]] {
+        let said = text(&keyless.cli(&[&restore[..], flags].concat()));
+        assert_has(&said, "\"API\" of desk needs a key");
+        assert_has(&said, "must sign in again");
+    }
     assert_eq!(
         Site::of(keyless).signed_in(&stranger).get("/me").status,
         401

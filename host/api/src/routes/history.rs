@@ -86,6 +86,17 @@ fn restore_entity(service) body(EntityRestore) -> EntityRestored {
     503: "The entity's range is unavailable",
 }
 
+/// Check whether an entity can be erased
+///
+/// This changes nothing, and fails as the erasure would.
+POST "/v1/services/{service}/entity/erase/check" needs Service(Deploy);
+fn check_erasure(service) query(ForceQuery) body(Erasure) -> Erasure {
+    200: "The entity can be erased now",
+    404: NO_SERVICE,
+    409: "The service does not allow it, or the entity is busy",
+    503: "The entity's range is unavailable",
+}
+
 /// Erase an entity and its history
 ///
 /// This deletes its rows, timers, dead letters, stored replies and finished workflows, and cannot

@@ -13,7 +13,7 @@ use vnode_backup::tables::{Header, lost_index_text};
 
 use super::text::{self, cell, plain};
 use crate::cli::args::{EntityChange, EntityName, RestoreEntity};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, ClientError};
 use crate::cli::output::Session;
 use crate::cli::report::Exit;
 use crate::cli::table::Table;
@@ -117,13 +117,17 @@ pub(in crate::cli) fn erase(
     let client = session.long_timeout_client()?;
     let entity = &change.entity;
     let shown = entity.read(&client, 0)?;
+    let (mut query, tag) = (ForceQuery::default(), entity.tag.clone());
+    query.force = force;
+    let erasure = Erasure { tag };
     if !change.applies() {
-        if shown
-            .workflows
-            .iter()
-            .any(|one| one.finished_at_ms.is_none())
-        {
-            warn("the erasure is refused until the entity's workflows have finished");
+        match client.send(routes::check_erasure(&entity.service, &query, &erasure)) {
+            Ok(_) => {}
+            Err(ClientError::Refused { status: 404, .. }) => {
+                warn("this node is too old to check whether the erasure would be refused");
+            }
+            Err(refusal) if change.dry_run => return Err(refusal.into()),
+            Err(refusal) => warn(&format!("the erasure would be refused: {refusal}")),
         }
         let text = format!(
             "{}\nnothing was changed; use --yes to delete these rows, timers, dead letters and \
@@ -137,15 +141,8 @@ pub(in crate::cli) fn erase(
             Exit::Refused
         });
     }
-    let tag = entity.tag.clone();
     let cluster = client.fetch(routes::cluster())?;
-    let mut query = ForceQuery::default();
-    query.force = force;
-    let body = client.send(routes::erase_entity(
-        &entity.service,
-        &query,
-        &Erasure { tag },
-    ))?;
+    let body = client.send(routes::erase_entity(&entity.service, &query, &erasure))?;
     if shown.rows.is_empty()
         && shown.tasks.is_empty()
         && shown.workflows.is_empty()

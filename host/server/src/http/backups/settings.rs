@@ -70,22 +70,13 @@ pub(super) async fn switch(
     for name in request.restore.services.iter().map(|one| &one.name) {
         all.insert(name.clone(), plan.settings_of(name)?);
     }
-    let switch = switch_of(&request.restore, query);
-    let switched = node
-        .rollouts()
-        .switch_with_settings(switch, all, request.dry_run);
-    switched.await.map_err(refused)?;
-    let (view, mut warnings) = (node.runtime().view(), plan.warnings);
-    for name in request.restore.services.iter().map(|one| &one.name) {
-        let advise =
-            |why| format!("{why}; requests that need it wait for `host secret set {name}`");
-        warnings.extend(
-            secrets::missing(node.runtime(), view.map(), name)
-                .into_iter()
-                .map(advise),
-        );
+    // A preview has staged no services with which to try the switch.
+    if !request.dry_run || view.map().leases().contains_key(&request.restore.id) {
+        let (rollouts, switch) = (node.rollouts(), switch_of(&request.restore, query));
+        let switched = rollouts.switch_with_settings(switch, all, request.dry_run);
+        switched.await.map_err(refused)?;
     }
-    Ok(warnings)
+    Ok(plan.warnings)
 }
 
 /// Works out the settings of the restored services.
@@ -118,7 +109,23 @@ impl Plan<'_> {
             .app
             .sessions
             .rewind(sessions::rewind_to(self.node, valid_until_ms));
+        self.warn_of_secrets(name, &settings);
         Ok(settings)
+    }
+
+    /// Names the secrets that will be unusable. One that is set now takes precedence.
+    fn warn_of_secrets(&mut self, name: &str, settings: &AppSettings) {
+        let runtime = self.node.runtime();
+        for (secret, stored) in &settings.app.secrets {
+            let value = match (self.map.secrets(name).get(secret), stored) {
+                (None, Some(stored)) => secrets::decrypt(runtime, secret, stored),
+                _ => secrets::read(runtime, self.map, name, secret),
+            };
+            self.warnings.extend(value.err().map(|why| {
+                let why = why.describe(name, secret);
+                format!("{why}; requests that need it wait for `host secret set {name}`")
+            }));
+        }
     }
 
     fn definition(&self, name: &str) -> Option<&ServiceDefinition> {

@@ -25,7 +25,7 @@ use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::replication::replicas::preflist;
 use vnode_store::{Change, Changes, RowKey};
-use vnode_workflow::{Head, State as WorkflowState};
+use vnode_workflow::Head;
 
 use super::viewer::{Viewer, changed_row};
 use super::{cursor, failed, limit, parameters, rows};
@@ -291,29 +291,48 @@ pub(in crate::http) async fn erase_entity(
     JsonBody(request): JsonBody<Erasure>,
 ) -> Result<Json<Erasure>, Problem> {
     let service = find(&node, &name)?;
+    require_erasable(&node, &service, &request.tag, query.force).await?;
+    let hash = service.placement.hash_of(request.tag.as_bytes());
+    let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
+    let subjects = subjects_of(&node, &service, &request.tag);
+    let erased = erasure::erase(node.runtime(), &service, (hash, call), subjects).await;
+    erased.map_err(failed)?;
+    Ok(Json(request))
+}
+
+/// This has a route of its own, because an older node would ignore a parameter, and erase.
+pub(in crate::http) async fn check_erasure(
+    State(node): Node,
+    Path(name): Path<String>,
+    Query(query): Query<ForceQuery>,
+    JsonBody(request): JsonBody<Erasure>,
+) -> Result<Json<Erasure>, Problem> {
+    require_erasable(&node, &*find(&node, &name)?, &request.tag, query.force).await?;
+    Ok(Json(request))
+}
+
+async fn require_erasable(
+    node: &Shared,
+    service: &Service,
+    tag: &str,
+    force: bool,
+) -> Result<(), Problem> {
     let conflict = |why: &str, hint: &str| Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
     if !service.is_strong() {
         let hint = "delete the keys with the guest's own commands";
         return conflict("only an entity of a strong service can be erased", hint);
     }
-    let hash = service.placement.hash_of(request.tag.as_bytes());
-    require_upgraded(&node)?;
-    require_closed_tags(&service)?;
-    if is_busy(&node, &service, hash).await? {
+    require_upgraded(node)?;
+    require_closed_tags(service)?;
+    if is_busy(node, service, service.placement.hash_of(tag.as_bytes())).await? {
         let why = "the entity has a running workflow, or a message or request to deliver";
-        return conflict(
-            why,
-            "nothing was changed; `host entity show` lists what to wait for",
-        );
+        let hint = "nothing was changed; `host entity show` lists what to wait for";
+        return conflict(why, hint);
     }
-    let call = action(&node, (&service, &identity), Source::Erase, &[&request.tag]);
-    let subjects = subjects_of(&node, &service, &request.tag);
-    if !query.force {
-        require_no_workflow(&node, &service, &request.tag, &subjects).await?;
+    match force {
+        true => Ok(()),
+        false => require_no_workflow(node, service, tag, &subjects_of(node, service, tag)).await,
     }
-    let erased = erasure::erase(node.runtime(), &service, (hash, call), subjects).await;
-    erased.map_err(failed)?;
-    Ok(Json(request))
 }
 
 async fn is_busy(node: &Shared, service: &Service, hash: u64) -> Result<bool, Problem> {
@@ -325,7 +344,7 @@ async fn is_busy(node: &Shared, service: &Service, hash: u64) -> Result<bool, Pr
         let is_unfinished = |Change { row, object, .. }| {
             let object = object.unwrap_or_default();
             let (head, task) = (workflow_in(row, object), task_in(row, object));
-            head.is_some_and(|head| !matches!(head.state, WorkflowState::Finished { .. }))
+            head.is_some_and(|head| !head.is_finished())
                 || task.is_some_and(|(id, task)| id.kind != Kind::Timer && task.due_ms.is_some())
         };
         if Changes::new(&page.rows).any(is_unfinished) {
