@@ -125,6 +125,8 @@ typescript() {
     (cd $project && install npm install --no-audit --no-fund && cp package.json node_modules/.installed)
   done
   with_typescript_sdk chat guests/chat
+  # The copies count as sources, so a change to the client rebuilds the page.
+  (cd guests/board && node copy-client.js)
   with_typescript_sdk board guests/board
   with_typescript_sdk parity-typescript tests/conformance/guests/typescript-parity
 }
