@@ -33,6 +33,28 @@ test('both builds report a bad declaration with its file and line', (t) => {
   }
 });
 
+test('a build refuses exactly the statements that throw away a call that may write', (t) => {
+  const { status, stderr } = project(t, '0')(
+    `import { app, call as named, entity, workflow } from 'vnode-sdk';
+     const code = { summary: '', run() {} };
+     const Item = entity('i:', { add: entity.write(code), total: entity.read(code) });
+     const flow = workflow('flow', code);
+     export async function run() {
+       Item('a').add();
+       Item('a').add().on('other');
+       named('ADD', 'i:a');
+       flow.start('w');
+       const kept = Item('a').add();
+       const helper = { start: () => (kept.send(), kept) };
+       helper.start(); Item('a').total(); flow.status('w');
+       Item('a').add().send(); Item('a').add().discard(); await Item('a').add();
+     }
+     export default app({ name: 'calls', entities: [Item], workflows: [flow] });`,
+  );
+  assert.equal(status, 1);
+  assert.deepEqual(stderr.match(/(?<=src\/index.ts:)\d+/g), ['6', '7', '8', '9'], stderr);
+});
+
 test('a service with a top-level await gets a snapshot, even in development', (t) => {
   const { stderr, component } = project(t, '1')(
     `import { service } from 'vnode-sdk';

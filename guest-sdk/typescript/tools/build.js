@@ -43,6 +43,10 @@ export async function build({ out, static: folder }) {
   if (folder && !world.exports.includes('app')) {
     throw new Error('--static needs an application; declare the service with `app({ ... })`');
   }
+  // It needs the type checker, which is too slow for a save in `host dev`.
+  if (!script && world.exports.includes('app')) {
+    (await import('./dropped-calls.js')).refuseDroppedCalls();
+  }
   const extras = { version, files: folder ? await staticFiles(folder) : {} };
   const component = await (script ? interpreted(script, world, extras) : snapshot(world, extras));
 

@@ -1,0 +1,65 @@
+// Finds statements that throw away a call that may write, such as `Account(to).credit({ sum });`.
+//
+// A call that is kept, for example in a variable, may stay unused on purpose, and a function of the
+// guest may have sent the call that it returns. Neither is reported.
+
+import { createRequire } from 'node:module';
+import { join, relative, resolve } from 'node:path';
+
+import { ENTRY, SDK } from './bundle.js';
+
+const ts = createRequire(import.meta.url)('typescript');
+
+/** The functions of the SDK that create or declare such a call. */
+const WRITERS = ['call', 'callForBytes', 'cancel', 'signal', 'start', 'write'];
+
+const isInSdk = (node) =>
+  node && resolve(node.getSourceFile().fileName).startsWith(join(SDK, 'src'));
+
+function declarationOf(checker, expression) {
+  const symbol = checker.getSymbolAtLocation(expression);
+  const isImported = symbol && symbol.flags & ts.SymbolFlags.Alias;
+  return (isImported ? checker.getAliasedSymbol(symbol) : symbol)?.declarations?.[0];
+}
+
+function mayWrite(checker, node) {
+  const callee = node && ts.isCallExpression(node) && declarationOf(checker, node.expression);
+  if (!callee) return false;
+  // An entity's method is declared as `name: entity.write(...)`.
+  if (!isInSdk(callee)) {
+    return ts.isPropertyAssignment(callee) && mayWrite(checker, callee.initializer);
+  }
+  const name = callee.name?.text;
+  return name === 'on' ? mayWrite(checker, node.expression.expression) : WRITERS.includes(name);
+}
+
+function compile() {
+  const file = ts.sys.fileExists('tsconfig.json') ? 'tsconfig.json' : join(SDK, 'tsconfig.json');
+  const { options } = ts.getParsedCommandLineOfConfigFile(file, {}, ts.sys);
+  return ts.createProgram([ENTRY], options);
+}
+
+/** Throws if the project has such a statement. */
+export function refuseDroppedCalls() {
+  const program = compile();
+  const checker = program.getTypeChecker();
+  const isCall = (node) => checker.getTypeAtLocation(node).symbol?.name === 'PendingCall';
+  const places = [];
+  const visit = (node) => {
+    const value = ts.isExpressionStatement(node) && node.expression;
+    if (mayWrite(checker, value) && isCall(value)) {
+      const file = node.getSourceFile();
+      const { line } = file.getLineAndCharacterOfPosition(node.getStart());
+      places.push(`\n  in: ${relative('.', file.fileName)}:${line + 1}`);
+    }
+    ts.forEachChild(node, visit);
+  };
+  for (const file of program.getSourceFiles()) {
+    if (!file.isDeclarationFile && !isInSdk(file)) visit(file);
+  }
+  if (places.length === 0) return;
+  throw new Error(
+    'a call is never made: a command must .send() it, a procedure await it, and a workflow pass ' +
+      `it to step.call${places.join('')}`,
+  );
+}
