@@ -12,7 +12,8 @@ python() {
   export MYPY_CACHE_DIR=$root/target/mypy
   rm -rf "$bindings"
   (cd "$sdk" && python3 build.py --venv "$venv" --bindings "$bindings")
-  for project in guest-sdk/python guests/{queue,checkout} host/templates/python host/clients/python; do
+  for project in guest-sdk/python guests/{queue,checkout} host/templates/python \
+    host/clients/python tests/conformance/guests/python-parity; do
     local sources=(src tests)
     [ -d "$project/src" ] || sources=(.)
     (
@@ -24,7 +25,7 @@ python() {
       PYTHONPATH=$sdk pytest --quiet -p no:cacheprovider
     )
   done
-  for folder in tests/libraries tests/clients tests/conformance/guests/python-parity/src; do
+  for folder in tests/libraries tests/clients; do
     (
       cd "$folder"
       ruff format --quiet --check --config "$sdk/pyproject.toml" .

@@ -7,6 +7,7 @@
 //! - [`sandbox`] covers a guest that tries to use files, sockets and timers.
 //! - [`languages`] runs guests written in Python and JavaScript.
 //! - [`parity`] runs one application in each SDK.
+//! - [`corpus`] runs the same cases on a node and in the Rust test kit.
 //! - [`kit`] runs `host check` on correct and faulty guests.
 
 #![allow(
@@ -17,6 +18,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod corpus;
 mod files;
 mod guests;
 mod kit;

@@ -4,7 +4,7 @@ import pytest
 
 from vnode import OK, Error, Key, Reply, Service, caller, config, effects, log, now_ms, store
 from vnode.effects import Call
-from vnode.testing import TestNode
+from vnode.testing import Limits, TestNode
 
 service = Service("main", version="1")
 other = Service("other", version="1")
@@ -83,23 +83,15 @@ def test_ranges_are_ordered_and_bounded(node: TestNode) -> None:
     assert node.rows() == {b"{t}1": b"v1"}
 
 
-@pytest.mark.parametrize(
-    ("code", "why"),
-    [
-        ("store.get('elsewhere')", "does not have the {tag}"),
-        ("store.Range('k').keys()", "must contain a whole {tag}"),
-        ("store.put(key, 'x' * 2**21)", "TOOBIG"),
-        ("effects.wait(1)", "waits=True"),
-        ("effects.set_timer('t', Call(note, 'elsewhere'), due_ms=0)", "this command's {tag}"),
-        ("effects.set_timer('t', Call(mget, key), due_ms=0)", "must be a write command"),
-        ("effects.set_timer('t', Call(note, key), due_ms=0, every_ms=9)", "at least 10 ms"),
-        ("config.get_int('bad', 0)", "setting bad is 'x'"),
-    ],
-)
-def test_a_failed_command_stores_nothing(node: TestNode, code: str, why: str) -> None:
-    with pytest.raises(Error, match=why):
-        node.call("RUN k", f"store.put(key, 1), effects.publish('c', 'm'), {code}")
+def test_a_command_that_reads_a_bad_setting_fails_and_publishes_nothing(node: TestNode) -> None:
+    with pytest.raises(Error, match="setting bad is 'x'"):
+        node.call("RUN k", "store.put(key, 1), effects.publish('c', 'm'), config.get_int('bad', 0)")
     assert (node.rows(), node.published) == ({}, [])
+
+
+def test_a_limit_can_be_raised() -> None:
+    node = TestNode(service, limits=Limits(value_bytes_max=2 << 20))
+    assert node.call("PUT k", bytes(2 << 20)) == OK
 
 
 def test_an_out_of_range_number_is_named_in_the_error(node: TestNode) -> None:
@@ -122,11 +114,6 @@ def test_messages_reach_other_keys_and_services_in_order(node: TestNode) -> None
     node.call("RUN k", "[effects.send(Call(note, 'far', n)) for n in (1, 2)]")
     node.call("RUN k", "effects.send(Call('note', 'far', 3), service='other')")
     assert (node.rows(), node.rows("other")) == ({b"far": b'["1","2"]'}, {b"far": b'["3"]'})
-
-
-def test_a_message_must_be_a_write_command(node: TestNode) -> None:
-    with pytest.raises(Error, match="must be a write command"):
-        node.call("RUN k", "effects.send(Call(mget, 'far'))")
 
 
 def test_an_http_call_is_recorded_and_answered_by_the_test(node: TestNode) -> None:

@@ -10,6 +10,7 @@ import pytest
 from vnode import Conflict, Error, Invalid, Key, Service, _runtime
 from vnode.table import Records, SortKey, Table
 from vnode.table._key import encode_key
+from vnode.testing import Limits
 from vnode.testing._memory import MemoryContext, MemoryTransaction, State
 
 PINNED = Path(__file__).resolve().parents[2] / "tests/tables.txt"
@@ -38,7 +39,9 @@ def change(key: Key) -> None: ...
 def command() -> Iterator[MemoryTransaction]:
     """Runs the test as a command of the entity `e`."""
     context = MemoryContext(None, 0, 0)
-    running = MemoryTransaction(service, service.commands["CHANGE"], [b"e"], State(), context)
+    running = MemoryTransaction(
+        service, service.commands["CHANGE"], [b"e"], State(), context, Limits()
+    )
     _runtime.transaction = running
     yield running
     _runtime.transaction = _runtime.IDLE

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from vnode import Conflict, Error, NotFound, identity, store, workflow
+from vnode import Error, NotFound, identity, store, workflow
 from vnode._steps import Replay
 from vnode.app import App, Entity, call, gather, race, write
 from vnode.testing import Diverged, TestNode
@@ -25,14 +25,8 @@ class Counter(Entity[str]):
     @write("internal")
     def add(self, amount: int) -> int:
         total = store.get_int(self.key) + amount
-        if total < 0:
-            raise Conflict("negative")
         store.put(self.key, total)
         return total
-
-    @write
-    def launch(self) -> None:
-        call("FLOW", self.id).send()
 
 
 def version(body: Body) -> App:
@@ -79,12 +73,6 @@ def test_steps_apply_once_and_a_finished_workflow_is_kept_for_a_time() -> None:
         outcome(node)
 
 
-def test_a_command_starts_a_workflow() -> None:
-    node = TestNode(version(lambda: workflow.step("add", Counter("a").add(1))))
-    node.call("LAUNCH n:w")
-    assert outcome(node) == ("completed", 1)
-
-
 def test_the_loser_of_a_race_takes_no_event_and_begins_no_step() -> None:
     async def loser() -> None:
         try:
@@ -113,14 +101,6 @@ def test_a_request_is_retried_with_growing_delays() -> None:
     assert node.http_calls[0].body == b"[1]"
     node.http_calls.pop().respond(0, "")
     assert outcome(node)[1].startswith("HTTPFAILED")
-
-
-def test_a_failed_step_can_be_retried_by_the_operator() -> None:
-    node = started(lambda: workflow.step("take", Counter("a").add(-1)))
-    assert outcome(node) == ("failed", "CONFLICT negative")
-    node.run(Counter("a").add(3))
-    node.call("WORKFLOW.RETRY w")
-    assert outcome(node) == ("completed", 2)
 
 
 def test_cancellation_fails_the_awaited_steps_once_and_spares_shielded_ones() -> None:

@@ -11,7 +11,7 @@ from ._runtime import Context, HttpRequest
 from ._tasks import Scope, Signal, Slot, Task, current
 from ._values import Reply, milliseconds
 
-_NAME_BYTES_MAX = 128
+NAME_BYTES_MAX = 128
 CONTINUE = "WORKFLOW.CONTINUE"
 """The command of the step with which a workflow continues as new."""
 
@@ -86,8 +86,8 @@ class Step(Deferred[T_co]):
         timeout: timedelta | None = None,
         shielded: bool = False,
     ) -> None:
-        if not isinstance(name, str) or not 1 <= len(name.encode()) <= _NAME_BYTES_MAX:
-            raise ValueError(f"a step needs a name of 1 to {_NAME_BYTES_MAX} bytes, not {name!r}")
+        if not isinstance(name, str) or not 1 <= len(name.encode()) <= NAME_BYTES_MAX:
+            raise ValueError(f"a step needs a name of 1 to {NAME_BYTES_MAX} bytes, not {name!r}")
         if not isinstance(retry, Retry | None):
             raise TypeError(f"expected retry=Retry(attempts), not {type(retry).__name__}")
         timeout_ms = None if timeout is None else milliseconds("timeout", timeout)

@@ -1,13 +1,16 @@
 //! The `effects` interface of a native build. It validates each effect as the host does, and
 //! records it.
 
-use super::{ROWS, hash};
+use super::{Limits, ROWS, at_most, hash};
 use crate::effects::{Call, Effect, Http};
 use crate::spec::{CommandSpec, Kind};
 use crate::{Error, Result};
 
 const PERIOD_MIN_MS: u64 = 10;
-const EFFECTS_MAX: usize = 1024;
+const QUEUE_MAX: usize = 1000;
+const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
+const RESERVED_HEADERS: &str =
+    "connection content-length expect host idempotency-key transfer-encoding upgrade";
 
 /// Information about the running command, used to validate its effects.
 #[derive(Clone, Debug)]
@@ -19,8 +22,8 @@ pub(crate) struct Owner {
     pub(crate) may_wait: bool,
     /// All commands of the guest.
     pub(crate) commands: &'static [CommandSpec],
-    /// Whether a name is that of a command which the host adds for workflows.
-    pub(crate) is_of_workflows: fn(&str) -> bool,
+    /// The number of arguments of a write command that the host adds for workflows.
+    pub(crate) workflow_args: fn(&str) -> Option<usize>,
 }
 
 pub(crate) fn start_http(name: &[u8], request: Http, on_end: Call) -> Result<()> {
@@ -38,16 +41,98 @@ pub(crate) fn effect(effect: Effect) -> Result<()> {
             .as_ref()
             .ok_or("only a command with a key can create timers, messages or other effects")?;
         owner.check(&effect)?;
-        if memory.effects.len() >= EFFECTS_MAX && !memory.server.large_limits {
-            let why = format!("a command may create at most {EFFECTS_MAX} effects");
-            return Err(Error::new("TOOBIG", why));
+        check_sizes(&effect, &memory.limits)?;
+        let count = memory.effects.len() + 1;
+        at_most("the number of effects", count, memory.limits.effects_max)?;
+        // A host would have delivered the effects of earlier commands, so they do not count.
+        if let queue @ Some(_) = owner.queue_of(&effect)
+            && count > QUEUE_MAX
+        {
+            let queued = memory
+                .effects
+                .iter()
+                .filter(|one| owner.queue_of(one) == queue);
+            if queued.count() >= QUEUE_MAX {
+                let why = format!("at most {QUEUE_MAX} messages or requests wait for one receiver");
+                return Err(Error::new("BUSY", why));
+            }
         }
         memory.effects.push(effect);
         Ok(())
     })
 }
 
+fn check_sizes(effect: &Effect, limits: &Limits) -> Result<()> {
+    let of_call = |call: &Call| size_of_call(&call.command, &call.args);
+    let (name, bytes) = match effect {
+        Effect::SetTimer(name, .., call) => (Some(name), name.len() + of_call(call)),
+        Effect::CancelTimer(name) | Effect::NamedHttp(name, None) => (Some(name), 0),
+        Effect::Send(_, call) => (call.args.first(), of_call(call)),
+        Effect::Http(request) => (None, check_request(request)?),
+        Effect::NamedHttp(name, Some(request)) => (Some(name), check_request(request)?),
+        Effect::Publish(channel, message) => {
+            at_most("a channel's name", channel.len(), 1024)?;
+            return at_most("a published message", message.len(), 256 << 10);
+        }
+        Effect::Wait(_) => (None, 0),
+    };
+    name.map_or(Ok(()), |name| limits.check_key(name))?;
+    limits.check_value(bytes)
+}
+
+pub(crate) fn size_of_call(command: &str, args: &[Vec<u8>]) -> usize {
+    command.len() + args.iter().map(|arg| arg.len() + 1).sum::<usize>()
+}
+
+/// Fails unless a host can send the request. Returns its size.
+pub(crate) fn check_request(request: &Http) -> Result<usize> {
+    let (method, url) = (request.method.as_str(), &request.url);
+    if !url.starts_with("http://") && !url.starts_with("https://") {
+        return Err(format!("{url} is not an allowed endpoint").into());
+    }
+    if !url.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err("a URL must be ASCII without spaces; percent-encode other characters".into());
+    }
+    if !METHODS.contains(&method) {
+        return Err(format!("the method must be one of {}", METHODS.join(", ")).into());
+    }
+    if !request.body.is_empty() && !method.starts_with('P') {
+        return Err("only POST, PUT and PATCH requests may have a body".into());
+    }
+    let callback = request.on_response.as_ref();
+    let mut bytes = callback.map_or(0, |call| size_of_call(&call.command, &call.args));
+    for (name, value) in &request.headers {
+        let sent = name.strip_prefix("vnode-secret-").unwrap_or(name);
+        let mut reserved = RESERVED_HEADERS.split(' ');
+        if !is_word(sent, "-_.")
+            || reserved.any(|one| one.eq_ignore_ascii_case(sent))
+            || !value.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+        {
+            return Err(format!("the header {name} is malformed, or reserved for the host").into());
+        }
+        bytes += name.len() + value.len();
+    }
+    Ok(bytes + url.len() + request.body.len())
+}
+
+fn is_word(text: &str, signs: &str) -> bool {
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || signs.contains(c);
+    !text.is_empty() && text.chars().all(is_legal)
+}
+
 impl Owner {
+    /// The service and the tag that receive a message, or the URL of a request.
+    fn queue_of<'a>(&self, effect: &'a Effect) -> Option<(&'a str, u64)> {
+        match effect {
+            Effect::Send(service, call) => Some((
+                service.as_deref().unwrap_or(self.service),
+                hash(call.args.first()?),
+            )),
+            Effect::Http(request) => Some((&request.url, 0)),
+            _ => None,
+        }
+    }
+
     fn check(&self, effect: &Effect) -> Result<()> {
         let own = |call: &Call, more| match self.tag_of(call, more)? == self.tag {
             true => Ok(()),
@@ -57,7 +142,9 @@ impl Owner {
             )),
         };
         let is_other = |service: &String| !service.eq_ignore_ascii_case(self.service);
-        let is_url = |url: &str| url.starts_with("http://") || url.starts_with("https://");
+        let is_service = |name: &str| {
+            name.len() <= 32 && name.starts_with(char::is_alphabetic) && is_word(name, "-_")
+        };
         match effect {
             Effect::Wait(_) if self.may_wait => Ok(()),
             Effect::Wait(_) => {
@@ -70,13 +157,11 @@ impl Owner {
                 Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
             }
             Effect::SetTimer(.., call) => own(call, 0),
-            Effect::Http(request) | Effect::NamedHttp(_, Some(request))
-                if !is_url(&request.url) =>
-            {
-                Err(format!("{} is not an allowed endpoint", request.url).into())
-            }
             Effect::Http(request) | Effect::NamedHttp(_, Some(request)) => {
                 request.on_response.iter().try_for_each(|call| own(call, 2))
+            }
+            Effect::Send(Some(name), _) if !is_service(name) => {
+                Err(format!("{name:?} is not a valid name for a service").into())
             }
             Effect::Send(service, call) => match call.args.first() {
                 Some(key)
@@ -95,9 +180,12 @@ impl Owner {
     /// is the number of arguments that the host will append.
     fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
         if let Some(id) = call.args.first()
-            && (self.is_of_workflows)(&call.command)
+            && let Some(args) = (self.workflow_args)(&call.command)
         {
-            return Ok(hash(id));
+            return match call.args.len() + more == args {
+                true => Ok(hash(id)),
+                false => Err(cannot(call, "wrong number of arguments")),
+            };
         }
         let mut commands = self.commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&call.command));

@@ -3,28 +3,26 @@
 //! Each thread has its own store, so parallel tests are isolated. Scans run in hash order, as on
 //! the ring, so that no test can rely on sorted keys.
 
-mod effects;
+pub(crate) mod effects;
 pub(crate) mod keyspace;
+mod limits;
 mod object;
 mod range;
 #[cfg(feature = "app")]
 pub(crate) mod request;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 pub(crate) use self::effects::{Owner, cancel_http, effect, start_http};
+pub use self::limits::Limits;
+pub(crate) use self::limits::at_most;
 use self::range::private_hash;
 pub(crate) use self::range::{delete_range, private_prefix, read_range};
 use crate::effects::Effect;
 use crate::server::Server;
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Merge, Result};
-
-/// The host's default limits.
-const KEY_BYTES_MAX: usize = 4096;
-const VALUE_BYTES_MAX: usize = 1 << 20;
-const LARGE_VALUE_BYTES_MAX: usize = 32 << 20;
 
 thread_local! {
     static ROWS: RefCell<Memory> = RefCell::new(Memory::new(0, Merge::Siblings));
@@ -42,6 +40,9 @@ pub(crate) struct Memory {
     merge: Merge,
     access: Access,
     pub(crate) server: Server,
+    pub(crate) limits: Limits,
+    /// How often the running command has used the store.
+    calls: Cell<usize>,
     pub(crate) is_single: bool,
     /// The current database.
     pub(crate) database: u8,
@@ -95,6 +96,18 @@ pub(crate) fn drops_changes() -> bool {
     })
 }
 
+/// Fails if a host would have stopped the running command for its number of calls. The command
+/// cannot catch that, so it is checked afterwards.
+pub(crate) fn check_calls() -> Result<()> {
+    let (calls, max) =
+        ROWS.with_borrow(|memory| (memory.calls.get(), memory.limits.host_calls_max));
+    if calls <= max {
+        return Ok(());
+    }
+    let why = format!("the command made more than {max} calls to the host (host_calls_max)");
+    Err(Error::new("GUESTTRAP", why))
+}
+
 pub(crate) fn get(key: &[u8]) -> Result<Option<Vec<u8>>> {
     ROWS.with_borrow(|memory| {
         memory.check_access(key)?;
@@ -113,7 +126,7 @@ pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()
             return delete(key).map(drop);
         }
         Lifetime::Until(ms) => Some(ms),
-        Lifetime::Unchanged => deadline(key)?,
+        Lifetime::Unchanged => ROWS.with_borrow(|memory| memory.life(&memory.place(key)).flatten()),
     };
     ROWS.with_borrow_mut(|memory| {
         memory.write(key, value, |object, actor| {
@@ -177,6 +190,8 @@ impl Memory {
             merge,
             access: Access::to_all(true),
             server: Server::NONE,
+            limits: Limits::DEFAULT,
+            calls: Cell::new(0),
             is_single: false,
             database: 0,
             now_ms: 1_700_000_000_000,
@@ -189,6 +204,7 @@ impl Memory {
     /// Begins a command.
     pub(crate) fn begin(&mut self, access: Access) {
         self.access = access;
+        self.calls.set(0);
         self.undo.clear();
     }
 
@@ -260,9 +276,9 @@ impl Memory {
         (hash(key), self.row_key(key))
     }
 
-    /// Rejects a key that shares no tag with the command's keys. On a real ring, such a key would
-    /// probably be in another partition.
+    /// Counts one call to the store, and rejects a key that shares no tag with the command's keys.
     fn check_access(&self, key: &[u8]) -> Result<()> {
+        self.calls.set(self.calls.get() + 1);
         let near = self.access.near.as_ref();
         let is_shared = hash(key) == keyspace::RANGE_HASH;
         if is_shared || near.is_none_or(|hashes| hashes.contains(&hash(key))) {
@@ -292,20 +308,9 @@ impl Memory {
         value: &[u8],
         f: impl FnOnce(&mut object::Object, u64) -> R,
     ) -> Result<R> {
-        let value_bytes_max = match self.server.large_limits {
-            true => LARGE_VALUE_BYTES_MAX,
-            false => VALUE_BYTES_MAX,
-        };
-        if key.len() > KEY_BYTES_MAX || value.len() > value_bytes_max {
-            return Err(Error::new(
-                "TOOBIG",
-                format!(
-                    "keys are limited to {KEY_BYTES_MAX} bytes, and values to \
-                         {value_bytes_max} bytes"
-                ),
-            ));
-        }
         self.check_writable()?;
+        self.limits.check_key(key)?;
+        self.limits.check_value(value.len())?;
         self.check_access(key)?;
         let place = self.place(key);
         self.undo

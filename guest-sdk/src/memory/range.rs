@@ -46,6 +46,8 @@ pub(crate) fn delete_range(range: &Range, limit: u32) -> Result<(u32, Option<Ran
     ROWS.with_borrow(Memory::check_writable)?;
     let mut count = 0;
     for key in ROWS.with_borrow(|memory| memory.keys(range, limit))? {
+        // The whole range is one call.
+        ROWS.with_borrow(|memory| memory.calls.set(memory.calls.get().saturating_sub(1)));
         count += u32::from(super::delete(&key)?);
     }
     Ok((count, None))

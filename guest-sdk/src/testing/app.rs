@@ -6,20 +6,22 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Map, Value};
 use sha2::Sha256;
 
-use super::TestVnode;
+use super::{TestVnode, workflows, wrong_arity};
 use crate::app::export::start;
 use crate::app::{Procedure, Visibility};
 use crate::app_bindings::exports::vnode::host::app::{Call, Input, Invocation, Step, Token};
 use crate::bindings::vnode::host::request::User;
 use crate::effects;
+use crate::memory::effects::size_of_call;
 use crate::memory::request::{DRAWN, USER};
-use crate::memory::{Access, within};
+use crate::memory::{Access, at_most, within};
 use crate::procedure::{Progress, Task};
 use crate::{Error, Reply, Result, Vnode, hex, json, resp};
 
 /// The limits of a host.
 const ROUNDS_MAX: usize = 256;
 const CALLS_MAX: usize = 4096;
+const BYTES_MAX: usize = 16 << 20;
 
 /// Answers the calls of procedures to another service, which is its first argument.
 pub type OtherServices = fn(&str, effects::Call) -> Result<Reply>;
@@ -63,11 +65,15 @@ impl<T: Vnode> TestVnode<T> {
     /// any other command.
     pub(super) fn call_app(&mut self, words: &[Vec<u8>]) -> Option<Result<Reply>> {
         let (name, args) = (Self::short_name(words), words.get(1..)?);
+        let unknown = || Some(Err(Error::err(format!("unknown command '{name}'"))));
+        if workflows::INTERNAL.contains(&&*name.to_ascii_uppercase()) {
+            return unknown();
+        }
         let policy = T::APP
             .all_policies()
             .find(|one| one.name.eq_ignore_ascii_case(&name))?;
         if policy.visibility == Visibility::Internal {
-            return Some(Err(Error::err(format!("unknown command '{name}'"))));
+            return unknown();
         }
         let procedure = T::APP
             .all_procedures()
@@ -82,14 +88,14 @@ impl<T: Vnode> TestVnode<T> {
     ) -> Result<Reply> {
         let name = procedure.policy.name;
         if args.len() != procedure.parameters.len() {
-            let name = name.to_ascii_lowercase();
-            return Err(Error::err(format!(
-                "wrong number of arguments for '{name}' command"
-            )));
+            return Err(wrong_arity(name));
         }
         match self.run_twice(name, &Input::Args(args.to_vec()))? {
             Step::Replied(reply) if reply.starts_with(b"-") => Err(resp::read_error(&reply)),
-            Step::Replied(reply) => resp::read(&reply),
+            Step::Replied(reply) => {
+                self.memory.limits.check_reply(reply.len())?;
+                resp::read(&reply)
+            }
             _ => Err("the procedure did not reply".into()),
         }
     }
@@ -118,7 +124,7 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     fn finish<R>(&mut self, mut task: Task<'_, R>, rounds: &mut Vec<Round>) -> Result<R> {
-        let mut made = 0;
+        let (mut made, mut bytes) = (0, 0);
         loop {
             let first_random = DRAWN.get();
             let calls = match self.poll(&mut task)? {
@@ -132,6 +138,17 @@ impl<T: Vnode> TestVnode<T> {
             }
             let results = calls.iter().map(|call| resp::encode(self.carry_out(call)));
             let results = Vec::from_iter(results);
+            for (call, result) in calls.iter().zip(&results) {
+                if let Call::Command(call) = call {
+                    bytes += size_of_call(&call.command, &call.args);
+                }
+                bytes += result.len();
+            }
+            at_most(
+                "the size of a procedure's calls and results",
+                bytes,
+                BYTES_MAX,
+            )?;
             task.deliver(results.clone());
             rounds.push((first_random, calls, results));
         }
@@ -197,6 +214,7 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Runs a command. If it is a read that waits, delivers the due messages and runs it again.
     fn call_until_ready(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
+        self.memory.limits.check_words(words)?;
         let reply = self.call_command(words);
         if self.waited().is_none() || !Self::spec(words).is_ok_and(|spec| !spec.writes()) {
             return reply;

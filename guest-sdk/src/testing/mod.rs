@@ -7,7 +7,7 @@
 //!
 //! ```
 //! use guest_sdk::prelude::*;
-//! use guest_sdk::testing::TestVnode;
+//! use guest_sdk::testing::TestNode;
 //!
 //! #[derive(Default)]
 //! struct Register;
@@ -24,7 +24,7 @@
 //!     }
 //! }
 //!
-//! let mut register = TestVnode::<Register>::new();
+//! let mut register = TestNode::<Register>::new();
 //! assert_eq!(register.call("swap a 1")?, Reply::nil());
 //! assert_eq!(register.call(["SWAP", "a", "two words"])?, "1");
 //! assert_eq!(register.value("a"), Some(b"two words".to_vec()));
@@ -49,7 +49,7 @@ use std::io::Write;
 
 use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
-use crate::memory::{Access, Memory, Owner, drops_changes, hash, within};
+use crate::memory::{Access, Memory, Owner, check_calls, drops_changes, hash, within};
 use crate::spec::{Aggregate, CommandSpec, Kind};
 use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
@@ -59,6 +59,10 @@ pub use words::Words;
 
 pub use crate::caller::source::set_caller;
 pub use crate::config::source::set_config;
+pub use crate::memory::Limits;
+
+/// The name that the test kit has in every SDK.
+pub type TestNode<T> = TestVnode<T>;
 
 /// The interface through which commands reach the vnode. Both must give the same replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,6 +114,9 @@ impl<T: Vnode> TestVnode<T> {
         const { check::<T>() };
         let mut memory = Memory::new(identity.actor, T::MERGE);
         memory.server = T::SERVER;
+        if T::SERVER.large_limits {
+            memory.limits = Limits::LARGE;
+        }
         Self {
             memory,
             identity,
@@ -138,6 +145,11 @@ impl<T: Vnode> TestVnode<T> {
         self
     }
 
+    /// The limits, which start as a host's defaults. Change those that your hosts change.
+    pub fn limits(&mut self) -> &mut Limits {
+        &mut self.memory.limits
+    }
+
     /// Sends all further commands to this [database](crate::server), like `SELECT`.
     pub fn select(&mut self, database: u8) {
         self.database = database;
@@ -148,6 +160,7 @@ impl<T: Vnode> TestVnode<T> {
     /// once per key, so a failure for one key does not undo the writes for the others.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
+        self.memory.limits.check_words(&words)?;
         #[cfg(feature = "app")]
         if let Some(reply) = self.call_app(&words) {
             return reply;
@@ -165,13 +178,17 @@ impl<T: Vnode> TestVnode<T> {
             return self.call_workflow(words);
         }
         let spec = Self::spec(words)?;
+        let mut keys = spec
+            .key_positions(words.len())
+            .filter_map(|at| words.get(at));
+        keys.try_for_each(|key| self.memory.limits.check_key(key))?;
         if spec.covers() {
             return self.cover(spec, words);
         }
         if matches!(spec.aggregate, Aggregate::Single) {
             self.check_together(spec, words)?;
         }
-        let calls = split::calls(spec, words).ok_or_else(|| wrong_arity(spec))?;
+        let calls = split::calls(spec, words).ok_or_else(|| wrong_arity(spec.name))?;
         let replies: Vec<_> = calls
             .iter()
             .map(|words| self.call_once(spec, words))
@@ -196,10 +213,14 @@ impl<T: Vnode> TestVnode<T> {
             kind: spec.kind,
             may_wait: T::WAITS.contains(&spec.name),
             commands: T::COMMANDS,
-            is_of_workflows: Self::is_of_workflows,
+            workflow_args: Self::workflow_args,
         });
+        let limits = self.memory.limits;
         let reply = self.transact(self.access(spec, words), |instance| {
-            door::handle(instance, &command).map(|reply| (reply, drops_changes()))
+            let reply = doors::raise(door::handle(instance, &command)?)?;
+            check_calls()?;
+            limits.check_reply(size_of_reply(&reply))?;
+            Ok::<_, Error>((reply, drops_changes()))
         });
         self.memory.owner = None;
         let effects = std::mem::take(&mut self.memory.effects);
@@ -215,7 +236,7 @@ impl<T: Vnode> TestVnode<T> {
         for effect in effects {
             self.later.commit(of, self.memory.now_ms, effect);
         }
-        doors::raise(reply)
+        Ok(reply)
     }
 
     /// The mistakes that a host would not report. Each is also printed once.
@@ -270,6 +291,11 @@ impl<T: Vnode> TestVnode<T> {
         false
     }
 
+    #[cfg(not(feature = "app"))]
+    fn workflow_args(_: &str) -> Option<usize> {
+        None
+    }
+
     /// The name of a command, without the service's name in front.
     fn short_name(words: &[Vec<u8>]) -> String {
         let name = String::from_utf8_lossy(words.first().map_or(&[], Vec::as_slice));
@@ -287,7 +313,7 @@ impl<T: Vnode> TestVnode<T> {
             .find(|spec| spec.name.eq_ignore_ascii_case(short));
         let spec = spec.ok_or_else(|| Error::err(format!("unknown command '{name}'")))?;
         if !spec.takes(words.len()) {
-            return Err(wrong_arity(spec));
+            return Err(wrong_arity(spec.name));
         }
         Ok(spec)
     }
@@ -321,6 +347,7 @@ impl<T: Vnode> TestVnode<T> {
             Err(error) => return Some(Err(error)),
         };
         let keys: Vec<usize> = spec.key_positions(words.len()).collect();
+        let fits = self.memory.limits.check_reply(size_of_reply(&reply));
         let applied = self.transact(self.access(spec, words), |_| {
             for (key, value) in effects {
                 let key = keys
@@ -332,7 +359,7 @@ impl<T: Vnode> TestVnode<T> {
                     None => crate::memory::delete(key).map(drop)?,
                 }
             }
-            Ok::<(), Error>(())
+            fits
         });
         Some(applied.map(|()| reply))
     }
@@ -457,8 +484,14 @@ impl<T: Vnode> TestVnode<T> {
     }
 }
 
-fn wrong_arity(spec: &CommandSpec) -> Error {
-    let name = spec.name.to_ascii_lowercase();
+fn size_of_reply(reply: &Reply) -> usize {
+    let mut bytes = Vec::new();
+    crate::resp::write(reply, &mut bytes);
+    bytes.len()
+}
+
+fn wrong_arity(name: &str) -> Error {
+    let name = name.to_ascii_lowercase();
     Error::err(format!("wrong number of arguments for '{name}' command"))
 }
 

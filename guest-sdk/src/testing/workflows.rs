@@ -1,29 +1,34 @@
 //! Runs the workflows of a [`TestVnode`]. Each result replays the workflow from its start, as a
 //! host may. Attempts, sleeps and deadlines are timers, so they run in [`TestVnode::advance`].
 
+mod usage;
+
 use std::collections::BTreeMap;
 
-use super::TestVnode;
+use self::usage::{Usage, check_event, check_name};
 use super::later::is_transient;
+use super::{TestVnode, wrong_arity};
 use crate::app_bindings::exports::vnode::host::app::Invocation;
 use crate::app_bindings::exports::vnode::host::workflows::{Action, Retry, State, Step};
 use crate::bindings::vnode::host::request::User;
-use crate::effects::{Call, Effect, Http};
+use crate::effects::{Call, Effect, Http, milliseconds};
+use crate::memory::effects::{check_request, size_of_call};
 use crate::memory::request::{DRAWN, as_user, signed_in_user};
 use crate::memory::{Access, hash, within};
 use crate::workflow::CONTINUE;
 use crate::workflow::run::Run;
 use crate::{Error, Reply, Result, Vnode, resp};
 
-const STEPS_MAX: usize = 2000;
 const ATTEMPT: &str = "WORKFLOW.ATTEMPT";
 const EXPIRE: &str = "WORKFLOW.EXPIRE";
 const RESPOND: &str = "WORKFLOW.RESPOND";
+/// The commands with which the kit continues a step.
+pub(super) const INTERNAL: [&str; 3] = [ATTEMPT, EXPIRE, RESPOND];
 
 /// The workflows, by id.
 pub(super) type Workflows = BTreeMap<Vec<u8>, Workflow>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Workflow {
     name: &'static str,
     args: Vec<Vec<u8>>,
@@ -38,6 +43,10 @@ pub(super) struct Workflow {
     /// `Some(true)` while a cancellation has not been raised, and `Some(false)` afterwards.
     cancellation: Option<bool>,
     outcome: Option<Result<Reply>>,
+    /// Why the last replay has failed.
+    stuck: Option<Error>,
+    retention_ms: u64,
+    removed_at_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -46,6 +55,8 @@ struct Logged {
     attempts: u32,
     is_awaited: bool,
     is_cancelled: bool,
+    /// The error with which the step fails before it begins.
+    refusal: Option<Error>,
 }
 
 impl<T: Vnode> TestVnode<T> {
@@ -60,80 +71,123 @@ impl<T: Vnode> TestVnode<T> {
         name.to_ascii_uppercase().starts_with("WORKFLOW.") || T::APP.workflow(name).is_some()
     }
 
+    /// The number of arguments of a write command that the host adds for workflows.
+    pub(super) fn workflow_args(name: &str) -> Option<usize> {
+        match name.to_ascii_uppercase().as_str() {
+            "WORKFLOW.SIGNAL" => Some(3),
+            "WORKFLOW.CANCEL" | "WORKFLOW.RETRY" => Some(1),
+            _ => Some(T::APP.workflow(name)?.procedure.parameters.len()),
+        }
+    }
+
     /// Runs a command that the host adds for workflows.
     pub(super) fn call_workflow(&mut self, words: &[Vec<u8>]) -> Result<Reply> {
         let name = Self::short_name(words).to_ascii_uppercase();
-        let wrong_arity = || Error::err(format!("wrong number of arguments for '{name}' command"));
         let [_, id, args @ ..] = words else {
-            return Err(wrong_arity());
+            return Err(wrong_arity(&name));
         };
-        let declared = T::APP.workflow(&name).map(|one| one.procedure);
-        if declared.is_some_and(|one| one.parameters.len() != args.len() + 1) {
-            return Err(wrong_arity());
+        let is_internal = INTERNAL.contains(&name.as_str());
+        match Self::workflow_args(&name).or((name == "WORKFLOW.STATUS").then_some(1)) {
+            None if !is_internal => return Err(format!("unknown command '{name}'").into()),
+            Some(count) if count != args.len() + 1 => return Err(wrong_arity(&name)),
+            _ => self.memory.limits.check_key(id)?,
         }
-        let known = self.workflows.remove(id);
-        let is_new = known.is_none();
-        let new = declared.map(|one| Workflow {
-            name: one.policy.name,
-            args: words.iter().skip(1).cloned().collect(),
-            user: signed_in_user(),
-            started_ms: self.memory.now_ms,
-            earlier_steps: 0,
-            steps: Vec::new(),
-            results: Vec::new(),
-            events: Vec::new(),
-            cancellation: None,
-            outcome: None,
-        });
-        let workflow = known.or(new);
-        let mut workflow = workflow.ok_or_else(|| Error::not_found("there is no such workflow"))?;
-        let is_running = workflow.outcome.is_none();
+        // The call may reach this workflow too, so it runs while that is still in the map.
+        let serial = args.first().map_or(0, |digits| parse(digits));
+        let called = (name == ATTEMPT).then(|| self.call_step(id, serial));
+        let is_kept = |one: &Workflow| one.removed_at_ms.is_none_or(|ms| ms > self.memory.now_ms);
+        let (mut workflow, is_new) = match self.workflows.remove(id).filter(is_kept) {
+            Some(known) => (known, false),
+            None if is_internal => return Ok(Reply::ok()),
+            None => (self.new_workflow(&name, words)?, true),
+        };
         let reply = match (name.as_str(), args) {
             _ if name == workflow.name => Ok(is_new.into()),
-            _ if declared.is_some() => Err(Error::conflict("another workflow has this id")),
-            ("WORKFLOW.STATUS", []) => Ok(workflow.status()),
-            ("WORKFLOW.SIGNAL", [event, payload]) => {
-                workflow.events.push((event.clone(), payload.clone()));
-                Ok(is_running.into())
-            }
-            ("WORKFLOW.CANCEL", []) => {
+            ("WORKFLOW.STATUS", _) => Ok(workflow.status()),
+            ("WORKFLOW.SIGNAL", [event, payload]) => workflow.signal(event, payload),
+            ("WORKFLOW.CANCEL", _) => {
                 workflow.cancellation.get_or_insert(true);
-                Ok(is_running.into())
+                Ok(workflow.outcome.is_none().into())
             }
-            (ATTEMPT | EXPIRE | RESPOND, [number, response @ ..]) => {
-                self.continue_step(&mut workflow, (&name, parse(number)), response);
+            ("WORKFLOW.RETRY", _) => workflow.retry(),
+            (_, [_, response @ ..]) if is_internal => {
+                self.continue_step(&mut workflow, (&name, serial), called.flatten(), response);
                 Ok(Reply::ok())
             }
-            _ => Err(Error::err(format!("unknown command '{name}'"))),
+            _ => Err(Error::conflict("another workflow has this id")),
         };
-        let advanced = self.advance_workflow(&mut workflow);
+        let mut advanced = Ok(());
+        if name != "WORKFLOW.STATUS" {
+            advanced = self.advance_workflow(&mut workflow);
+            workflow.stuck = advanced.clone().err();
+        }
         self.workflows.insert(id.clone(), workflow);
         advanced.and(reply)
     }
 
-    fn continue_step(&mut self, workflow: &mut Workflow, of: (&str, u32), response: &[Vec<u8>]) {
-        let (name, serial) = of;
-        let Some(number) = serial.checked_sub(workflow.earlier_steps) else {
-            return;
+    fn new_workflow(&self, name: &str, words: &[Vec<u8>]) -> Result<Workflow> {
+        let declared = T::APP.workflow(name);
+        let declared = declared.ok_or_else(|| Error::not_found("there is no such workflow"))?;
+        let args = Vec::from_iter(words.iter().skip(1).cloned());
+        let bytes = args.iter().map(Vec::len).sum();
+        self.memory.limits.check_value(bytes)?;
+        Ok(Workflow {
+            name: declared.procedure.policy.name,
+            args,
+            user: signed_in_user(),
+            started_ms: self.memory.now_ms,
+            retention_ms: milliseconds(declared.retention),
+            ..Workflow::default()
+        })
+    }
+
+    /// Makes one attempt of a step, if that is an awaited call.
+    fn call_step(&mut self, id: &[u8], serial: u32) -> Option<Result<Reply>> {
+        let workflow = self.workflows.get_mut(id)?;
+        let Action::Call(call) = workflow.awaited(serial)?.step.action.clone() else {
+            return None;
         };
+        let invocation = Invocation {
+            service: call.service,
+            command: call.command,
+            args: call.args,
+        };
+        Some(as_user(workflow.user.clone(), || self.invoke(invocation)))
+    }
+
+    /// Fails if a host would not attempt the action.
+    fn check_action(&self, action: &Action) -> Result<()> {
+        self.memory.limits.check_value(match action {
+            Action::Call(call) => {
+                let mut sensitive = T::APP.all_policies().filter(|one| one.is_sensitive);
+                if call.service.is_none()
+                    && sensitive.any(|one| one.name.eq_ignore_ascii_case(&call.command))
+                {
+                    return Err("a step is stored, so it cannot call a sensitive command".into());
+                }
+                size_of_call(&call.command, &call.args)
+            }
+            Action::Http(http) => check_request(&Http {
+                headers: http.headers.clone(),
+                ..Http::new(&http.method, &http.url).body(&http.body)
+            })?,
+            _ => 0,
+        })
+    }
+
+    fn continue_step(
+        &mut self,
+        workflow: &mut Workflow,
+        (name, serial): (&str, u32),
+        called: Option<Result<Reply>>,
+        response: &[Vec<u8>],
+    ) {
         let id = workflow.id().to_vec();
-        let logged = workflow.steps.get_mut(number as usize);
-        let Some(logged) = logged.filter(|one| one.is_awaited && workflow.outcome.is_none()) else {
+        let Some(logged) = workflow.awaited(serial) else {
             return;
         };
         let (result, attempts) = match (name, logged.step.action.clone(), response) {
             (EXPIRE, ..) => (Err(Error::new("DEADLINE", "the step has timed out")), 0),
-            (_, Action::Call(call), _) => {
-                let invocation = Invocation {
-                    service: call.service,
-                    command: call.command,
-                    args: call.args,
-                };
-                (
-                    as_user(workflow.user.clone(), || self.invoke(invocation)),
-                    1,
-                )
-            }
             (_, Action::Http(_), [status, _]) if is_transient(parse(status)) => {
                 let why = format!("the endpoint returned HTTP {}", parse::<u16>(status));
                 (Err(Error::new("HTTPFAILED", why)), 12)
@@ -151,7 +205,7 @@ impl<T: Vnode> TestVnode<T> {
                     on_response: Some(Call::new(RESPOND).arg(id).arg(serial.to_string())),
                 });
             }
-            _ => (Ok(Reply::nil()), 0),
+            _ => (called.unwrap_or(Ok(Reply::Nil)), 1),
         };
         let retry = logged.step.retry.unwrap_or(Retry {
             attempts,
@@ -164,7 +218,8 @@ impl<T: Vnode> TestVnode<T> {
                 (retry.first_delay_ms).saturating_mul(1 << (logged.attempts - 1).min(32));
             return self.schedule(ATTEMPT, (&id, serial), delay_ms.min(retry.max_delay_ms));
         }
-        workflow.finish(number, result, self.memory.now_ms);
+        let stored = Usage::of(workflow).stored(resp::encode(result));
+        workflow.finish(serial - workflow.earlier_steps, stored, self.memory.now_ms);
     }
 
     fn schedule(&mut self, command: &str, (id, number): (&[u8], u32), delay_ms: u64) {
@@ -183,6 +238,10 @@ impl<T: Vnode> TestVnode<T> {
             DRAWN.set(drawn);
             self.memory.now_ms = now_ms;
             replayed?;
+            if workflow.outcome.is_some() {
+                workflow.removed_at_ms = Some(now_ms.saturating_add(workflow.retention_ms));
+                break;
+            }
             if workflow.continue_as_new(now_ms)? {
                 continue;
             }
@@ -200,7 +259,7 @@ impl<T: Vnode> TestVnode<T> {
             let Some((number, result)) = workflow.take_ready() else {
                 break;
             };
-            workflow.finish(number, result, now_ms);
+            workflow.finish(number, resp::encode(result), now_ms);
         }
         Ok(())
     }
@@ -227,19 +286,22 @@ impl<T: Vnode> TestVnode<T> {
                  variables or on the order of a hash map",
             ));
         }
-        if begun.len() > STEPS_MAX {
-            return Err(stuck(&format!(
-                "has more than {STEPS_MAX} steps; let it continue as new"
-            )));
-        }
-        workflow
-            .steps
-            .extend(begun.into_iter().skip(known).map(|step| Logged {
+        let over_limit = |error: Error| stuck(&format!("is stuck: {}", error.message()));
+        let (usage, count) = (Usage::of(workflow), begun.len());
+        let new = begun.into_iter().skip(known).map(|step| {
+            let mut logged = Logged {
                 step,
                 attempts: 0,
                 is_awaited: true,
                 is_cancelled: false,
-            }));
+                refusal: None,
+            };
+            usage.admit(&logged, count).map_err(over_limit)?;
+            let has_room = usage.check_room(&logged);
+            logged.refusal = has_room.and(self.check_action(&logged.step.action)).err();
+            Ok(logged)
+        });
+        workflow.steps.extend(new.collect::<Result<Vec<_>>>()?);
         for (number, logged) in (0..).zip(&mut workflow.steps) {
             logged.is_awaited &= !abandoned.contains(&number);
         }
@@ -248,6 +310,10 @@ impl<T: Vnode> TestVnode<T> {
             State::Waiting => return Err(stuck("can await only steps")),
             State::Crashed(why) => return Err(stuck(&why)),
             State::Finished(result) => {
+                self.memory
+                    .limits
+                    .check_value(result.len())
+                    .map_err(over_limit)?;
                 workflow.outcome = Some(crate::procedure::decode_result(&result, resp::read));
             }
         }
@@ -267,7 +333,9 @@ impl Logged {
     /// The name and the arguments of the next run, if the step continues its workflow as new.
     fn continuation(&self) -> Option<&[Vec<u8>]> {
         match &self.step.action {
-            Action::Call(call) if call.command == CONTINUE => Some(&call.args),
+            Action::Call(call) if call.command == CONTINUE && self.refusal.is_none() => {
+                Some(&call.args)
+            }
             _ => None,
         }
     }
@@ -278,11 +346,42 @@ impl Workflow {
         self.args.first().map_or(&[], Vec::as_slice)
     }
 
-    fn finish(&mut self, number: u32, result: Result<Reply>, now_ms: u64) {
+    /// A step that the code still waits for, by its number across all runs.
+    fn awaited(&mut self, serial: u32) -> Option<&mut Logged> {
+        let number = serial.checked_sub(self.earlier_steps)?;
+        let logged = self.steps.get_mut(number as usize);
+        logged.filter(|one| one.is_awaited && self.outcome.is_none())
+    }
+
+    fn signal(&mut self, name: &[u8], payload: &[u8]) -> Result<Reply> {
+        check_name(name)?;
+        if self.outcome.is_none() {
+            check_event(self, name, payload)?;
+            self.events.push((name.into(), payload.into()));
+        }
+        Ok(self.outcome.is_none().into())
+    }
+
+    /// Forgets the last step of a failed workflow, so that the next replay begins it again.
+    fn retry(&mut self) -> Result<Reply> {
+        if let Some(outcome) = &self.outcome {
+            let has_failed = matches!(outcome, Err(error) if error.code() != "CANCELLED");
+            let last = self.results.pop_if(|(number, result, _)| {
+                has_failed && result.starts_with(b"-") && *number as usize + 1 == self.steps.len()
+            });
+            let why = "a finished workflow can be retried only if it failed at its last step";
+            last.ok_or_else(|| Error::conflict(why))?;
+            self.steps.pop();
+            (self.outcome, self.removed_at_ms) = (None, None);
+        }
+        Ok(true.into())
+    }
+
+    fn finish(&mut self, number: u32, result: Vec<u8>, now_ms: u64) {
         if let Some(logged) = self.steps.get_mut(number as usize) {
             logged.is_awaited = false;
         }
-        self.results.push((number, resp::encode(result), now_ms));
+        self.results.push((number, result, now_ms));
     }
 
     /// Begins the next run, if the code waits for that. Returns whether it has.
@@ -321,6 +420,7 @@ impl Workflow {
                 _ if logged.is_cancelled || logged.continuation().is_some() => {
                     Err(Error::new("CANCELLED", "the workflow was cancelled"))
                 }
+                _ if logged.refusal.is_some() => Err(logged.refusal.clone()?),
                 Action::Patch => Ok(true.into()),
                 Action::Event(name) => {
                     let at = self
@@ -337,6 +437,7 @@ impl Workflow {
 
     fn status(&self) -> Reply {
         let (state, result, error) = match &self.outcome {
+            None if self.stuck.is_some() => ("stuck", None, self.stuck.as_ref()),
             None => ("running", None, None),
             Some(Ok(result)) => ("completed", Some(result.clone()), None),
             Some(Err(error)) if error.code() == "CANCELLED" => ("cancelled", None, Some(error)),

@@ -38,21 +38,14 @@ test('timers fire in order at their own time, until they are replaced or cancell
   run(() => {
     effects.setTimer('once', { at: 5 }, ['NOTE', 'k', 'replaced']);
     effects.setTimer('once', { at: 25 }, ['NOTE', 'k', 'once']);
+    const endless = { at: 1, everyMs: 0 };
+    assert.throws(() => effects.setTimer('t', endless, ['NOTE', 'k', 'x']), /everyMs must be/);
     effects.setTimer('tick', { inMs: 10, everyMs: 20 }, ['NOTE', 'k', 'tick']);
   });
   host.advance(49);
   run(() => effects.cancelTimer('tick'));
   host.advance(100);
   assert.deepEqual(host.call('NOTES', 'k'), ['tick at 10', 'once at 25', 'tick at 30']);
-});
-
-test('a timer runs a write command of its own tag', () => {
-  const { run } = start();
-  const set = (schedule: effects.Schedule, call: effects.Call) => () =>
-    run(() => effects.setTimer('t', schedule, call));
-  assert.throws(set({ at: 1 }, ['NOTES', 'k']), /NOTES is not a write command/);
-  assert.throws(set({ at: 1 }, ['NOTE', 'other', 'x']), /tag of the running command/);
-  assert.throws(set({ at: 1, everyMs: 0 }, ['NOTE', 'k', 'x']), /everyMs must be/);
 });
 
 test('messages arrive in order once the clock is advanced', () => {
@@ -124,10 +117,6 @@ test('one write serves one of two waiting commands, and the other times out', ()
   host.advance(1);
   assert.equal(second.reply(), null);
   assert.match(host.warnings.join(), /^TAKE has writes or effects that `effects.wait` drops[^,]*$/);
-});
-
-test('only a command that declares it may wait', () => {
-  assert.throws(() => start().run(() => effects.wait(1)), /waits: true/);
 });
 
 test('the caller is the user who sent the command', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { arg, CommandError, config, log, OK, read, service, store, write } from '../src/index.ts';
+import { arg, config, log, OK, read, service, store, write } from '../src/index.ts';
 import { TestHost } from '../src/testing/index.ts';
 import { sandbox } from './sandbox.ts';
 
@@ -25,16 +25,6 @@ test('values keep their type', () => {
     assert.throws(() => store.putJson('k', undefined), /no JSON form/);
     assert.deepEqual([store.delete('{k}text'), store.delete('{k}text')], [true, false]);
   });
-});
-
-test('a command that throws changes nothing', () => {
-  const { run } = sandbox();
-  const refused = () => {
-    store.put('k', 'v');
-    throw new CommandError('no', 'DENIED');
-  };
-  assert.throws(() => run(refused), { code: 'DENIED' });
-  assert.equal(run(() => store.get('k')), undefined);
 });
 
 test('a value expires at its deadline, which a write keeps only on request', () => {
@@ -68,10 +58,13 @@ test('ranges follow the order of the bytes, and see the writes of their command'
   });
 });
 
-test('a command stays within its tag, and a read does not write', () => {
-  const { run, look } = sandbox();
-  assert.throws(() => run(() => store.put('other', 'v')), /use store.rowKey/);
-  assert.throws(() => look(() => store.put('k', 'v')), /declared with write\(\)/);
+test('a limit can be raised', () => {
+  const { run } = sandbox({ limits: { valueBytesMax: 2 << 20 } });
+  run(() => store.put('k', 'x'.repeat(2 << 20)));
+  assert.equal(run(() => store.get('k')?.length), 2 << 20);
+});
+
+test('the store is closed outside a command', () => {
   assert.throws(() => store.get('k'), /no command is running/);
 });
 

@@ -28,7 +28,10 @@ const entity = { key: 'e' };
 /** A test that runs as one write command of the entity. */
 function inCommand(name: string, body: () => void): void {
   const RUN = write('', { key: arg.key }, () => void body());
-  test(name, () => void new TestHost(app({ name: 'test', commands: { RUN } })).call('RUN', 'e'));
+  const guest = app({ name: 'test', commands: { RUN } });
+  // The command does the work of many.
+  const limits = { hostCallsMax: Infinity };
+  test(name, () => void new TestHost(guest, { limits }).call('RUN', 'e'));
 }
 
 /** The entity's rows, without the private prefix. */

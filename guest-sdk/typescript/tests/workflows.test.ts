@@ -111,21 +111,6 @@ test('a race spares a step that other code awaits, and Promise.race spares all',
   assert.deepEqual(status().result, ['A', 'b']);
 });
 
-test('cancelling raises an error at the current step, so that compensation runs', () => {
-  const { host, flow, status } = start(async () => {
-    await step.call('add', Stock.adjust({ by: 1 }));
-    try {
-      await step.event(Go);
-    } finally {
-      await step.call('undo', Stock.adjust({ by: -1 }), { shielded: true });
-    }
-  });
-  host.advance();
-  assert.equal(host.run(flow.cancel('w')), true);
-  host.advance();
-  assert.deepEqual([status().state, host.run(Stock.adjust({ by: 0 }))], ['cancelled', 0]);
-});
-
 test('a workflow continues as new with its unread events, unless it is cancelled', () => {
   const drawn = new Set<number>();
   const { host, flow, status, go } = start(async (): Promise<never> => {

@@ -12,9 +12,10 @@ message. Procedures and workflows are replayed as in a host, and fail the test i
 
 from .. import _ambient
 from ._commands import DroppedWriteWarning, HttpCall, Pending
+from ._limits import Limits
 from ._log import Diverged
 from ._node import TestNode
 
-__all__ = ["Diverged", "DroppedWriteWarning", "HttpCall", "Pending", "TestNode"]
+__all__ = ["Diverged", "DroppedWriteWarning", "HttpCall", "Limits", "Pending", "TestNode"]
 
 _ambient.install()

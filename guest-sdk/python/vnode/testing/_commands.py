@@ -14,6 +14,7 @@ from .._command import Command
 from .._runtime import Call, HttpRequest
 from .._service import Service
 from .._values import Data, Error, Reply, Status, Verbatim, not_a_reply
+from ._limits import Limits
 from ._memory import MemoryContext, MemoryTransaction, Outgoing, State, Timer, User, find_command
 
 _START_MS = 1_700_000_000_000
@@ -70,6 +71,7 @@ class CommandNode:
     def __init__(self, services: list[Service], config: Mapping[str, str]) -> None:
         self.now_ms = _START_MS
         self.config = dict(config)
+        self.limits = Limits()
         self.published: list[tuple[bytes, bytes]] = []
         """The published channels and messages."""
         self.http_calls: list[HttpCall] = []
@@ -191,14 +193,22 @@ class CommandNode:
         client: Pending | None = None,
         user: User | None = None,
     ) -> tuple[MemoryTransaction, Any]:
+        for key in args[command.key_slice]:
+            self.limits._check_key(key)
         seed = next(self._numbers)
         context = MemoryContext(client._user if client else user, self.now_ms, seed)
         state = self._states[service]
-        transaction = MemoryTransaction(self._services[service], command, args, state, context)
+        transaction = MemoryTransaction(
+            self._services[service], command, args, state, context, self.limits
+        )
         transaction.user, transaction.seed = client._caller if client else None, seed
         with self._guest_code(context):
             _runtime.transaction = transaction
-            return transaction, _as_received(command.run(args))
+            reply = _as_received(command.run(args))
+        if transaction.calls > (limit := self.limits.host_calls_max):
+            raise Error(f"the command made more than {limit} calls (host_calls_max)", "GUESTTRAP")
+        self.limits._check_reply(reply)
+        return transaction, reply
 
     @contextmanager
     def _guest_code(self, context: MemoryContext, *, is_replay: bool = False) -> Iterator[None]:

@@ -9,8 +9,6 @@ from .._steps import CONTINUE, Begun, Patch, Replay
 from .._values import Error
 from ._memory import MemoryContext, User
 
-STEPS_MAX = 2000
-
 
 class Diverged(AssertionError):
     """A workflow's code does not match its log."""
@@ -24,6 +22,8 @@ class Logged:
     attempts: int = 0
     is_awaited: bool = True
     is_cancelled: bool = False
+    refusal: Error | None = None
+    """The error with which it fails before it begins."""
 
     @property
     def continuation(self) -> list[bytes]:
@@ -91,11 +91,9 @@ class Replayer:
             self.run(Result(patch, b"#f\r\n", self.context.time_ms))
 
     def check(self) -> None:
-        """Fails unless the code has begun all steps of the log, and not too many."""
+        """Fails unless the code has begun all steps of the log."""
         if self._unmatched:
             raise self._diverged(f"no longer begins the step {self._unmatched[0].step.name}")
-        if len(self._begun) > STEPS_MAX:
-            raise AssertionError(f"{self._log.name} has more than {STEPS_MAX} steps")
         same = [self._log.name.encode(), self._log.args[0]]
         if any(one.continuation[:2] not in ([], same) for one in self.new):
             raise self._diverged("can continue as new only as the same workflow, with the same id")

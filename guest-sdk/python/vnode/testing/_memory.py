@@ -1,6 +1,7 @@
 """The test kit's stand-in for the host's store and effects."""
 
 import re
+from collections import Counter
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
@@ -11,8 +12,13 @@ from .._command import Command
 from .._runtime import Bounds, Call, HttpRequest, Lifetime, Row
 from .._service import Service
 from .._values import Error
+from ..app import App
+from ._limits import Limits, at_most, check_request, size_of_call
 
-_KEY_BYTES_MAX, _VALUE_BYTES_MAX = 4096, 1 << 20
+WORKFLOW_WRITES = {"WORKFLOW.SIGNAL": 3, "WORKFLOW.CANCEL": 1, "WORKFLOW.RETRY": 1}
+"""The write commands that the host adds for workflows, with their numbers of arguments."""
+
+_EFFECTS_MAX, _QUEUE_MAX = 1024, 1000
 _PERIOD_MS_MIN = 10
 _PRIVATE = b"\xffprivate"
 
@@ -101,6 +107,7 @@ class MemoryTransaction:
         args: list[bytes],
         state: State,
         context: MemoryContext,
+        limits: Limits,
     ) -> None:
         self.now_ms = context.time_ms
         self.seed = 0
@@ -108,6 +115,7 @@ class MemoryTransaction:
         self.state = replace(state, rows=dict(state.rows), timers=dict(state.timers))
         self.tag = _only_tag(command, args)
         self.changed = False
+        self.calls = 0
         self.wait_ms: int | None = None
         self.messages: list[tuple[str, Call]] = []
         self.requests: list[Outgoing] = []
@@ -116,6 +124,10 @@ class MemoryTransaction:
         self._context = context
         self._service = service
         self._command = command
+        self._limits = limits
+        self._effects = 0
+        # A host would have delivered the effects of earlier commands, so they do not count.
+        self._queued: Counter[object] = Counter()
 
     @property
     def has_effects(self) -> bool:
@@ -127,25 +139,28 @@ class MemoryTransaction:
         return self._context
 
     def private_prefix(self, key: bytes) -> bytes:
-        self._check_tag(key)
+        self._access(key)
         return private_prefix(key)
 
     def get(self, key: bytes) -> bytes | None:
+        self._access(key)
         return self._row(key)[0]
 
     def deadline(self, key: bytes) -> int | None:
+        self._access(key)
         return self._row(key)[1]
 
     def put(self, key: bytes, value: bytes, lifetime: Lifetime) -> None:
         self._check_writes()
-        if len(key) > _KEY_BYTES_MAX or len(value) > _VALUE_BYTES_MAX:
-            raise Error("the key or value is over the host's default limit", "TOOBIG")
+        self._limits._check_key(key)
+        self._limits._check_value(len(value))
         before = self.deadline(key)
         self.state.rows[key] = (value, before if lifetime == "unchanged" else lifetime)
         self.changed = True
 
     def delete(self, key: bytes) -> bool:
         self._check_writes()
+        self._limits._check_key(key)
         existed = self.get(key) is not None
         self.state.rows.pop(key, None)
         self.changed |= existed
@@ -157,7 +172,7 @@ class MemoryTransaction:
     def read_range(self, bounds: Bounds, with_values: bool) -> list[Row]:
         if tag_of(bounds.prefix) == bounds.prefix:
             raise Error(f"the prefix {bounds.prefix!r} of a range must contain a whole {{tag}}")
-        self._check_tag(bounds.prefix)
+        self._access(bounds.prefix)
         keys = [
             key
             for key in self.state.rows
@@ -168,26 +183,38 @@ class MemoryTransaction:
         rows = (
             Row(key, value if with_values else b"")
             for key in sorted(keys, reverse=bounds.reverse)
-            if (value := self.get(key)) is not None
+            if (value := self._row(key)[0]) is not None
         )
         return list(islice(rows, bounds.limit))
 
     def delete_range(self, bounds: Bounds) -> int:
         self._check_writes()
-        return sum(self.delete(row.key) for row in self.read_range(bounds, False))
+        rows = self.read_range(bounds, False)
+        for row in rows:
+            del self.state.rows[row.key]
+            self.changed = True
+        return len(rows)
 
     def set_timer(self, name: bytes, due_ms: int, every_ms: int | None, run: Call) -> None:
         if every_ms is not None and every_ms < _PERIOD_MS_MIN:
             raise Error(f"a timer's period must be at least {_PERIOD_MS_MIN} ms")
         self._check_own(run)
+        self._add_effect(name, len(name) + size_of_call(run))
         self.state.timers[self._owner(), name] = Timer(due_ms, every_ms, run)
 
     def cancel_timer(self, name: bytes) -> None:
+        self._add_effect(name, 0)
         self.state.timers.pop((self._owner(), name), None)
 
     def send(self, service: str | None, run: Call) -> None:
-        self._check_writes()
-        self.messages.append((service or self._service.name, run))
+        own = self._service.name
+        service = own if service is None or service.lower() == own.lower() else service
+        if not re.fullmatch(r"[A-Za-z][\w-]{0,31}", service, re.ASCII):
+            raise Error(f"{service!r} is not a valid name for a service")
+        if not run.args or (service == own and self._tag_of_write(run) != tag_of(run.args[0])):
+            raise Error(f"a message must be a write command that starts with its key: {run.name}")
+        self._add_effect(run.args[0], size_of_call(run), (service, tag_of(run.args[0])))
+        self.messages.append((service, run))
 
     def call_http(self, request: HttpRequest, on_response: Call | None) -> None:
         self._request(Outgoing(None, request, on_response))
@@ -199,7 +226,9 @@ class MemoryTransaction:
         self._request(Outgoing(name, None, None))
 
     def publish(self, channel: bytes, message: bytes) -> None:
-        self._check_writes()
+        at_most("a channel's name", len(channel), 1024)
+        at_most("a published message", len(message), 256 << 10)
+        self._add_effect(b"", len(channel) + len(message))
         self.published.append((channel, message))
 
     def wait(self, timeout_ms: int) -> None:
@@ -211,13 +240,26 @@ class MemoryTransaction:
         return self.user
 
     def _request(self, outgoing: Outgoing) -> None:
-        self._check_writes()
-        if outgoing.then is not None:
-            self._check_own(Call(outgoing.then.name, *outgoing.then.args, 200, b""))
+        name, request, then = outgoing
+        size = check_request(request) if request else 0
+        if then is not None:
+            self._check_own(Call(then.name, *then.args, 200, b""))
+            size += size_of_call(then)
+        self._add_effect(name or b"", size, request.url if request and name is None else None)
         self.requests.append(outgoing)
 
+    def _add_effect(self, name: bytes, size: int, queue: object = None) -> None:
+        """Counts and checks an effect. `queue` identifies the receiver of a message or request."""
+        self._check_writes()
+        self._limits._check_key(name)
+        self._limits._check_value(size)
+        if queue and self._queued[queue] >= _QUEUE_MAX:
+            raise Error(f"at most {_QUEUE_MAX} messages or requests wait for one receiver", "BUSY")
+        at_most("the number of effects", self._effects + 1, _EFFECTS_MAX)
+        self._effects += 1
+        self._queued[queue] += 1
+
     def _row(self, key: bytes) -> tuple[bytes | None, int | None]:
-        self._check_tag(key)
         value, deadline = self.state.rows.get(key, (None, None))
         expired = deadline is not None and deadline <= self.now_ms
         return (None, None) if expired else (value, deadline)
@@ -231,14 +273,28 @@ class MemoryTransaction:
         if not self._command.writes:
             raise Error("this command was declared as one that does not write")
 
-    def _check_tag(self, key: bytes) -> None:
+    def _access(self, key: bytes) -> None:
+        """Counts and checks one call to the store."""
+        self.calls += 1
         if tag_of(key) != self.tag:
             raise Error(f"key {key!r} does not have the {{tag}} of the command's key")
 
+    def _tag_of_write(self, call: Call) -> bytes | None:
+        """The tag on which a call of this service runs; None unless it is a write command."""
+        workflows = self._service.workflows if isinstance(self._service, App) else {}
+        if call.name in workflows:
+            workflows[call.name].signature.check_arity(call.args)
+        elif workflows and call.name in WORKFLOW_WRITES:
+            if len(call.args) != WORKFLOW_WRITES[call.name]:
+                raise Error(f"wrong number of arguments for '{call.name.lower()}' command")
+        else:
+            command = find_command(self._service, call.name)
+            command.check_arity(call.args)
+            return _only_tag(command, call.args) if command.writes else None
+        return tag_of(call.args[0])
+
     def _check_own(self, call: Call) -> None:
-        command = find_command(self._service, call.name)
-        command.check_arity(call.args)
-        if not command.writes or _only_tag(command, call.args) != self._owner():
+        if self._tag_of_write(call) != self._owner():
             raise Error(f"{call.name} must be a write command with this command's {{tag}}")
 
 

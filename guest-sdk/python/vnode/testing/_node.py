@@ -17,6 +17,7 @@ from . import _routing
 from ._case import Case
 from ._commands import Pending
 from ._functions import own_user
+from ._limits import Limits
 from ._memory import User
 from ._procedures import ProcedureNode
 
@@ -34,8 +35,10 @@ class TestNode(ProcedureNode):
         *others: Service,
         config: Mapping[str, str] | None = None,
         secrets: Mapping[str, Data] | None = None,
+        limits: Limits | None = None,
     ) -> None:
         super().__init__([service, *others], config or {}, secrets or {})
+        self.limits = limits or Limits()
         self._user: User | None = None
 
     def call(self, line: str, *args: Data) -> Any:
@@ -154,10 +157,12 @@ class TestNode(ProcedureNode):
             return self._submit(service, call, user)
 
         def reply() -> Any:
+            self.limits._check_args(call.args)
             run = app.procedures[call.name].run
             value = self._run_procedure(
                 service, user, lambda: run(call.args), replayed_as=call.name
             )
+            self.limits._check_reply(value)
             return read(resp(value))
 
         self._settle(pending := Pending(service, call, self.now_ms), reply)

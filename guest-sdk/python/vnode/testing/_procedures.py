@@ -15,7 +15,7 @@ from ._workflows import WorkflowNode
 
 T = TypeVar("T")
 
-_ROUNDS_MAX, _CALLS_MAX = 256, 4096
+_ROUNDS_MAX, _CALLS_MAX, _BYTES_MAX = 256, 4096, 16 << 20
 
 
 class ProcedureNode(WorkflowNode):
@@ -32,6 +32,7 @@ class ProcedureNode(WorkflowNode):
 
     def _submit(self, service: str, call: Call, user: User | None) -> Pending:
         """Runs a command, also one of workflows, and whatever follows from it at once."""
+        self.limits._check_args(call.args)
         pending = Pending(service, call, self.now_ms)
         pending._caller, pending._user = self.caller, user
         if self._is_of_workflows(service, call.name):
@@ -62,6 +63,7 @@ class ProcedureNode(WorkflowNode):
         run = ProcedureRun(start())
         rounds: list[tuple[list[bytes], list[HostCall]]] = []
         results: list[bytes] = []
+        size = 0
         while True:
             with self._guest_code(context):
                 calls = run.advance(context, results)
@@ -73,6 +75,10 @@ class ProcedureNode(WorkflowNode):
                 why = f"a procedure may make {_CALLS_MAX} calls in {_ROUNDS_MAX} rounds"
                 raise Error(why, "TOOBIG")
             results = [self._result_of(service, call, user) for call in calls]
+            args = [arg for call in calls if isinstance(call, CommandCall) for arg in call.args]
+            if (size := size + sum(map(len, args + results))) > _BYTES_MAX:
+                run.task.drop()
+                raise Error(f"a procedure's calls and results exceed {_BYTES_MAX} bytes", "TOOBIG")
         if replayed_as:
             again = MemoryContext(user, context.time_ms, context.seed)
             self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds)

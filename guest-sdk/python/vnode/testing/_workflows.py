@@ -10,15 +10,17 @@ from .._procedure import Workflow
 from .._resp import read, resp, resp_error
 from .._runtime import Call, HttpRequest
 from .._service import Service
-from .._steps import Event, Patch, Retry, Sleep
-from .._values import Conflict, Data, Error, NotFound, Reply, encode
+from .._steps import NAME_BYTES_MAX, Event, Patch, Retry, Sleep
+from .._values import Conflict, Data, Error, Invalid, NotFound, Reply, encode
 from ..app import App
 from ..workflow import Cancelled, Deadline, HttpFailed
 from ._commands import CommandNode, HttpCall, is_transient
+from ._limits import at_most, check_request, size_of_call
 from ._log import Log, Logged, Replayer
-from ._memory import User
+from ._memory import WORKFLOW_WRITES, User
+from ._usage import Usage
 
-_ARITIES = {"WORKFLOW.SIGNAL": 3, "WORKFLOW.CANCEL": 1, "WORKFLOW.STATUS": 1, "WORKFLOW.RETRY": 1}
+_ARITIES = {**WORKFLOW_WRITES, "WORKFLOW.STATUS": 1}
 
 
 @dataclass(eq=False)
@@ -37,6 +39,18 @@ class _Run:
     @property
     def is_open(self) -> bool:
         return self.state in ("running", "stuck")
+
+    def signal(self, name: bytes, payload: bytes) -> None:
+        if not 1 <= len(name) <= NAME_BYTES_MAX:
+            raise Invalid(f"the name of an event must have 1 to {NAME_BYTES_MAX} bytes")
+        if not self.is_open:
+            return
+        events = [*self.events, (name, payload)]
+        awaited = (one.step.action for one in self.log.steps if one.is_awaited)
+        if Event(name.decode(errors="replace")) not in awaited:
+            at_most("the number of unread events", len(events), 256)
+            at_most("the size of unread events", sum(len(one) for _, one in events), 2 << 20)
+        self.events = events
 
 
 class WorkflowNode(CommandNode):
@@ -64,6 +78,11 @@ class WorkflowNode(CommandNode):
         else:
             super()._send(service, call)
 
+    def _deliver(self, service: str, call: Call, user: User | None = None) -> Any:
+        if self._is_of_workflows(service, call.name):
+            return self._call_workflow(service, call, user)
+        return super()._deliver(service, call, user)
+
     def _find(self, service: str, id: bytes) -> _Run:
         if (service, id) not in self._runs:
             raise NotFound("there is no such workflow")
@@ -82,7 +101,7 @@ class WorkflowNode(CommandNode):
             case "WORKFLOW.RETRY":
                 return self._retry(run)
             case "WORKFLOW.SIGNAL":
-                run.events.append((call.args[1], call.args[2]))
+                run.signal(call.args[1], call.args[2])
             case "WORKFLOW.CANCEL" if run.cancellation is None:
                 run.cancellation = True
         self._work.append(partial(self._continue, run))
@@ -90,6 +109,8 @@ class WorkflowNode(CommandNode):
 
     def _start_workflow(self, service: str, call: Call, user: User | None) -> bool:
         self._declared(service)[call.name].signature.check_arity(call.args)
+        self.limits._check_key(call.args[0])
+        self.limits._check_value(sum(map(len, call.args)))
         new = _Run(service, Log(call.name, call.args, user, self.now_ms))
         run = self._runs.setdefault((service, call.args[0]), new)
         if run.log.name != call.name:
@@ -98,13 +119,13 @@ class WorkflowNode(CommandNode):
         return run is new
 
     def _retry(self, run: _Run) -> bool:
-        results = run.log.results
-        if run.state == "failed" and results and results[-1].value.startswith(b"-"):
-            logged = results.pop().of
-            logged.is_awaited, logged.is_cancelled, logged.attempts = True, False, 0
-            self._begin(run, logged)
-        elif run.state != "stuck":
-            return False
+        results, steps = run.log.results, run.log.steps
+        at_last_step = results and results[-1].of is steps[-1] and results[-1].value[:1] == b"-"
+        if run.state == "failed" and at_last_step:
+            # The next replay begins the step again.
+            del results[-1], steps[-1]
+        elif not run.is_open:
+            raise Conflict("a finished workflow can be retried only if it failed at its last step")
         run.state, run.error, run.replayed = "running", None, -1
         self._work.append(partial(self._continue, run))
         return True
@@ -144,8 +165,13 @@ class WorkflowNode(CommandNode):
 
     def _advance(self, run: _Run) -> None:
         code = self._declared(run.service)[run.log.name]
+        usage = Usage(run.log)
         try:
             replayer = self._replay(run, code)
+            usage.admit(replayer.new)
+            task, limit = replayer.replay.task, self.limits.value_bytes_max
+            if replayer.is_finished and not task.error and len(resp(task.result())) > limit:
+                raise AssertionError(f"the result of {run.log.name} has more than {limit} bytes")
         except Exception as bug:
             run.state, run.error = "stuck", f"{type(bug).__name__}: {bug}"
             raise
@@ -154,7 +180,11 @@ class WorkflowNode(CommandNode):
         for logged in replayer.abandoned:
             logged.is_awaited = False
         for logged in replayer.new:
-            self._begin(run, logged)
+            try:
+                usage.check_room(logged)
+                self._begin(run, logged)
+            except Error as error:
+                logged.refusal = error
         if not replayer.is_finished:
             return
         try:
@@ -187,14 +217,26 @@ class WorkflowNode(CommandNode):
         if isinstance(action, Sleep):
             self._after(action.ms, partial(self._finish, run, logged, resp(None)))
         elif isinstance(action, CommandCall | HttpRequest):
+            self._check_action(run.service, action)
             self._after(0, partial(self._try, run, logged))
         if timeout_ms is not None:
             late = resp_error(Deadline("the step has timed out"))
             self._after(timeout_ms, partial(self._finish, run, logged, late))
 
+    def _check_action(self, service: str, action: CommandCall | HttpRequest) -> None:
+        """Fails if a host would not attempt the action."""
+        if isinstance(action, HttpRequest):
+            self.limits._check_value(check_request(action))
+            return
+        app = self._services.get(action.service or service)
+        policy = app.policies.get(action.command) if isinstance(app, App) else None
+        if policy and policy.sensitive:
+            raise Error("a step is stored, so it cannot call a sensitive command")
+        self.limits._check_value(size_of_call(Call(action.command, *action.args)))
+
     def _finish(self, run: _Run, logged: Logged, value: bytes) -> None:
         if logged.is_awaited and run.is_open:
-            run.log.finish(logged, value, self.now_ms)
+            run.log.finish(logged, Usage(run.log).stored(value), self.now_ms)
             self._continue(run)
 
     def _try(self, run: _Run, logged: Logged) -> None:
@@ -208,10 +250,7 @@ class WorkflowNode(CommandNode):
         elif isinstance(action, CommandCall):
             service, call = action.service or run.service, Call(action.command, *action.args)
             try:
-                if self._is_of_workflows(service, call.name):
-                    reply = self._call_workflow(service, call, run.log.user)
-                else:
-                    reply = self._deliver(service, call, run.log.user)
+                reply = self._deliver(service, call, run.log.user)
             except Error as error:
                 self._fail(run, logged, error, logged.step.retry or Retry(1))
             else:
@@ -236,7 +275,7 @@ class WorkflowNode(CommandNode):
 
 def _next_args(log: Log) -> list[bytes]:
     """The arguments with which the code waits to continue as new, if it does."""
-    awaited = (one.continuation[1:] for one in log.steps if one.is_awaited)
+    awaited = (one.continuation[1:] for one in log.steps if one.is_awaited and not one.refusal)
     return next(filter(None, awaited), [])
 
 
@@ -248,6 +287,8 @@ def _take_ready(run: _Run) -> tuple[Logged, bytes] | None:
             logged.is_cancelled, run.cancellation = True, False
     for logged in awaited:
         action = logged.step.action
+        if logged.refusal and not logged.is_cancelled:
+            return logged, resp_error(logged.refusal)
         # Only a cancelled workflow still waits for its continuation here.
         if logged.is_cancelled or logged.continuation:
             return logged, resp_error(Cancelled("the workflow was cancelled"))

@@ -13,7 +13,8 @@ import { parseCase } from './case.ts';
 import { Credentials } from './credentials.ts';
 import { replaceGlobals } from './globals.ts';
 import { show } from './http.ts';
-import { plain, TestNode, type Deployed, type Pending } from './node.ts';
+import { Limits, type LimitSettings } from './limits.ts';
+import { CommandNode, plain, type Deployed, type Pending } from './node.ts';
 import { runProcedure } from './procedures.ts';
 import type { Sender, Stored } from './transaction.ts';
 import { serve, type Backend, type RequestOptions } from './web.ts';
@@ -23,6 +24,8 @@ export type { Pending, RequestOptions };
 
 export interface TestOptions {
   config?: Record<string, string>;
+  /** The limits in which your hosts differ from the defaults. */
+  limits?: LimitSettings;
   /** The clock's start, in milliseconds since 1970. */
   now?: number;
   /** Other services, which receive messages and calls, and answer to `service.COMMAND`. */
@@ -31,7 +34,9 @@ export interface TestOptions {
   secrets?: Record<string, Data>;
 }
 
-export class TestHost extends TestNode {
+export { TestNode as TestHost };
+
+export class TestNode extends CommandNode {
   /** The user of the RESP port who sends the commands of `call` and `start`. */
   caller: string | undefined;
 
@@ -42,7 +47,7 @@ export class TestHost extends TestNode {
   constructor(service: Service, options: TestOptions = {}) {
     const { config = {}, now = Date.UTC(2030, 0), peers = [], secrets = {} } = options;
     replaceGlobals();
-    super([service, ...peers], config, now);
+    super([service, ...peers], config, now, new Limits(options.limits));
     this.credentials = new Credentials(service.name, secrets, () => this.now);
   }
 
@@ -153,10 +158,12 @@ export class TestHost extends TestNode {
     }
     const procedure = app?.procedures.get(name);
     if (!procedure) return this.execute(service, name, words, sender);
+    this.limits.checkArgs(words);
     if (words.length !== procedure.signature.params.length) {
       throw new CommandError(`wrong number of arguments for ${name}`);
     }
-    const reply = plain(this.runProcedure(service, sender, () => procedure.handle(words), true));
+    const value = this.runProcedure(service, sender, () => procedure.handle(words), true);
+    const reply = plain(this.limits.checkedReply(value));
     return { done: true, reply: () => reply };
   }
 

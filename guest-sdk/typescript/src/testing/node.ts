@@ -7,9 +7,10 @@ import { CommandError } from '../error.ts';
 import { enter, NO_TRANSACTION, type Invocation, type Level } from '../host.ts';
 import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
-import type { Spec } from '../spec.ts';
+import { keyIndexes, type Spec } from '../spec.ts';
 import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
+import type { Limits } from './limits.ts';
 import { MemoryTransaction, type Effect, type Sender, type Stored } from './transaction.ts';
 import { Workflows } from './workflows.ts';
 
@@ -46,7 +47,7 @@ interface Waiter {
 /** Stops a test whose messages or timers cause each other without end. */
 const MOST_STEPS_AT_ONE_TIME = 100_000;
 
-export abstract class TestNode {
+export abstract class CommandNode {
   /** The messages that committed commands have published, oldest first. */
   readonly published: { channel: string; message: string }[] = [];
   /** The messages that committed commands have sent, including those for unknown services. */
@@ -77,6 +78,7 @@ export abstract class TestNode {
     guests: [Service, ...Service[]],
     private readonly config: Record<string, string>,
     protected clock: number,
+    protected readonly limits: Limits,
   ) {
     this.services = guests.map((guest) => this.install(guest));
     this.main = this.services[0]!;
@@ -109,11 +111,13 @@ export abstract class TestNode {
 
   /** Runs a command whatever its visibility, split by key. */
   protected execute(service: Deployed, name: string, words: Binary[], sender: Sender): Pending {
+    this.limits.checkArgs(words);
     if (service.workflows.has(name)) {
       const reply = plain(service.workflows.call(name, words, sender.user));
       return { done: true, reply: () => reply };
     }
     const spec = specOf(service, name);
+    for (const index of keyIndexes(spec, words.length)) this.limits.checkKey(words[index]!);
     const parts = split(spec, words).map((part) => this.runOrWait(service, spec, part, sender));
     this.wake();
     return {
@@ -141,6 +145,9 @@ export abstract class TestNode {
       now: () => this.clock,
       declared: (name) => service.guest.app?.workflows.get(name),
       invoke: (call, user) => this.invoke(service, call, { user }).reply(),
+      isSensitive: ({ service: name = guest.name, command }) =>
+        this.find(name)?.guest.app?.policies.get(command.toUpperCase())?.sensitive === true,
+      limits: this.limits,
       httpCalls: this.httpCalls,
     });
     const service: Deployed = { guest, rows: new Map(), workflows };
@@ -188,7 +195,7 @@ export abstract class TestNode {
   /** Runs a command now, and again whenever it is woken. */
   private runOrWait(service: Deployed, spec: Spec, words: Binary[], sender: Sender): Pending {
     const [tag, started] = [route(spec, words), this.clock];
-    const body = () => plain(spec.run(words));
+    const body = () => plain(this.limits.checkedReply(spec.run(words)));
     const pending = {
       done: false,
       reply(): Reply {
@@ -253,10 +260,12 @@ export abstract class TestNode {
   ): [T, MemoryTransaction] {
     const { surroundings, now } = this;
     const scope = { service, spec, tag, rows, now, seed: ++this.seed, ...surroundings, ...sender };
-    const transaction = new MemoryTransaction(scope);
+    const transaction = new MemoryTransaction(scope, this.limits);
     enter(transaction);
     try {
-      return [body(), transaction];
+      const value = body();
+      this.limits.checkCalls(transaction.calls);
+      return [value, transaction];
     } finally {
       enter(NO_TRANSACTION);
     }

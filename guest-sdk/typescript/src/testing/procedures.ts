@@ -10,10 +10,12 @@ import { fromText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
+import { atMost, sizeOf } from './limits.ts';
 
 /** The limits of a host. */
 const ROUNDS_MAX = 256;
 const CALLS_MAX = 4096;
+const BYTES_MAX = 16 << 20;
 
 /** The same numbers for the same seed. */
 export function randomNumbers(seed: string): () => bigint {
@@ -45,13 +47,16 @@ export function runProcedure<T>(body: () => T | PromiseLike<T>, scope: Procedure
 
   const run = start(scope.log);
   let round = run.start();
-  for (let made = 0; 'calls' in round; ) {
+  for (let made = 0, bytes = 0; 'calls' in round; ) {
     const { calls } = round;
     if ((made += calls.length) > CALLS_MAX || rounds.length === ROUNDS_MAX) {
       const why = `a procedure may make ${CALLS_MAX} calls in ${ROUNDS_MAX} rounds`;
       throw new CommandError(why, 'TOOBIG');
     }
     const results = calls.map((call) => resultOf(() => scope.carryOut(call)));
+    const args = calls.flatMap((call) => (call.tag === 'command' ? call.val.args : []));
+    bytes += sizeOf(args) + sizeOf(results);
+    atMost("the size of a procedure's calls and results", bytes, BYTES_MAX);
     rounds.push({ calls, results });
     round = run.resume(results);
   }

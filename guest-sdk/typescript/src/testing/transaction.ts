@@ -10,6 +10,12 @@ import type { VerifiedUser } from '../host.ts';
 import type { Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
 import { explicitTag, privatePrefix, route, tagOf } from './keys.ts';
+import { atMost, checkRequest, sizeOfCall, type Limits } from './limits.ts';
+import { workflowArgs } from './workflows.ts';
+
+const EFFECTS_MAX = 1024;
+const QUEUE_MAX = 1000;
+const PERIOD_MIN_MS = 10;
 
 export interface Stored {
   value: Binary;
@@ -47,8 +53,16 @@ export class MemoryTransaction implements Host {
   readonly effects: Effect[] = [];
   /** Set if the command has asked to wait. */
   timeout: number | undefined;
+  /** How often the command has used the store. */
+  calls = 0;
 
-  constructor(private readonly scope: Scope) {}
+  /** By receiver. A host would have delivered those of earlier commands, so they do not count. */
+  private readonly queued = new Map<string, number>();
+
+  constructor(
+    private readonly scope: Scope,
+    private readonly limits: Limits,
+  ) {}
 
   host = () => this;
   now = () => this.scope.now;
@@ -66,15 +80,19 @@ export class MemoryTransaction implements Host {
   }
 
   get(key: Binary): Binary | undefined {
+    this.access(key);
     return this.row(key)?.value;
   }
 
   deadline(key: Binary): number | undefined {
+    this.access(key);
     return this.row(key)?.deadline;
   }
 
   put(key: Binary, value: Binary, lifetime: Lifetime): void {
     this.checkWrites();
+    this.limits.checkKey(key);
+    this.limits.checkValue(value.length);
     const before = this.deadline(key);
     const deadline = lifetime === 'unchanged' ? before : lifetime;
     this.writes.set(key, { value, deadline: deadline === 'unlimited' ? undefined : deadline });
@@ -82,7 +100,8 @@ export class MemoryTransaction implements Host {
 
   delete(key: Binary): boolean {
     this.checkWrites();
-    const existed = this.row(key) !== undefined;
+    this.limits.checkKey(key);
+    const existed = this.get(key) !== undefined;
     if (existed) this.writes.set(key, undefined);
     return existed;
   }
@@ -91,47 +110,60 @@ export class MemoryTransaction implements Host {
     if (!explicitTag(prefix)) {
       throw new CommandError(`the prefix '${prefix}' must contain a whole {tag}`);
     }
-    this.checkTag(prefix);
+    this.access(prefix);
     const keys = [...new Set([...this.scope.rows.keys(), ...this.writes.keys()])]
       .filter((key) => key.startsWith(prefix) && key >= start && (end === undefined || key < end))
       .filter((key) => this.row(key))
       .sort();
     if (reverse) keys.reverse();
-    return keys.slice(0, limit).map((key) => [key, this.get(key)!]);
+    return keys.slice(0, limit).map((key) => [key, this.row(key)!.value]);
   }
 
   deleteRange(range: Range, limit: number): number {
     this.checkWrites();
-    return this.readRange(range, limit).filter(([key]) => this.delete(key)).length;
+    const rows = this.readRange(range, limit);
+    for (const [key] of rows) this.writes.set(key, undefined);
+    return rows.length;
   }
 
   privatePrefix(key: Binary): Binary {
-    this.checkTag(key);
+    this.access(key);
     return privatePrefix(tagOf(key));
   }
 
   setTimer(name: Binary, due: number, every: number | undefined, run: Invocation): void {
-    this.checkCallback(run);
-    this.add({ type: 'timer', name, due, every, run });
+    if (every !== undefined && every < PERIOD_MIN_MS) {
+      throw new CommandError(`a timer's period must be at least ${PERIOD_MIN_MS} ms`);
+    }
+    this.add({ type: 'timer', name, due, every, run }, name.length + this.checkCallback(run, 0));
   }
 
   cancelTimer(name: Binary): void {
     this.add({ type: 'cancel', name });
   }
 
-  send(service: string | undefined, run: Invocation): void {
-    if (service === undefined) this.tagOfWrite(run);
-    this.add({ type: 'send', service: service ?? this.scope.service.name, run });
+  send(to: string | undefined, run: Invocation): void {
+    const [own, key] = [this.scope.service.name, run.args[0]];
+    const service = to ?? own;
+    if (!/^[a-z][\w-]{0,31}$/i.test(service)) {
+      throw new CommandError(`'${service}' is not a valid name for a service`);
+    }
+    const isOwn = service.toLowerCase() === own.toLowerCase();
+    if (key === undefined || (isOwn && this.tagOfWrite(run, 0) !== tagOf(key))) {
+      throw new CommandError(`the first argument of the message ${run.command} must be its key`);
+    }
+    this.limits.checkKey(key);
+    this.add({ type: 'send', service, run }, sizeOfCall(run), `${service} ${tagOf(key)}`);
   }
 
   callHttp(request: HttpRequest, onResponse: Invocation | undefined): void {
-    if (onResponse) this.checkCallback(onResponse);
-    this.add({ type: 'http', request, onResponse });
+    const bytes = checkRequest(request) + (onResponse ? this.checkCallback(onResponse, 2) : 0);
+    this.add({ type: 'http', request, onResponse }, bytes, request.url);
   }
 
   startHttp(name: Binary, request: HttpRequest, onEnd: Invocation): void {
-    this.checkCallback(onEnd);
-    this.add({ type: 'start-http', name, request, onEnd });
+    const bytes = checkRequest(request) + this.checkCallback(onEnd, 2);
+    this.add({ type: 'start-http', name, request, onEnd }, bytes);
   }
 
   cancelHttp(name: Binary): void {
@@ -139,6 +171,8 @@ export class MemoryTransaction implements Host {
   }
 
   publish(channel: Binary, message: Binary): void {
+    atMost("a channel's name", channel.length, 1024);
+    atMost('a published message', message.length, 256 << 10);
     this.add({ type: 'publish', channel, message });
   }
 
@@ -150,13 +184,20 @@ export class MemoryTransaction implements Host {
   }
 
   private row(key: Binary): Stored | undefined {
-    this.checkTag(key);
     const row = this.writes.has(key) ? this.writes.get(key) : this.scope.rows.get(key);
     return row && (row.deadline ?? Infinity) > this.scope.now ? row : undefined;
   }
 
-  private add(effect: Effect): void {
+  private add(effect: Effect, bytes = 0, receiver?: string): void {
     this.checkWrites();
+    if ('name' in effect) this.limits.checkKey(effect.name);
+    this.limits.checkValue(bytes);
+    atMost('the number of effects', this.effects.length + 1, EFFECTS_MAX);
+    if (receiver !== undefined) {
+      const queued = (this.queued.get(receiver) ?? 0) + 1;
+      atMost('the queue for one receiver', queued, QUEUE_MAX, 'BUSY');
+      this.queued.set(receiver, queued);
+    }
     this.effects.push(effect);
   }
 
@@ -166,26 +207,36 @@ export class MemoryTransaction implements Host {
     }
   }
 
-  private checkTag(key: Binary): void {
+  /** Counts and checks one call to the store. */
+  private access(key: Binary): void {
+    this.calls++;
     if (tagOf(key) !== this.scope.tag) {
       throw new CommandError(`'${key}' is not stored with the command's key; use store.rowKey`);
     }
   }
 
-  private checkCallback(run: Invocation): void {
-    if (this.tagOfWrite(run) !== this.scope.tag) {
+  /** Returns the size of the call. The host will append `more` arguments. */
+  private checkCallback(run: Invocation, more: number): number {
+    if (this.tagOfWrite(run, more) !== this.scope.tag) {
       throw new CommandError(`${run.command} must have a key with the tag of the running command`);
     }
+    return sizeOfCall(run);
   }
 
-  private tagOfWrite({ command, args }: Invocation): Binary | undefined {
+  private tagOfWrite({ command, args }: Invocation, more: number): Binary | undefined {
     const { service } = this.scope;
-    const isForWorkflow = /^WORKFLOW\.(SIGNAL|CANCEL|RETRY)$/.test(command);
-    if (isForWorkflow || service.app?.workflows.has(command)) return tagOf(args[0] ?? '');
-    const spec = service.specs.find((spec) => spec.name === command);
-    if (spec?.kind !== 'write') {
-      throw new CommandError(`${command} is not a write command of ${service.name}`);
+    const name = command.toUpperCase();
+    const spec = service.specs.find((spec) => spec.name === name && spec.kind === 'write');
+    const least = spec
+      ? Math.abs(spec.arity) - 1
+      : workflowArgs(name, service.app?.workflows.get(name));
+    if (least === undefined || name === 'WORKFLOW.STATUS') {
+      throw new CommandError(`${name} is not a write command of ${service.name}`);
     }
-    return route(spec, args);
+    const count = args.length + more;
+    if (spec && spec.arity < 0 ? count < least : count !== least) {
+      throw new CommandError(`wrong number of arguments for ${name}`);
+    }
+    return spec ? route(spec, args) : tagOf(args[0] ?? '');
   }
 }

@@ -19,6 +19,8 @@ export interface Logged {
   /** When its next attempt begins, or its sleep ends. */
   due: number;
   deadline: number;
+  /** The error with which it fails before it begins. */
+  refusal?: Binary;
 }
 
 export interface Log {
@@ -58,12 +60,13 @@ export function replay(
   const run = new WorkflowRun(host, () => workflow.handle(log.args));
   const replayed: Replayed = { steps: new Map(), skipped: new Set(), outcome: undefined };
   const keys: string[] = [];
+  const uses = new Map<string, number>();
   const newPatches: string[] = [];
 
   function take({ begun, abandoned, outcome }: Progress): void {
     for (const step of begun) {
-      const earlier = [...replayed.steps.values()].filter(({ name }) => name === step.name).length;
-      const key = `${step.name} #${earlier + 1}`;
+      uses.set(step.name, (uses.get(step.name) ?? 0) + 1);
+      const key = `${step.name} #${uses.get(step.name)}`;
       keys.push(key);
       replayed.steps.set(key, step);
       if (step.action.tag === 'patch' && !log.steps.has(key)) newPatches.push(key);

@@ -1,5 +1,5 @@
 // Runs the workflows of one service. Each result replays a workflow from its start, as a host may.
-// Attempts, sleeps and deadlines happen in `TestHost.advance`.
+// Attempts, sleeps and deadlines happen in `TestNode.advance`.
 
 import type { Addressed } from '../app/procedure-run.ts';
 import type { Outcome, Surroundings } from '../app/task.ts';
@@ -9,17 +9,21 @@ import { fromText, toBytes, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
+import { toResp } from '../resp.ts';
 import { httpCall, isTransient, type HttpCall } from './http.ts';
+import { atMost, checkRequest, sizeOf, sizeOfCall, type Limits } from './limits.ts';
 import { resultOf } from './procedures.ts';
 import { isCrash, replay, type Log, type Logged } from './workflow-log.ts';
+import { checkName, isAttempted, Usage } from './workflow-usage.ts';
 
-const STEPS_MAX = 2000;
 const HTTP_ATTEMPTS = 12;
 
 /** What workflows need from the test's host. */
 export interface Backend extends Pick<Surroundings, 'now' | 'config' | 'log'> {
   declared(name: string): Workflow | undefined;
   invoke(call: Addressed, user: VerifiedUser | undefined): Reply;
+  isSensitive(call: Addressed): boolean;
+  limits: Limits;
   httpCalls: HttpCall[];
 }
 
@@ -41,6 +45,13 @@ const cancelled = () => failure('CANCELLED', 'the workflow was cancelled');
 const awaitedBy = ({ steps, outcome }: Instance) =>
   outcome ? [] : [...steps].filter(([, logged]) => logged.isAwaited);
 
+/** The number of arguments of a command, if the host adds it for workflows. */
+export function workflowArgs(command: string, declared: Workflow | undefined): number | undefined {
+  if (declared) return declared.signature.params.length + 1;
+  if (command === 'WORKFLOW.SIGNAL') return 3;
+  return /^WORKFLOW\.(CANCEL|STATUS|RETRY)$/.test(command) ? 1 : undefined;
+}
+
 export class Workflows {
   private readonly instances = new Map<Binary, Instance>();
 
@@ -48,17 +59,16 @@ export class Workflows {
 
   /** Whether the host adds a command of this name. */
   has(command: string): boolean {
-    const isControl = /^WORKFLOW\.(SIGNAL|CANCEL|STATUS|RETRY)$/.test(command);
-    return isControl || this.backend.declared(command) !== undefined;
+    return workflowArgs(command, this.backend.declared(command)) !== undefined;
   }
 
   call(command: string, args: Binary[], user?: VerifiedUser): Reply {
     const [id = '', event = '', payload = ''] = args;
     const declared = this.backend.declared(command);
-    const arity = declared?.signature.params.length ?? (command === 'WORKFLOW.SIGNAL' ? 2 : 0);
-    if (args.length !== arity + 1) {
+    if (args.length !== workflowArgs(command, declared)) {
       throw new CommandError(`wrong number of arguments for ${command}`);
     }
+    this.backend.limits.checkKey(id);
     const instance = this.find(id);
     if (declared && !instance) return this.start(command, args, user);
     if (!instance) throw new CommandError('there is no such workflow', 'NOTFOUND');
@@ -68,8 +78,10 @@ export class Workflows {
     if (command === 'WORKFLOW.RETRY') return this.retry(instance);
 
     const isRunning = !instance.outcome || isCrash(instance.outcome);
-    if (command === 'WORKFLOW.SIGNAL') instance.events.push([event, payload]);
-    else if (instance.cancellation === 'none') instance.cancellation = 'requested';
+    if (command === 'WORKFLOW.SIGNAL') {
+      checkName(event);
+      if (isRunning) keepEvent(instance, event, payload);
+    } else if (instance.cancellation === 'none') instance.cancellation = 'requested';
     this.advance(instance);
     return isRunning;
   }
@@ -113,6 +125,7 @@ export class Workflows {
   }
 
   private start(name: string, args: Binary[], user: VerifiedUser | undefined): true {
+    this.backend.limits.checkValue(sizeOf(args));
     const instance: Instance = {
       name,
       args,
@@ -133,9 +146,13 @@ export class Workflows {
 
   private retry(instance: Instance): boolean {
     const { outcome, results, steps } = instance;
-    if (!outcome || 'value' in outcome) return false;
-    if (!isCrash(outcome)) {
-      if (!results.at(-1)?.result.startsWith('-')) return false;
+    if (outcome && !isCrash(outcome)) {
+      const last = results.at(-1);
+      const atLastStep = last?.result.startsWith('-') && last.key === [...steps.keys()].at(-1);
+      if (!atLastStep || statusOf(instance).state !== 'failed') {
+        const why = 'a finished workflow can be retried only if it failed at its last step';
+        throw new CommandError(why, 'CONFLICT');
+      }
       steps.delete(results.pop()!.key);
     }
     Object.assign(instance, { outcome: undefined, expiresAt: Infinity });
@@ -149,7 +166,7 @@ export class Workflows {
       if (!logged.isAwaited) return;
       const { firstDelayMs = 100, maxDelayMs = 60_000 } = retry ?? {};
       if (!result.startsWith('-') || ++logged.attempts >= (retry?.attempts ?? attempts)) {
-        return this.finish(instance, key, result);
+        return this.finish(instance, key, new Usage(instance).stored(result));
       }
       const delay = Math.min(firstDelayMs * 2 ** (logged.attempts - 1), maxDelayMs);
       logged.due = this.backend.now() + delay;
@@ -186,7 +203,9 @@ export class Workflows {
     try {
       do this.replay(instance);
       while (this.continueAsNew(instance) || this.finishReady(instance));
-    } catch (thrown) {
+    } catch (error) {
+      // Only the workflow's own code can fail it, so a limit must not look like its error.
+      const thrown = error instanceof CommandError ? new Error(error.message) : error;
       instance.outcome = { thrown };
       throw thrown;
     }
@@ -198,23 +217,40 @@ export class Workflows {
     if (!workflow) throw new Error(`this version has no workflow ${instance.name}`);
     const { steps, skipped, outcome } = replay(workflow, instance, backend);
     if (outcome && 'thrown' in outcome && isCrash(outcome)) throw outcome.thrown;
-    if (steps.size > STEPS_MAX) throw new Error(`a workflow may have at most ${STEPS_MAX} steps`);
-    for (const [key, step] of steps) {
-      const isSkippedPatch = step.action.tag === 'patch' && skipped.has(key);
-      if (!instance.steps.has(key) && !isSkippedPatch) {
-        instance.steps.set(key, begin(step, backend.now()));
-      }
+    if (outcome && 'value' in outcome) backend.limits.checkValue(toResp(outcome.value).length);
+    const usage = new Usage(instance);
+    const begun = [...steps].filter(
+      ([key, { action }]) =>
+        !instance.steps.has(key) && !(action.tag === 'patch' && skipped.has(key)),
+    );
+    for (const [, step] of begun) usage.admit(step, steps.size);
+    for (const [key, step] of begun) {
+      const refusal = this.refusalOf(step, usage);
+      instance.steps.set(key, { ...begin(step, backend.now()), refusal });
     }
     for (const [key, logged] of instance.steps) logged.isAwaited &&= !skipped.has(key);
     instance.outcome = outcome;
     if (outcome) instance.expiresAt = backend.now() + workflow.retentionMs;
   }
 
+  /** The error of a new step that a host would not attempt. */
+  private refusalOf(step: Step, usage: Usage): Binary | undefined {
+    const [{ action }, { backend }] = [step, this];
+    const result = resultOf(() => {
+      usage.checkRoom(step);
+      if (action.tag === 'http') backend.limits.checkValue(checkRequest(action.val));
+      if (action.tag === 'call') backend.limits.checkValue(sizeOfCall(action.val));
+      if (action.tag !== 'call' || !backend.isSensitive(action.val)) return null;
+      throw new CommandError('a step is stored, so it cannot call a sensitive command');
+    });
+    return result.startsWith('-') ? result : undefined;
+  }
+
   /** Begins the next run, or refuses to after a cancellation. Returns whether it did either. */
   private continueAsNew(instance: Instance): boolean {
     if (instance.cancellation === 'requested') return false;
-    for (const [key, { step }] of awaitedBy(instance)) {
-      if (step.action.tag !== 'call' || step.action.val.command !== CONTINUE) continue;
+    for (const [key, { step, refusal }] of awaitedBy(instance)) {
+      if (refusal || step.action.tag !== 'call' || step.action.val.command !== CONTINUE) continue;
       const [name, ...args] = step.action.val.args;
       if (name !== instance.name || args[0] !== instance.args[0]) {
         throw new Error('a workflow can continue as new only as itself, with the same id');
@@ -232,7 +268,7 @@ export class Workflows {
     return false;
   }
 
-  /** Finishes the steps of a cancellation, a patch or an event. Returns whether there were any. */
+  /** Finishes steps that need no attempt and no time. Returns whether there were any. */
   private finishReady(instance: Instance): boolean {
     const awaited = awaitedBy(instance);
     const cancellable = awaited.filter(
@@ -243,9 +279,9 @@ export class Workflows {
       for (const [key] of cancellable) this.record(instance, key, cancelled());
       return true;
     }
-    return awaited.some(([key, { step }]) => {
-      const reply = step.action.tag === 'patch' || takeEvent(instance, step);
-      if (reply) this.record(instance, key, resultOf(() => reply));
+    return awaited.some(([key, { step, refusal }]) => {
+      const reply = refusal ?? (step.action.tag === 'patch' || takeEvent(instance, step));
+      if (reply) this.record(instance, key, refusal ?? toResp(reply));
       return reply;
     });
   }
@@ -253,17 +289,30 @@ export class Workflows {
 
 function begin(step: Step, now: number): Logged {
   const { action, timeoutMs = Infinity } = step;
-  const isAttempted = action.tag === 'call' || action.tag === 'http';
-  const delay = action.tag === 'sleep' ? action.val : isAttempted ? 0 : Infinity;
+  const delay = action.tag === 'sleep' ? action.val : isAttempted(step) ? 0 : Infinity;
   return { step, isAwaited: true, attempts: 0, due: now + delay, deadline: now + timeoutMs };
 }
 
-function takeEvent({ events }: Instance, { action }: Step): Uint8Array | undefined {
-  const at = events.findIndex(([name]) => action.tag === 'event' && name === fromText(action.val));
+function waitsFor({ action }: Step, event: Binary): boolean {
+  return action.tag === 'event' && event === fromText(action.val);
+}
+
+/** Throws unless a step waits for the event, or there is room to keep it. */
+function keepEvent(instance: Instance, name: Binary, payload: Binary): void {
+  if (!awaitedBy(instance).some(([, { step }]) => waitsFor(step, name))) {
+    const unread = [...instance.events.map(([, earlier]) => earlier), payload];
+    atMost('the number of unread events', unread.length, 256);
+    atMost('the size of unread events', sizeOf(unread), 2 << 20);
+  }
+  instance.events.push([name, payload]);
+}
+
+function takeEvent({ events }: Instance, step: Step): Uint8Array | undefined {
+  const at = events.findIndex(([name]) => waitsFor(step, name));
   return at < 0 ? undefined : toBytes(events.splice(at, 1)[0]![1]);
 }
 
-function statusOf({ name, outcome }: Instance): Reply {
+function statusOf({ name, outcome }: Instance) {
   const status = { workflow: name, state: 'running', result: null, error: null };
   if (!outcome) return status;
   if ('value' in outcome) return { ...status, state: 'completed', result: outcome.value };

@@ -1,6 +1,8 @@
 //! An application with each feature of the SDKs. tests/conformance/guests has the same in Python and
 //! TypeScript, which must give the same replies, store the same bytes and take the same steps.
 
+mod probe;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -15,9 +17,9 @@ const IS_OLD: bool = cfg!(feature = "old");
 
 app! {
     pub struct Parity as "parity" = App::new()
-        .entities(&[Shelf::COMMANDS, Stock::COMMANDS, Note::COMMANDS])
-        .procedures(&[PROCEDURES])
-        .workflows(&[WORKFLOWS])
+        .entities(&[Shelf::COMMANDS, Stock::COMMANDS, Note::COMMANDS, probe::Probe::COMMANDS])
+        .procedures(&[PROCEDURES, probe::PROCEDURES])
+        .workflows(&[WORKFLOWS, probe::WORKFLOWS])
         .routes(routes![
             POST "/shelves/{name}" (Book => u64) => shelve,
             GET "/echo/{*rest}" => echo for anyone,

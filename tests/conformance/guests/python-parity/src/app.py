@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Annotated
 
+import probe
 from vnode import (
     Error,
     Forbidden,
@@ -30,6 +31,8 @@ service = App(
     statuses={"SOLDOUT": 409},
     files={"/index.html": "<h1>Parity</h1>"},
 )
+
+probe.add_to(service)
 
 Unsigned = Annotated[int, Within(minimum=0)]
 

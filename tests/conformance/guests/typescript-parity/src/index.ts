@@ -5,6 +5,8 @@ import { app, CommandError, config, entity, event, identity, migration } from 'v
 import { outbound, procedure, Response, route, step, store, table, workflow } from 'vnode-sdk';
 import * as z from 'zod';
 
+import { brief, flow, outcome, Probe, proceed } from './probe.ts';
+
 const HOUR_MS = 3_600_000;
 
 /** In schema 2, the value of a note starts with this. */
@@ -309,9 +311,9 @@ const agent = workflow('agent', {
 
 export default app({
   name: 'parity',
-  entities: [Shelf, Stock, Note],
-  procedures: [stocks, login, whoami, isDone],
-  workflows: [order, gamble, evolve, drift, fragile, tally, agent],
+  entities: [Shelf, Stock, Note, Probe],
+  procedures: [stocks, login, whoami, isDone, proceed, outcome],
+  workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
   routes: [shelve, echo, hook],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
