@@ -97,14 +97,12 @@ pub(super) fn facts(
     timeout: Duration,
 ) -> Result<NodeFacts, BenchError> {
     let mut line = BlockingConnection::new(dialer, node, timeout)?;
-    let text = line.query(
-        b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n",
-        |reply| match reply {
-            Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
-            Reply::Error(words) => Err(String::from_utf8_lossy(words).into_owned()),
-            _ => Err("the reply to INFO is not text".into()),
-        },
-    )?;
+    line.send(b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n")?;
+    let text = line.receive(|reply| match reply {
+        Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
+        Reply::Error(words) => Err(String::from_utf8_lossy(words).into_owned()),
+        _ => Err("the reply to INFO is not text".into()),
+    })?;
     Ok(read_facts(node, &text))
 }
 
@@ -211,15 +209,6 @@ impl BlockingConnection {
         Ok((refused, why))
     }
 
-    fn query<T>(
-        &mut self,
-        request: &[u8],
-        read: impl Fn(Reply<'_>) -> Result<T, String>,
-    ) -> Result<T, BenchError> {
-        self.send(request)?;
-        self.receive(read)
-    }
-
     fn send(&mut self, requests: &[u8]) -> Result<(), BenchError> {
         self.stream
             .write_all(requests)
@@ -233,22 +222,9 @@ impl BlockingConnection {
         let mut chunk = [0; 16 << 10];
         loop {
             let waiting = self.input.get(self.taken..).unwrap_or_default();
-            match reply::parse(waiting) {
-                Ok(Some((reply, length))) => {
-                    let answer = read(reply).map_err(|words| BenchError::Refused {
-                        node: self.node,
-                        words,
-                    });
-                    self.taken += length;
-                    return answer;
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    return Err(BenchError::Refused {
-                        node: self.node,
-                        words: error.to_string(),
-                    });
-                }
+            if let Some((reply, length)) = reply::parse(waiting).map_err(|why| self.refused(why))? {
+                self.taken += length;
+                return read(reply).map_err(|words| self.refused(words));
             }
             self.input.drain(..self.taken);
             self.taken = 0;
@@ -263,14 +239,15 @@ impl BlockingConnection {
     }
 
     fn broken(&self, error: &std::io::Error) -> BenchError {
-        let words = match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => "the request timed out".into(),
-            _ => error.to_string(),
-        };
-        BenchError::Refused {
-            node: self.node,
-            words,
+        match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => self.refused("the request timed out"),
+            _ => self.refused(error),
         }
+    }
+
+    fn refused(&self, why: impl ToString) -> BenchError {
+        let (node, words) = (self.node, why.to_string());
+        BenchError::Refused { node, words }
     }
 }
 

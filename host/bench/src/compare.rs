@@ -57,22 +57,13 @@ pub struct Figure {
 impl Comparison {
     /// Compares report `b` with the baseline `a`.
     pub fn new(a: &Report, b: &Report) -> Self {
-        let names = |report: &Report| {
-            report
-                .operations
-                .iter()
-                .map(|operation| operation.name.clone())
-                .collect::<Vec<_>>()
-        };
-        let (of_a, of_b) = (names(a), names(b));
-        let without = |own: &[String], other: &[String]| {
-            own.iter()
-                .filter(|name| !other.contains(name))
-                .cloned()
-                .collect()
+        let only_in = |own: &Report, other: &Report| {
+            let names = own.operations.iter().map(|one| one.name.clone());
+            let is_missing = |name: &String| other.operations.iter().all(|one| one.name != *name);
+            names.filter(is_missing).collect()
         };
         let mut operations = Vec::new();
-        if of_a.len() > 1 || of_b.len() > 1 {
+        if a.operations.len() > 1 || b.operations.len() > 1 {
             let figures = vec![
                 Figure::new("rate_per_second", a.rate_per_second, b.rate_per_second),
                 Figure::new("failed", a.failed as f64, b.failed as f64),
@@ -93,8 +84,8 @@ impl Comparison {
         Self {
             differences: differences(a, b),
             operations,
-            only_in_a: without(&of_a, &of_b),
-            only_in_b: without(&of_b, &of_a),
+            only_in_a: only_in(a, b),
+            only_in_b: only_in(b, a),
         }
     }
 }

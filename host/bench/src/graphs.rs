@@ -166,21 +166,10 @@ fn throughput(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<
 }
 
 fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<Panel> {
-    let rows = || {
-        all.iter()
-            .flat_map(|(_, rows)| rows.iter())
-            .filter(|row| row.successful > 0)
-    };
-    let smallest = rows()
-        .map(|row| row.latency_microseconds.median)
-        .min()
-        .unwrap_or(1);
-    let largest = rows()
-        .map(|row| row.latency_microseconds.max)
-        .max()
-        .unwrap_or(1);
+    let rows = all.iter().flat_map(|(_, rows)| *rows);
+    let rows = rows.filter(|row| row.successful > 0);
     // All panels share one y axis, so that they can be compared.
-    let y = Axis::latency(smallest as f64, largest as f64);
+    let y = latency_axis(rows.map(|row| row.latency_microseconds), |one| one.median);
     let panel = |(name, rows): &(&str, &[Row])| {
         let line = |(title, colour, pick): &Line| {
             let value = |row: &Row| {
@@ -208,23 +197,8 @@ fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<P
 }
 
 fn percentiles(operations: &[Operation]) -> Panel {
-    let some = || {
-        operations
-            .iter()
-            .filter(|operation| operation.successful > 0)
-    };
-    let most = some()
-        .map(|operation| operation.successful)
-        .max()
-        .unwrap_or(1);
-    let smallest = some()
-        .map(|operation| operation.latency_microseconds.min)
-        .min()
-        .unwrap_or(1);
-    let largest = some()
-        .map(|operation| operation.latency_microseconds.max)
-        .max()
-        .unwrap_or(1);
+    let some = operations.iter().filter(|one| one.successful > 0);
+    let most = some.clone().map(|one| one.successful).max().unwrap_or(1);
     let line = |(operation, colour): (&Operation, &RGBColor)| {
         let end = nines_of(operation.successful);
         let point = |(percentile, micros): &(f64, u64)| {
@@ -239,7 +213,7 @@ fn percentiles(operations: &[Operation]) -> Panel {
     Panel {
         title: String::new(),
         x: Axis::percentiles(most),
-        y: Axis::latency(smallest as f64, largest as f64),
+        y: latency_axis(some.map(|one| one.latency_microseconds), |one| one.min),
         series: operations
             .iter()
             .zip(COLOURS.iter().cycle())
@@ -247,4 +221,11 @@ fn percentiles(operations: &[Operation]) -> Panel {
             .collect(),
         marks: Vec::new(),
     }
+}
+
+/// An axis from the smallest `low` figure of these latencies to their maximum.
+fn latency_axis(all: impl Iterator<Item = Latency> + Clone, low: fn(Latency) -> u64) -> Axis {
+    let smallest = all.clone().map(low).min().unwrap_or(1);
+    let largest = all.map(|one| one.max).max().unwrap_or(1);
+    Axis::latency(smallest as f64, largest as f64)
 }

@@ -15,18 +15,22 @@
     reason = "not simulated"
 )]
 
+mod checked;
 mod client;
 pub mod compare;
 pub mod csv;
 mod faults;
 pub mod figures;
-mod generator;
+#[doc(hidden)]
+pub mod generator;
 pub mod graphs;
-mod machine;
+#[doc(hidden)]
+pub mod machine;
 mod markdown;
 mod plot;
 mod random;
-mod reply;
+#[doc(hidden)]
+pub mod reply;
 pub mod report;
 pub mod run;
 mod schedule;

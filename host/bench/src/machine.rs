@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 /// The hardware and kernel of a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Machine {
+pub struct Machine {
     /// Model of the processor.
-    pub(crate) cpu: String,
+    pub cpu: String,
     /// Number of processor cores that this program may use.
-    pub(crate) cores: usize,
+    pub cores: usize,
     pub(crate) memory_bytes: u64,
     /// The operating system name and kernel release.
     pub(crate) kernel: String,
@@ -17,7 +17,7 @@ pub(crate) struct Machine {
 impl Machine {
     /// Describes this machine. If the CPU model cannot be read, it is reported as `unknown`. If the
     /// memory size cannot be read, it is reported as 0.
-    pub(super) fn this() -> Self {
+    pub fn this() -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let release = read("/proc/sys/kernel/osrelease");
         Self {
@@ -33,7 +33,7 @@ impl Machine {
 }
 
 /// Returns the value of the first `name : value` line.
-fn field(text: &str, name: &str) -> Option<String> {
+pub fn field(text: &str, name: &str) -> Option<String> {
     let mut lines = text.lines().filter_map(|line| line.split_once(':'));
     let (_, value) = lines.find(|(key, _)| key.trim() == name)?;
     Some(value.trim().to_owned())

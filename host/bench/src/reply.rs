@@ -26,7 +26,7 @@ pub(super) enum Reply<'a> {
 /// The input is not valid RESP, and the connection cannot be resynchronized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the reply is not valid RESP")]
-pub(super) struct Malformed;
+pub struct Malformed;
 
 /// Maximum length of a line in bytes. `BULK_MAX` is the same limit for a bulk string. Both are far
 /// above anything that a node sends.
@@ -38,30 +38,35 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malforme
     let Some(head) = head(bytes)? else {
         return Ok(None);
     };
-    let Head {
-        reply,
-        members,
-        length,
-    } = head;
-    if members == 0 {
-        return Ok(Some((reply, length)));
-    }
+    let rest = bytes.get(head.length..).ok_or(Malformed)?;
+    Ok(frame(rest, head.members)?.map(|(inner, _)| {
+        let reply = match head.reply {
+            Reply::Array(_) => Reply::Array(rest.get(..inner).unwrap_or_default()),
+            other => other,
+        };
+        (reply, head.length + inner)
+    }))
+}
+
+/// Returns the length of the first `count` replies and whether they are free of errors at any
+/// depth, or `None` if they are incomplete.
+///
+/// # Errors
+/// Fails if the input is not RESP.
+// Inlining lets the benchmark runner optimise the parser in a development build.
+#[inline]
+pub fn frame(bytes: &[u8], mut count: usize) -> Result<Option<(usize, bool)>, Malformed> {
+    let (mut at, mut is_ok) = (0, true);
     // Parse nested elements without recursion, by counting how many elements remain.
-    let (mut left, mut at) = (members, length);
-    while left > 0 {
-        let rest = bytes.get(at..).ok_or(Malformed)?;
-        let Some(next) = self::head(rest)? else {
+    while count > 0 {
+        let Some(next) = head(bytes.get(at..).ok_or(Malformed)?)? else {
             return Ok(None);
         };
         at += next.length;
-        left = left.saturating_sub(1).saturating_add(next.members);
+        is_ok &= !matches!(next.reply, Reply::Error(_));
+        count = (count - 1).saturating_add(next.members);
     }
-    let inner = bytes.get(length..at).ok_or(Malformed)?;
-    let reply = match reply {
-        Reply::Array(_) => Reply::Array(inner),
-        _ => Reply::Other,
-    };
-    Ok(Some((reply, at)))
+    Ok(Some((at, is_ok)))
 }
 
 /// A scalar reply, or the header of an aggregate.
@@ -71,6 +76,7 @@ struct Head<'a> {
     length: usize,
 }
 
+#[inline]
 fn head(bytes: &[u8]) -> Result<Option<Head<'_>>, Malformed> {
     let Some((kind, rest)) = bytes.split_first() else {
         return Ok(None);
@@ -107,15 +113,10 @@ fn head(bytes: &[u8]) -> Result<Option<Head<'_>>, Malformed> {
             -1 => whole(Reply::Nil),
             count => {
                 let count = usize::try_from(count).map_err(|_| Malformed)?;
-                let reply = if *kind == b'*' {
-                    Reply::Array(&[])
-                } else {
-                    Reply::Other
-                };
-                let members = if *kind == b'%' {
-                    count.saturating_mul(2)
-                } else {
-                    count
+                let (reply, members) = match kind {
+                    b'*' => (Reply::Array(&[]), count),
+                    b'%' => (Reply::Other, count.saturating_mul(2)),
+                    _ => (Reply::Other, count),
                 };
                 Head {
                     reply,
@@ -128,6 +129,7 @@ fn head(bytes: &[u8]) -> Result<Option<Head<'_>>, Malformed> {
     }))
 }
 
+#[inline]
 fn bulk(bytes: &[u8], at: usize, size: i64) -> Result<Option<Head<'_>>, Malformed> {
     let size = usize::try_from(size).ok().filter(|size| *size <= BULK_MAX);
     let end = at + size.ok_or(Malformed)?;
@@ -145,6 +147,7 @@ fn bulk(bytes: &[u8], at: usize, size: i64) -> Result<Option<Head<'_>>, Malforme
     }))
 }
 
+#[inline]
 fn integer(digits: &[u8]) -> Result<i64, Malformed> {
     let text = std::str::from_utf8(digits).map_err(|_| Malformed)?;
     text.parse().map_err(|_| Malformed)

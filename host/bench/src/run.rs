@@ -2,19 +2,19 @@
 //! collects the results.
 
 use std::collections::{BTreeMap, HashSet};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use super::BenchError;
+use super::checked::{self, Checked, End, ThreadMessage};
 use super::client::{self, Dialer, NodeFacts};
 use super::faults::{Fault, Mark};
-use super::generator::{End, Generator, GeneratorConfig, ThreadMessage};
+use super::generator::{Generator, GeneratorConfig};
 use super::random::Keys;
 use super::report::Row;
 use super::schedule::Schedule;
-use super::stream::Stream;
 use super::values::Values;
 use super::windows::{Cell, Failures, Window, Windows};
 use super::worker::{Shared, Tally, Worker};
@@ -146,19 +146,14 @@ pub fn run(
     }
     let empty = Cell::empty().map_err(BenchError::histogram)?;
     let cells = vec![empty; shared.workload.operations.len()];
-    let generators = generators(settings, &shared, &cells, stop)?;
-    let mut collected = Collected::new(generators.len(), cells);
     let (sender, receiver) = mpsc::channel();
+    let generators = generators(settings, &shared, &cells, stop, sender)?;
+    let mut collected = Collected::new(generators.len(), cells);
+
     std::thread::scope(|scope| {
         let start = Instant::now();
-        let running: Vec<_> = generators
-            .into_iter()
-            .map(|generator| {
-                let sender: Sender<ThreadMessage> = sender.clone();
-                scope.spawn(move || generator.run(start, &sender))
-            })
-            .collect();
-        drop(sender);
+        let spawn = |one| scope.spawn(move || checked::run(one, start, settings.duration));
+        let running = Vec::from_iter(generators.into_iter().map(spawn));
         let marks = collect(
             &receiver,
             settings,
@@ -234,56 +229,48 @@ fn fill(
 
 /// Creates one generator per thread, each with its workers.
 fn generators<'a>(
-    settings: &'a Settings,
+    settings: &Settings,
     shared: &'a Shared,
     cells: &[Cell],
     stop: &'a AtomicBool,
-) -> Result<Vec<Generator<'a>>, BenchError> {
-    let groups = groups(settings, shared)?;
-    let threads = groups.len() as u64;
-    let generator = |(lane, group)| {
-        let schedule = |rate| Schedule::new(rate, lane, threads);
+    collector: Sender<ThreadMessage>,
+) -> Result<Vec<Generator<Checked<'a>>>, BenchError> {
+    let threads = settings.threads.min(settings.workers).max(1);
+    let generator = |lane: u16| {
         let config = GeneratorConfig {
-            shared,
             pipeline: settings.pipeline,
-            schedule: settings.rate.map(schedule),
-            duration: settings.duration,
             timeout: settings.timeout,
-            nodes: &settings.nodes,
-            dialer: &settings.dialer,
-            stop,
+            nodes: settings.nodes.clone(),
+            dialer: settings.dialer.clone(),
         };
         let tally = Tally {
             windows: Windows::new(cells.to_vec(), settings.window, settings.duration),
             failures: Failures::default(),
         };
-        Generator::new(config, tally, group).map_err(BenchError::System)
+        let traffic = Checked {
+            shared,
+            tally,
+            collector: collector.clone(),
+            stop,
+        };
+        let mut generator = Generator::new(config, traffic)?;
+        if let Some(rate) = settings.rate {
+            generator.follow(Schedule::new(rate, lane.into(), threads.into()))?;
+        }
+        Ok(generator)
     };
-    (0..).zip(groups).map(generator).collect()
-}
-
-/// The workers of one thread, each with its connection and its node's index.
-type WorkerGroup = Vec<(Worker, Stream<TcpStream>, usize)>;
-
-/// Creates the workers and their connections, and divides them into one group per thread.
-fn groups(settings: &Settings, shared: &Shared) -> Result<Vec<WorkerGroup>, BenchError> {
-    let threads = settings.threads.min(settings.workers).max(1);
-    let mut groups: Vec<WorkerGroup> = (0..threads).map(|_| Vec::new()).collect();
+    let all: std::io::Result<Vec<_>> = (0..threads).map(generator).collect();
+    let mut all = all.map_err(BenchError::System)?;
     for number in 0..settings.workers {
         let position = usize::from(number) % settings.nodes.len().max(1);
-        let Some(node) = settings.nodes.get(position) else {
-            return Err(BenchError::NoNode);
-        };
-        let member = (
-            Worker::new(number, shared),
-            settings.dialer.connect(*node, settings.timeout)?,
-            position,
-        );
-        if let Some(group) = groups.get_mut(usize::from(number % threads)) {
-            group.push(member);
+        let node = settings.nodes.get(position).ok_or(BenchError::NoNode)?;
+        let stream = settings.dialer.connect(*node, settings.timeout)?;
+        if let Some(generator) = all.get_mut(usize::from(number % threads)) {
+            let added = generator.add(Worker::new(number, shared), stream, position);
+            added.map_err(BenchError::System)?;
         }
     }
-    Ok(groups)
+    Ok(all)
 }
 
 /// Collects the threads' results until all have finished, and injects faults when they are due.
@@ -335,6 +322,7 @@ fn collect(
 }
 
 /// The results received from all threads so far.
+#[derive(Default)]
 struct Collected {
     threads: usize,
     /// The results of each operation. They include only the sampling windows that all threads have
@@ -357,11 +345,7 @@ impl Collected {
         Self {
             threads,
             operations: cells.into_iter().map(Measured::new).collect(),
-            elapsed: Duration::ZERO,
-            open: BTreeMap::new(),
-            failures: Failures::default(),
-            not_sent: 0,
-            connections_lost: 0,
+            ..Self::default()
         }
     }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, ClientConnection};
 
-pub(super) struct Stream<S> {
+/// A socket and its TLS session, if it has one.
+pub struct Stream<S> {
     pub(super) socket: S,
     tls: Option<Box<ClientConnection>>,
     /// The bytes of the `AUTH` reply that have yet to be read.
@@ -14,11 +15,11 @@ pub(super) struct Stream<S> {
 }
 
 impl<S: Read + Write> Stream<S> {
-    pub(super) fn new(
-        socket: S,
-        node: SocketAddr,
-        tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<Self> {
+    /// Wraps a connected socket.
+    ///
+    /// # Errors
+    /// Fails if the TLS configuration is invalid.
+    pub fn new(socket: S, node: SocketAddr, tls: Option<&Arc<ClientConfig>>) -> Result<Self> {
         let open = |config| ClientConnection::new(Arc::clone(config), node.ip().into());
         let tls = tls
             .map(open)

@@ -222,17 +222,13 @@ impl Workload {
             operation.weight = weight;
         }
         self.operations.retain(|operation| operation.weight > 0);
-        let has = |check| {
-            self.operations
-                .iter()
-                .any(|operation| operation.check == check)
-        };
+
         if self.operations.is_empty() {
             return Err(wrong(
                 "the workload needs at least one operation with a weight above 0".into(),
             ));
         }
-        if has(Check::GetOwnPut) && !has(Check::Put) {
+        if self.has(Check::GetOwnPut) && !self.has(Check::Put) {
             return Err(wrong(
                 "the get-own-puts operation needs puts to read back; add put to the mix with a \
                  weight above 0"
@@ -244,13 +240,12 @@ impl Workload {
 
     /// Whether workers must record their acknowledged writes in order to verify replies.
     pub(super) fn remembers(&self) -> bool {
-        let has = |checks: &[Check]| {
-            self.operations
-                .iter()
-                .any(|operation| checks.contains(&operation.check))
-        };
-        let reads = has(&[Check::Get, Check::GetOwnPut]) && has(&[Check::Put]);
-        reads || has(&[Check::Increment, Check::Count])
+        let reads = self.has(Check::Get) || self.has(Check::GetOwnPut);
+        reads && self.has(Check::Put) || self.has(Check::Increment) || self.has(Check::Count)
+    }
+
+    fn has(&self, check: Check) -> bool {
+        self.operations.iter().any(|one| one.check == check)
     }
 
     /// Picks a random operation, with a probability proportional to its weight, and returns its
@@ -374,33 +369,25 @@ impl Template {
 
 fn parts(word: &[u8]) -> Vec<Part> {
     let mut parts = Vec::new();
-    let mut text = Vec::new();
+
     let mut rest = word;
     let placeholders: [(&[u8], Part); 3] = [
         (b"{key}", Part::Key),
         (b"{value}", Part::Value),
         (b"{cursor}", Part::Cursor),
     ];
-    while let Some((first, after)) = rest.split_first() {
-        match placeholders
-            .iter()
-            .find(|(placeholder, _)| rest.starts_with(placeholder))
-        {
-            Some((placeholder, part)) => {
-                if !text.is_empty() {
-                    parts.push(Part::Text(std::mem::take(&mut text)));
-                }
-                parts.push(part.clone());
-                rest = rest.get(placeholder.len()..).unwrap_or_default();
-            }
-            None => {
-                text.push(*first);
-                rest = after;
-            }
+    while let Some(first) = rest.first() {
+        let found = placeholders.iter().find(|(name, _)| rest.starts_with(name));
+        match (found, parts.last_mut()) {
+            (Some((_, part)), _) => parts.push(part.clone()),
+            (None, Some(Part::Text(text))) => text.push(*first),
+            (None, _) => parts.push(Part::Text(vec![*first])),
         }
+        let length = found.map_or(1, |(name, _)| name.len());
+        rest = rest.get(length..).unwrap_or_default();
     }
-    if !text.is_empty() || parts.is_empty() {
-        parts.push(Part::Text(text));
+    if parts.is_empty() {
+        parts.push(Part::Text(Vec::new()));
     }
     parts
 }

@@ -1,18 +1,18 @@
-//! The load generator: one thread, whose connections each send a pipeline and await its replies.
+//! The runner's traffic for one load generator, whose connections each send a pipeline at a time.
 //!
 //! It shares the CPU cores with the servers, so it only finds the end of each reply and checks for
 //! errors. In contrast, `host bench` also verifies the replies' contents and sends requests on a
 //! schedule; see `probe`.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::SocketAddr;
+use std::io::Read;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Token};
 use tests::PATIENCE;
 use tests::dice::Dice;
+use vnode_bench::generator::{Generator, GeneratorConfig, Stream, Traffic};
+use vnode_bench::reply::Malformed;
 
 use crate::Bench;
 use crate::row::{Figures, percentile};
@@ -67,6 +67,20 @@ impl Target {
             ..self
         }
     }
+
+    /// Connects and logs in, before anything is measured.
+    fn open(&self, server: SocketAddr) -> Stream<TcpStream> {
+        let mut socket = TcpStream::connect(server).expect("connect to the server");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_nodelay(true).expect("a socket option");
+        let mut greeting = vec![0; self.protocol.greeting_bytes()];
+        socket.read_exact(&mut greeting).expect("a greeting");
+        if let Some(command) = self.login {
+            let mut client = tests::resp::Client::new(socket.try_clone().expect("a socket"));
+            assert_eq!(client.run(command), tests::resp::Reply::ok());
+        }
+        Stream::new(socket, server, None).expect("a plain stream")
+    }
 }
 
 /// The parameters of a benchmark workload.
@@ -106,7 +120,7 @@ impl Load {
         let rate = session.run(u64::MAX, self.duration);
         vec![
             ("per second", rate),
-            ("p99, ms", percentile(session.latencies, 99)),
+            ("p99, ms", percentile(session.0.traffic.latencies, 99)),
         ]
     }
 
@@ -116,63 +130,63 @@ impl Load {
     }
 
     pub(crate) fn connect(self, target: Target) -> Session {
-        let poll = Poll::new().expect("a poller");
-        let connect = |index: usize| {
-            let server = index % target.servers.len();
-            let mut stream = open(target.servers[server].0, &target);
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            poll.registry()
-                .register(&mut stream, Token(index), interest)
-                .expect("a free token");
-            let (input, output) = Default::default();
-            Connection {
-                stream,
-                server,
-                input,
-                output,
-                awaited: 0,
-                sent_at: Instant::now(),
-            }
-        };
         LazyLock::force(&LETTERS);
+        let config = GeneratorConfig {
+            pipeline: self.pipeline.try_into().expect("a short pipeline"),
+            timeout: PATIENCE,
+            ..GeneratorConfig::default()
+        };
         let encode = |template: &String| target.protocol.encode(template, self.value_bytes);
-        Session {
-            connections: (0..self.connections).map(connect).collect(),
-            requests: target.templates.iter().map(encode).collect(),
-            load: self,
+        let traffic = Requests {
+            encoded: target.templates.iter().map(encode).collect(),
             target,
-            poll,
+            keys: self.keys,
+            left: 0,
             next_key: None,
             random: 1,
             latencies: Vec::new(),
+        };
+        let mut generator = Generator::new(config, traffic).expect("a poller");
+        for index in 0..self.connections {
+            let target = &generator.traffic.target;
+            let server = index % target.servers.len();
+            let stream = target.open(target.servers[server].0);
+            let pipeline = Pipeline {
+                server,
+                ..Pipeline::default()
+            };
+            generator.add(pipeline, stream, server).expect("a socket");
         }
+        Session(generator)
     }
-}
-
-fn open(address: SocketAddr, target: &Target) -> TcpStream {
-    let mut stream = std::net::TcpStream::connect(address).expect("connect to the server");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    stream
-        .read_exact(&mut vec![0; target.protocol.greeting_bytes()])
-        .expect("a greeting");
-    if let Some(command) = target.login {
-        let mut client = tests::resp::Client::new(stream.try_clone().expect("a socket"));
-        assert_eq!(client.run(command), tests::resp::Reply::ok());
-    }
-    stream
-        .set_nodelay(true)
-        .and_then(|()| stream.set_nonblocking(true))
-        .expect("socket options");
-    TcpStream::from_std(stream)
 }
 
 /// The open connections of a running benchmark workload.
-pub(crate) struct Session {
-    load: Load,
+pub(crate) struct Session(Generator<Requests>);
+
+impl Session {
+    /// Sends `count` requests for consecutive keys, and returns the requests per second.
+    pub(crate) fn send_in_order(&mut self, count: u64) -> f64 {
+        self.0.traffic.next_key.get_or_insert(0);
+        self.run(count, Duration::MAX)
+    }
+
+    /// Sends commands until `count` have been sent or `duration` has elapsed. Waits for all
+    /// replies, and returns the reply rate.
+    fn run(&mut self, count: u64, duration: Duration) -> f64 {
+        let start = Instant::now();
+        self.0.traffic.left = count;
+        self.0.run(start, duration).expect("sockets are polled");
+        (count - self.0.traffic.left) as f64 / start.elapsed().as_secs_f64()
+    }
+}
+
+struct Requests {
     target: Target,
-    requests: Vec<Request>,
-    poll: Poll,
-    connections: Vec<Connection>,
+    encoded: Vec<Request>,
+    keys: u64,
+    /// The number of requests that this run may still send.
+    left: u64,
     /// The next key to use when keys are sent in order; `None` while keys are chosen at random.
     next_key: Option<u64>,
     random: u64,
@@ -180,59 +194,42 @@ pub(crate) struct Session {
     latencies: Vec<f64>,
 }
 
-impl Session {
-    /// Sends `count` requests for consecutive keys, and returns the requests per second.
-    pub(crate) fn send_in_order(&mut self, count: u64) -> f64 {
-        self.next_key.get_or_insert(0);
-        self.run(count, Duration::MAX)
+/// The requests in flight on one connection.
+#[derive(Default)]
+struct Pipeline {
+    /// An index into the target's servers.
+    server: usize,
+    output: Vec<u8>,
+    awaited: usize,
+    sent_at: Duration,
+}
+
+impl Traffic for Requests {
+    type Client = Pipeline;
+
+    fn in_flight(pipeline: &Pipeline) -> usize {
+        pipeline.awaited
     }
 
-    /// Sends commands until `count` have been sent or `duration` has elapsed. Waits for all
-    /// replies, and returns the reply rate.
-    fn run(&mut self, count: u64, duration: Duration) -> f64 {
-        let (start, mut sent) = (Instant::now(), 0);
-        for index in 0..self.connections.len() {
-            sent += self.send(index, count - sent);
-        }
-        let (mut events, mut buffer) = (Events::with_capacity(256), vec![0; 1 << 16]);
-        while self
-            .connections
-            .iter()
-            .any(|connection| connection.awaited > 0)
-        {
-            match self.poll.poll(&mut events, Some(PATIENCE)) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                outcome => outcome.expect("sockets are polled"),
-            }
-            assert!(
-                !events.is_empty(),
-                "no reply to {}",
-                self.target.templates[0]
-            );
-            for event in &events {
-                let connection = &mut self.connections[event.token().0];
-                connection.flush();
-                if event.is_readable() && connection.receive(&self.target, &mut buffer) {
-                    let now = Instant::now();
-                    self.latencies
-                        .push((now - connection.sent_at).as_secs_f64() * 1e3);
-                    if now - start < duration {
-                        sent += self.send(event.token().0, count - sent);
-                    }
-                }
-            }
-        }
-        sent as f64 / start.elapsed().as_secs_f64()
+    fn waits_since(pipeline: &Pipeline) -> Option<Duration> {
+        (pipeline.awaited > 0).then_some(pipeline.sent_at)
     }
 
-    /// Sends a pipeline of at most `limit` requests, and returns its length.
+    fn output(pipeline: &mut Pipeline) -> &mut Vec<u8> {
+        &mut pipeline.output
+    }
+
     #[expect(
         clippy::cast_possible_truncation,
         reason = "each random number is less than a collection's length, so it fits in usize"
     )]
-    fn send(&mut self, index: usize, limit: u64) -> u64 {
-        let connection = &mut self.connections[index];
-        let own_keys = &self.target.servers[connection.server].1;
+    fn enqueue(&mut self, pipeline: &mut Pipeline, _: Duration, now: Duration) {
+        if self.is_over() {
+            return;
+        }
+        self.left -= 1;
+        (pipeline.awaited, pipeline.sent_at) = (pipeline.awaited + 1, now);
+        let own_keys = &self.target.servers[pipeline.server].1;
         // Use Knuth's linear congruential generator instead of `Dice`, which is compiled without
         // optimisation.
         let mut below = |bound: u64| {
@@ -242,80 +239,50 @@ impl Session {
                 .wrapping_add(1);
             ((self.random >> 32) * bound) >> 32
         };
-        connection.awaited = self.load.pipeline.min(limit);
-        for _ in 0..connection.awaited {
-            let key = match &mut self.next_key {
-                Some(next) => std::mem::replace(next, (*next + 1) % self.load.keys),
-                None if own_keys.is_empty() => below(self.load.keys),
-                None => own_keys[below(own_keys.len() as u64) as usize],
-            };
-            self.requests[key as usize % self.requests.len()].append(
-                &mut connection.output,
-                |slot, place| match slot {
-                    Slot::Key => write_digits(place, key),
-                    Slot::Any => write_digits(place, below(1 << 30)),
-                    Slot::Value => {
-                        let start = below((LETTERS.len() - place.len()) as u64) as usize;
-                        place.copy_from_slice(&LETTERS[start..start + place.len()]);
-                    }
-                },
-            );
-        }
-        connection.sent_at = Instant::now();
-        connection.flush();
-        connection.awaited
-    }
-}
 
-struct Connection {
-    stream: TcpStream,
-    /// An index into the target's servers.
-    server: usize,
-    input: Vec<u8>,
-    output: Vec<u8>,
-    awaited: u64,
-    sent_at: Instant,
-}
-
-impl Connection {
-    fn flush(&mut self) {
-        while !self.output.is_empty() {
-            match self.stream.write(&self.output) {
-                Ok(written) => drop(self.output.drain(..written)),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                Err(error) => panic!("cannot send a request: {error}"),
-            }
-        }
+        let key = match &mut self.next_key {
+            Some(next) => std::mem::replace(next, (*next + 1) % self.keys),
+            None if own_keys.is_empty() => below(self.keys),
+            None => own_keys[below(own_keys.len() as u64) as usize],
+        };
+        self.encoded[key as usize % self.encoded.len()].append(
+            &mut pipeline.output,
+            |slot, place| match slot {
+                Slot::Key => write_digits(place, key),
+                Slot::Any => write_digits(place, below(1 << 30)),
+                Slot::Value => {
+                    let start = below((LETTERS.len() - place.len()) as u64) as usize;
+                    place.copy_from_slice(&LETTERS[start..start + place.len()]);
+                }
+            },
+        );
     }
 
-    /// Reads the available replies, and returns whether the whole pipeline has been answered.
-    fn receive(&mut self, target: &Target, buffer: &mut [u8]) -> bool {
-        let mut read = buffer.len();
-        // Stop after a short read. The socket is then empty, so another read would only return
-        // `WouldBlock`.
-        while read == buffer.len() {
-            read = match self.stream.read(buffer) {
-                Ok(read @ 1..) => read,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
-                outcome => panic!(
-                    "the connection closed during {}: {outcome:?}",
-                    target.templates[0]
-                ),
-            };
-            self.input.extend_from_slice(&buffer[..read]);
-        }
+    fn receive(
+        &mut self,
+        pipeline: &mut Pipeline,
+        input: &[u8],
+        now: Duration,
+    ) -> Result<usize, Malformed> {
         let mut at = 0;
-        while let Some((length, ok)) = target.protocol.frame(&self.input[at..]) {
-            let reply = self.input[at..at + length].escape_ascii();
-            assert!(
-                ok && self.awaited > 0,
-                "{} failed: {reply}",
-                target.templates[0]
-            );
-            self.awaited -= 1;
+        while let Some((length, ok)) = self.target.protocol.frame(&input[at..]) {
+            let reply = input[at..at + length].escape_ascii();
+            assert!(ok, "{} failed: {reply}", self.target.templates[0]);
+            pipeline.awaited = pipeline.awaited.checked_sub(1).ok_or(Malformed)?;
             at += length;
         }
-        self.input.drain(..at);
-        at > 0 && self.awaited == 0
+        if at > 0 && pipeline.awaited == 0 {
+            let latency = now - pipeline.sent_at;
+            self.latencies.push(latency.as_secs_f64() * 1e3);
+        }
+        Ok(at)
+    }
+
+    fn lose(&mut self, _: &mut Pipeline, _: &str, detail: &str) {
+        panic!("{} failed: {detail}", self.target.templates[0]);
+    }
+
+    fn is_over(&self) -> bool {
+        self.left == 0
     }
 }

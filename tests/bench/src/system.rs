@@ -4,35 +4,23 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Instant;
 
+use vnode_bench::machine::{Machine, field};
+
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
 /// Describes the machine in one line, to accompany benchmark results: cores, CPU model, load and
 /// date.
 pub(crate) fn machine() -> String {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let model = field("/proc/cpuinfo", "model name").unwrap_or("unknown processor".into());
+    let Machine { cpu, cores, .. } = Machine::this();
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let date = output(Command::new("date").args(["-u", "+%FT%RZ"]));
-    format!("{cores} cores, {model}, load {load:.4}, {}", date.trim())
-}
-
-/// The value in the first `name: value` line of a file.
-fn field(path: &str, name: &str) -> Option<String> {
-    let text = std::fs::read_to_string(path).ok()?;
-    let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
-    Some(
-        pairs
-            .find(|(found, _)| found.trim() == name)?
-            .1
-            .trim()
-            .into(),
-    )
+    format!("{cores} cores, {cpu}, load {load:.4}, {}", date.trim())
 }
 
 /// A number in one of a process's files, such as `VmRSS` in `status`. Sizes are in MiB.
 pub(crate) fn of_process(pid: u32, file: &str, name: &str) -> f64 {
-    let value = field(&format!("/proc/{pid}/{file}"), name)
-        .expect("the measured process should still be running");
+    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let value = field(&text, name).expect("the measured process should still be running");
     let (number, scale) = value
         .strip_suffix(" kB")
         .map_or((&*value, 1.0), |kib| (kib, 1024.0));

@@ -65,7 +65,7 @@ impl Protocol {
     /// The length of the first reply and whether it reports success, or `None` if it is incomplete.
     pub(crate) fn frame(self, input: &[u8]) -> Option<(usize, bool)> {
         let (length, ok) = match self {
-            Protocol::Resp => resp_reply(input)?,
+            Protocol::Resp => vnode_bench::reply::frame(input, 1).expect("a RESP reply")?,
             Protocol::Http => http_reply(input)?,
             // A reply starts with its length, followed by a map whose first entry is the status.
             // The length and the status are 32-bit integers.
@@ -134,21 +134,6 @@ fn line<'a>(input: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
 
 fn count(digits: &[u8], radix: u32) -> Option<usize> {
     usize::from_str_radix(str::from_utf8(digits.trim_ascii()).ok()?, radix).ok()
-}
-
-fn resp_reply(input: &[u8]) -> Option<(usize, bool)> {
-    let (mut at, mut remaining, mut ok) = (0, 1, true);
-    while remaining > 0 {
-        remaining -= 1;
-        match line(input, &mut at)? {
-            // A null has the length -1, which is treated as no payload.
-            [b'$', length @ ..] => at += count(length, 10).map_or(0, |length| length + 2),
-            [b'*', length @ ..] => remaining += count(length, 10).unwrap_or(0),
-            [b'+' | b':', ..] => {}
-            _ => ok = false,
-        }
-    }
-    Some((at, ok))
 }
 
 fn http_reply(input: &[u8]) -> Option<(usize, bool)> {
