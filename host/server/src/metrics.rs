@@ -24,12 +24,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet, text,
-};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::encoding::{DescriptorEncoder, text};
+use prometheus_client::metrics::MetricType::{Gauge, Histogram};
+use prometheus_client::registry::Registry;
 use vnode::guest_version::{Counters, GuestVersion};
 use vnode::service::{DURATION_BUCKETS_US, Ended, Service};
 use vnode_handoff::transfers::Totals;
@@ -38,6 +35,7 @@ use vnode_runtime::Runtime;
 use vnode_runtime::replication::transfer::Kind;
 use vnode_store::{Engine, Health, MemoryBudget};
 
+use self::family::{Exposition, Family, Times};
 use crate::coordinator::Coordinator;
 use crate::readiness;
 
@@ -86,16 +84,15 @@ impl CommandTotals {
 
     /// Adds the counters of one guest version.
     fn count(&mut self, counters: &Counters, command: u16) {
-        let totals = self;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         for stats in counters.of(command) {
-            totals.ok += read(&stats.ok);
-            totals.error += read(&stats.error);
-            totals.trap += read(&stats.trap);
-            totals.timeout += read(&stats.timeout);
-            totals.busy += read(&stats.busy);
-            totals.duration_us += read(&stats.duration_us);
-            for (total, bucket) in totals.durations.iter_mut().zip(&stats.durations) {
+            self.ok += read(&stats.ok);
+            self.error += read(&stats.error);
+            self.trap += read(&stats.trap);
+            self.timeout += read(&stats.timeout);
+            self.busy += read(&stats.busy);
+            self.duration_us += read(&stats.duration_us);
+            for (total, bucket) in self.durations.iter_mut().zip(&stats.durations) {
                 *total += read(bucket);
             }
         }
@@ -190,170 +187,99 @@ impl fmt::Debug for NodeCollector {
 }
 
 impl Collector for NodeCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        self.commands(&mut encoder)?;
-        self.durations(&mut encoder)?;
-        self.transfers(&mut encoder)?;
-        strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
-        certificates::encode(&self.coordinator.health, &mut encoder)?;
-        access::encode(&self.coordinator.runtime.access.counts, &mut encoder)?;
-        web::encode(&self.coordinator.health, &mut encoder)?;
-        effects::encode(&self.coordinator.runtime, &mut encoder)?;
-        overload::encode(&self.coordinator.runtime, &mut encoder)?;
-        ranges::encode(&self.coordinator.runtime, &mut encoder)?;
-        cluster::encode(&self.coordinator, &mut encoder)?;
-        vnodes::encode(&self.coordinator.runtime, &mut encoder)?;
-        disk::encode(&self.engine, &mut encoder)?;
-        disk::encode_purge(&self.coordinator.runtime, &mut encoder)?;
-        self.clients(&mut encoder)?;
-        self.node(&mut encoder)
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let out = &mut Exposition(encoder);
+        self.commands(out)?;
+        self.transfers(out)?;
+        strong::encode(&self.coordinator.runtime.view(), out)?;
+        certificates::encode(&self.coordinator.health, out)?;
+        access::encode(&self.coordinator.runtime.access.counts, out)?;
+        web::encode(&self.coordinator.health, out)?;
+        effects::encode(&self.coordinator.runtime, out)?;
+        overload::encode(&self.coordinator.runtime, out)?;
+        ranges::encode(&self.coordinator.runtime, out)?;
+        cluster::encode(&self.coordinator, out)?;
+        vnodes::encode(&self.coordinator.runtime, out)?;
+        disk::encode(&self.engine, out)?;
+        disk::encode_purge(&self.coordinator.runtime, out)?;
+        self.clients(out)?;
+        self.node(out)
     }
 }
 
 impl NodeCollector {
-    fn each_command(
-        &self,
-        mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
-    ) -> fmt::Result {
+    fn commands(&self, out: &mut Exposition<'_>) -> fmt::Result {
+        let (mut answered, mut by_version) = (Vec::new(), Vec::new());
         for service in self.coordinator.runtime.services() {
-            for (command, spec) in (0..).zip(service.commands()) {
-                let totals = CommandTotals::answered(service, command);
-                let labels = [("service", service.name()), ("command", &spec.name)];
-                each(&labels, &totals)?;
+            let (name, commands) = (service.name(), service.commands());
+            for (number, spec) in (0..).zip(&commands) {
+                let labels = vec![("service", name.into()), ("command", spec.name.clone())];
+                answered.push((labels, CommandTotals::answered(service, number)));
             }
-        }
-        Ok(())
-    }
-
-    /// Calls `each` for every command of every loaded guest version. A version stays loaded while
-    /// vnodes run it or may roll back to it.
-    fn each_command_of_versions(
-        &self,
-        mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
-    ) -> fmt::Result {
-        for service in self.coordinator.runtime.services() {
-            for guest_version in service.guest_versions() {
-                for number in 0..u16::try_from(service.commands().len()).unwrap_or(u16::MAX) {
-                    let Some(spec) = guest_version.command(number) else {
-                        continue;
-                    };
-                    let labels = [
-                        ("service", service.name()),
-                        ("version", guest_version.version()),
-                        ("digest", guest_version.digest()),
-                        ("command", &spec.name),
+            // A version stays loaded while vnodes run it or may roll back to it.
+            for version in service.guest_versions() {
+                let numbers = (0..).take(commands.len());
+                for (number, spec) in numbers.filter_map(|n| Some((n, version.command(n)?))) {
+                    let labels = vec![
+                        ("service", name.into()),
+                        ("version", version.version().to_string()),
+                        ("digest", version.digest().to_string()),
+                        ("command", spec.name.clone()),
                     ];
-                    each(&labels, &CommandTotals::of_version(&guest_version, number))?;
+                    by_version.push((labels, CommandTotals::of_version(&version, number)));
                 }
             }
         }
-        Ok(())
-    }
-
-    fn commands(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Number of guest commands from this node's clients, by outcome";
-        let mut family = encoder.encode_descriptor("commands", help, None, MetricType::Counter)?;
-        self.each_command(|labels, totals| outcomes(&mut family, labels, totals))?;
+        outcomes(out.counters("commands", help)?, &answered)?;
         let help = "Number of guest commands, by guest version and outcome";
-        let name = "version_commands";
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        self.each_command_of_versions(|labels, totals| outcomes(&mut family, labels, totals))
-    }
-
-    fn durations(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let unit = Some(&Unit::Seconds);
+        outcomes(out.counters("version_commands", help)?, &by_version)?;
         let help = "Time from a command's arrival to its reply";
-        let name = "command_duration";
-        let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
-        self.each_command(|labels, totals| duration(&mut family, labels, totals))?;
+        durations(out.seconds("command_duration", help, Histogram)?, &answered)?;
         let help = "Time from a command's arrival to its reply, by guest version";
-        let name = "version_command_duration";
-        let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
-        self.each_command_of_versions(|labels, totals| duration(&mut family, labels, totals))
+        let family = out.seconds("version_command_duration", help, Histogram)?;
+        durations(family, &by_version)
     }
 
-    fn clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn clients(&self, out: &mut Exposition<'_>) -> fmt::Result {
         let observations = &self.coordinator.runtime.observations;
         let help = "Number of RESP requests that were malformed or beyond a size limit";
         let errors = observations.refusals.protocol_errors();
-        family::counter(encoder, "resp_protocol_errors", help, errors)?;
+        out.counter("resp_protocol_errors", help, errors)?;
         let help = "Number of commands that have entered the slow log";
-        family::counter(
-            encoder,
-            "slow_commands",
-            help,
-            observations.slow_log.total(),
-        )
+        out.counter("slow_commands", help, observations.slow_log.total())
     }
 
-    fn transfers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn transfers(&self, out: &mut Exposition<'_>) -> fmt::Result {
         let transfers = self.coordinator.handoff.transfers();
         let help = "Number of outgoing and node-local transfers on this node";
-        let mut family = encoder.encode_descriptor("transfers", help, None, MetricType::Gauge)?;
+        let mut family = out.gauges("transfers", help)?;
         for kind in Kind::ALL {
             let (running, waiting) = transfers.count(kind);
-            for (state, count) in [("running", running), ("waiting", waiting)] {
-                let labels = [("kind", kind.as_str()), ("state", state)];
-                let count = i64::try_from(count).unwrap_or(i64::MAX);
-                family.encode_family(&labels)?.encode_gauge(&count)?;
-            }
+            family.add([("kind", kind.as_str()), ("state", "running")], running)?;
+            family.add([("kind", kind.as_str()), ("state", "waiting")], waiting)?;
         }
-        type Of = fn(&Totals) -> u64;
-        let counters: [(&str, &str, Of); 4] = [
-            ("transfer_bytes", "Bytes of rows sent", |totals| {
-                totals.sent.bytes
-            }),
-            ("transfer_rows", "Rows sent", |totals| totals.sent.objects),
-            ("transfers_finished", "Transfers that completed", |totals| {
-                totals.finished
-            }),
-            (
-                "transfers_failed",
-                "Transfer attempts that failed",
-                |totals| totals.failed,
-            ),
-        ];
-        for (name, help, of) in counters {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for kind in Kind::ALL {
-                let total = of(&transfers.totals(kind));
-                family
-                    .encode_family(&[("kind", kind.as_str())])?
-                    .encode_counter::<NoLabelSet, _, u64>(&total, None)?;
-            }
-        }
+        let mut by_kind = |name, help, of: fn(&Totals) -> u64| {
+            let series = |kind: Kind| ([("kind", kind.as_str())], of(&transfers.totals(kind)));
+            out.counters(name, help)?.extend(Kind::ALL.map(series))
+        };
+        by_kind("transfer_bytes", "Bytes of rows sent", |all| all.sent.bytes)?;
+        by_kind("transfer_rows", "Rows sent", |all| all.sent.objects)?;
+        let help = "Transfers that completed";
+        by_kind("transfers_finished", help, |all| all.finished)?;
+        let help = "Transfer attempts that failed";
+        by_kind("transfers_failed", help, |all| all.failed)?;
         let help = "Age of the longest-waiting transfer";
         let oldest = transfers.oldest_wait(self.coordinator.runtime.clock.steady_ms()) / 1000;
-        let gauge = ConstGauge::new(i64::try_from(oldest).unwrap_or(i64::MAX));
-        let unit = Some(&Unit::Seconds);
-        gauge.encode(encoder.encode_descriptor(
-            "transfer_oldest_wait",
-            help,
-            unit,
-            gauge.metric_type(),
-        )?)
-    }
-
-    fn pauses(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Time that a vnode's commands waited while its guest version was swapped";
-        let unit = Some(&Unit::Seconds);
-        let (counts, total_us) = self.coordinator.rollouts.pauses().counts();
-        encoder
-            .encode_descriptor("swap_pause", help, unit, MetricType::Histogram)?
-            .encode_histogram::<NoLabelSet>(
-                total_us as f64 / 1e6,
-                counts.iter().sum(),
-                &buckets(&PAUSE_BUCKETS_US, counts),
-                None,
-            )
+        out.seconds("transfer_oldest_wait", help, Gauge)?
+            .set(oldest)
     }
 
     /// Encodes the comparison counters of this node's shadow runs. They cover versions that an
     /// operator is testing, and the old version that a rollout runs on its canaries.
-    fn shadows(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn shadows(&self, out: &mut Exposition<'_>) -> fmt::Result {
         let help = "Number of commands that a shadow version ran, by comparison result";
-        let name = "shadow_commands";
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        let mut family = out.counters("shadow_commands", help)?;
         for ((service, command), seen) in self.coordinator.rollouts.shadowed() {
             let outcomes = [
                 ("equal", seen.compared - seen.differ),
@@ -367,115 +293,59 @@ impl NodeCollector {
                     ("command", command.as_str()),
                     ("outcome", outcome),
                 ];
-                family
-                    .encode_family(&labels)?
-                    .encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+                family.add(labels, count)?;
             }
         }
         Ok(())
     }
 
-    fn node(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let connections: usize = self
-            .coordinator
-            .runtime
-            .scheduler
-            .inboxes()
-            .iter()
-            .map(|inbox| inbox.connected())
-            .sum();
+    fn node(&self, out: &mut Exposition<'_>) -> fmt::Result {
+        let (runtime, view) = (&self.coordinator.runtime, self.coordinator.runtime.view());
+        let inboxes = runtime.scheduler.inboxes().iter();
+        let connections: usize = inboxes.map(|inbox| inbox.connected()).sum();
+        let owned = view.ring().partitions_of(view.me()).count();
+        let incomplete = runtime.replica_state.incomplete().len();
         let memory = self.engine.memory_budget();
+        let memory_max = memory.and_then(MemoryBudget::max).unwrap_or(0);
         let writable = matches!(self.engine.health(), Health::Good)
             && !memory.is_some_and(MemoryBudget::is_full);
-        let ready = readiness::is_ready(&self.coordinator.runtime);
-        let incomplete = self.coordinator.runtime.replica_state.incomplete().len();
-        let gauges = [
-            (
-                "resp_connections",
-                "Clients connected by RESP",
-                i64::try_from(connections).unwrap_or(i64::MAX),
-            ),
-            (
-                "partitions",
-                "Number of partitions that this node owns, counted once per service",
-                {
-                    let view = self.coordinator.runtime.view();
-                    let owned = view.ring().partitions_of(view.me()).count();
-                    let vnodes = self.coordinator.runtime.services().len() * owned;
-                    i64::try_from(vnodes).unwrap_or(i64::MAX)
-                },
-            ),
-            (
-                "ready",
-                "1 if the node is ready (/readyz returns 200), otherwise 0",
-                i64::from(ready),
-            ),
-            (
-                "incomplete_partitions",
-                "Number of owned partitions that may lack rows until the rows are copied from \
-                 other replicas",
-                i64::try_from(incomplete).unwrap_or(i64::MAX),
-            ),
-            (
-                "storage_writable",
-                "1 if the store accepts writes, otherwise 0",
-                i64::from(writable),
-            ),
-            (
-                "storage_used_bytes",
-                "Size of the store, on disk or in memory",
-                i64::try_from(self.engine.used_bytes()).unwrap_or(i64::MAX),
-            ),
-            (
-                "storage_max_bytes",
-                "Size at which the in-memory store refuses writes, or 0 if there is no limit",
-                i64::try_from(memory.and_then(MemoryBudget::max).unwrap_or(0)).unwrap_or(i64::MAX),
-            ),
-            (
-                "resident_memory_bytes",
-                "Resident memory of the process",
-                i64::try_from(resident_bytes()).unwrap_or(i64::MAX),
-            ),
-            (
-                "uptime_seconds",
-                "Time since the node started",
-                i64::try_from(self.started.elapsed().as_secs()).unwrap_or(i64::MAX),
-            ),
-        ];
-        for (name, help, value) in gauges {
-            let gauge = ConstGauge::new(value);
-            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
-        }
+        out.gauge("resp_connections", "Clients connected by RESP", connections)?;
+        let help = "Number of partitions that this node owns, counted once per service";
+        out.gauge("partitions", help, runtime.services().len() * owned)?;
+        let help = "1 if the node is ready (/readyz returns 200), otherwise 0";
+        out.gauge("ready", help, readiness::is_ready(runtime))?;
+        let help = "Number of owned partitions that may lack rows until the rows are copied from \
+                    other replicas";
+        out.gauge("incomplete_partitions", help, incomplete)?;
+        let help = "1 if the store accepts writes, otherwise 0";
+        out.gauge("storage_writable", help, writable)?;
+        let help = "Size of the store, on disk or in memory";
+        out.gauge("storage_used_bytes", help, self.engine.used_bytes())?;
+        let help = "Size at which the in-memory store refuses writes, or 0 if there is no limit";
+        out.gauge("storage_max_bytes", help, memory_max)?;
+        let help = "Resident memory of the process";
+        out.gauge("resident_memory_bytes", help, resident_bytes())?;
+        let help = "Time since the node started";
+        out.gauge("uptime_seconds", help, self.started.elapsed().as_secs())?;
         let help = "Number of rows sent to replicas that lacked them, by repair mechanism";
-        let mut family =
-            encoder.encode_descriptor("healed_rows", help, None, MetricType::Counter)?;
-        for (noticed, rows) in self.coordinator.runtime.repairs.counts() {
-            family
-                .encode_family(&[("noticed", noticed)])?
-                .encode_counter::<NoLabelSet, _, u64>(&rows, None)?;
-        }
-        let help = "Number of tombstones that were removed from all replicas";
-        encoder
-            .encode_descriptor("reaped_tombstones", help, None, MetricType::Counter)?
-            .encode_counter::<NoLabelSet, _, u64>(
-                &self.coordinator.runtime.repairs.reaped_tombstones(),
-                None,
-            )?;
-        let help = "Number of expired rows that this node has emptied or removed";
-        let services = self.coordinator.runtime.registry.all();
-        let expired: u64 = services.map(|one| one.expiry.expired_rows()).sum();
-        encoder
-            .encode_descriptor("expired_rows", help, None, MetricType::Counter)?
-            .encode_counter::<NoLabelSet, _, u64>(&expired, None)?;
-        let help = "Number of times that a background task panicked and was restarted";
+        let repairs = &runtime.repairs;
+        let series = repairs.counts().map(|(by, rows)| ([("noticed", by)], rows));
+        out.counters("healed_rows", help)?.extend(series)?;
+        let expired = runtime.registry.all().map(|one| one.expiry.expired_rows());
         let panics = self.coordinator.health.supervisor.panic_count();
-        encoder
-            .encode_descriptor("task_panics", help, None, MetricType::Counter)?
-            .encode_counter::<NoLabelSet, _, u64>(&panics, None)?;
-        self.shadows(encoder)?;
-        self.pauses(encoder)?;
+        let help = "Number of tombstones that were removed from all replicas";
+        out.counter("reaped_tombstones", help, repairs.reaped_tombstones())?;
+        let help = "Number of expired rows that this node has emptied or removed";
+        out.counter("expired_rows", help, expired.sum::<u64>())?;
+        let help = "Number of times that a background task panicked and was restarted";
+        out.counter("task_panics", help, panics)?;
+        self.shadows(out)?;
+        let help = "Time that a vnode's commands waited while its guest version was swapped";
+        let (counts, total_us) = self.coordinator.rollouts.pauses().counts();
+        let pauses = Times::new(&PAUSE_BUCKETS_US, &counts, total_us);
+        out.seconds("swap_pause", help, Histogram)?.set(pauses)?;
         let help = "Always 1, with one series for each guest version that this node runs";
-        let mut family = encoder.encode_descriptor("guest_info", help, None, MetricType::Gauge)?;
+        let mut family = out.gauges("guest_info", help)?;
         for service in self.coordinator.runtime.services() {
             for guest_version in service.guest_versions() {
                 let labels = [
@@ -483,53 +353,35 @@ impl NodeCollector {
                     ("version", guest_version.guest.descriptor().version.as_str()),
                     ("digest", guest_version.guest.digest()),
                 ];
-                family.encode_family(&labels)?.encode_gauge(&1_i64)?;
+                family.add(labels, 1_i64)?;
             }
         }
         let help = "Host version, in the version label; the value is always 1";
-        encoder
-            .encode_descriptor("build_info", help, None, MetricType::Gauge)?
-            .encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?
-            .encode_gauge(&1_i64)
+        out.gauges("build_info", help)?
+            .add([("version", env!("CARGO_PKG_VERSION"))], 1_i64)
     }
 }
 
-/// Encodes one counter for each command outcome.
-fn outcomes(
-    family: &mut MetricEncoder<'_>,
-    labels: &[(&str, &str)],
-    totals: &CommandTotals,
-) -> fmt::Result {
-    for (outcome, count) in totals.outcomes() {
-        let labels = [labels, &[("outcome", outcome)]].concat();
-        family
-            .encode_family(&labels)?
-            .encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+/// The labels and the totals of each command.
+type Commands = [(Vec<(&'static str, String)>, CommandTotals)];
+
+/// Encodes one counter for each outcome of each command.
+fn outcomes(mut family: Family<'_>, commands: &Commands) -> fmt::Result {
+    for (labels, totals) in commands {
+        for (outcome, count) in totals.outcomes() {
+            family.add((labels.as_slice(), [("outcome", outcome)]), count)?;
+        }
     }
     Ok(())
 }
 
-/// Encodes a histogram of command durations.
-fn duration(
-    family: &mut MetricEncoder<'_>,
-    labels: &[(&str, &str)],
-    totals: &CommandTotals,
-) -> fmt::Result {
-    family
-        .encode_family(&labels.to_vec())?
-        .encode_histogram::<NoLabelSet>(
-            totals.duration_us as f64 / 1e6,
-            totals.durations.iter().sum(),
-            &buckets(&DURATION_BUCKETS_US, totals.durations),
-            None,
-        )
-}
-
-/// Pairs each bucket's count with its upper bound in seconds; the last bound is infinite.
-fn buckets(bounds_us: &[u64], counts: impl IntoIterator<Item = u64>) -> Vec<(f64, u64)> {
-    let bounds = bounds_us.iter().map(|us| *us as f64 / 1e6);
-    let bounds = bounds.chain(std::iter::once(f64::INFINITY));
-    bounds.zip(counts).collect()
+/// Encodes a histogram of each command's durations.
+fn durations(mut family: Family<'_>, commands: &Commands) -> fmt::Result {
+    for (labels, totals) in commands {
+        let times = Times::new(&DURATION_BUCKETS_US, &totals.durations, totals.duration_us);
+        family.add(labels.as_slice(), times)?;
+    }
+    Ok(())
 }
 
 /// Converts OpenMetrics text to the classic Prometheus format, in which the `# HELP` and `# TYPE`

@@ -3,12 +3,11 @@
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-use prometheus_client::encoding::DescriptorEncoder;
 use vnode_access::Counts;
 
-use super::family::{counter, counters};
+use super::family::Exposition;
 
-pub(super) fn encode(counts: &Counts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode(counts: &Counts, out: &mut Exposition<'_>) -> fmt::Result {
     let outcomes = [
         ("ok", &counts.accepted),
         ("failed", &counts.failed),
@@ -16,7 +15,7 @@ pub(super) fn encode(counts: &Counts, encoder: &mut DescriptorEncoder<'_>) -> fm
     ];
     let logins = outcomes.map(|(outcome, count)| ([("outcome", outcome)], count.load(Relaxed)));
     let help = "Number of authentication attempts; every HTTP request counts as one";
-    counters(encoder, "access_logins", help, logins)?;
+    out.counters("access_logins", help)?.extend(logins)?;
     let help = "Number of requests denied because of the user's role or limits";
-    counter(encoder, "access_denied", help, counts.denied.load(Relaxed))
+    out.counter("access_denied", help, counts.denied.load(Relaxed))
 }

@@ -2,24 +2,20 @@
 
 use std::fmt;
 
-use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::MetricType;
-
+use super::family::Exposition;
 use crate::health::HealthReport;
 
-pub(super) fn encode(health: &HealthReport, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode(health: &HealthReport, out: &mut Exposition<'_>) -> fmt::Result {
     let expiries = health.certificates.get().map(|all| all.expiries());
     let Some(expiries) = expiries.filter(|expiries| !expiries.is_empty()) else {
         return Ok(());
     };
     let name = "tls_certificate_expiry_timestamp_seconds";
     let help = "Expiry time of each TLS certificate in use, in seconds since 1970";
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    let mut family = out.gauges(name, help)?;
     for expiry in expiries {
         let labels = [("certificate", expiry.certificate)];
-        family
-            .encode_family(&labels)?
-            .encode_gauge(&expiry.not_after)?;
+        family.add(labels, expiry.not_after)?;
     }
     Ok(())
 }

@@ -3,37 +3,37 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use prometheus_client::encoding::DescriptorEncoder;
 use vnode_ring::{MemberStatus, Role, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::observe::counters::ReplicaOutcome;
 use vnode_runtime::replication::hints;
 
-use super::family::{counter, counters, gauge, gauges, int};
+use super::family::Exposition;
 use crate::coordinator::Coordinator;
 
-pub(super) fn encode(node: &Coordinator, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode(node: &Coordinator, out: &mut Exposition<'_>) -> fmt::Result {
     let view = node.runtime.view();
-    members(node, &view, encoder)?;
-    ring(node, &view, encoder)?;
-    replication(&node.runtime, encoder)
+    members(node, &view, out)?;
+    ring(node, &view, out)?;
+    replication(&node.runtime, out)
 }
 
-fn members(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+fn members(node: &Coordinator, view: &View, out: &mut Exposition<'_>) -> fmt::Result {
     let members = view.map().members();
     let counts = MemberStatus::ALL.map(|status| {
         let count = members.values().filter(|one| one.status == status).count();
-        (status.to_string(), int(count))
+        (status.to_string(), count)
     });
     let series = counts
         .iter()
         .map(|(status, n)| ([("status", &**status)], *n));
-    gauges(encoder, "members", "Members of the cluster", series)?;
+    out.gauges("members", "Members of the cluster")?
+        .extend(series)?;
 
     let help = "1 if this node considers the member up, otherwise 0";
     let peers = members.keys().filter(|peer| *peer != view.me());
-    let series = peers.map(|peer| ([("peer", peer.as_str())], i64::from(view.is_seen(peer))));
-    gauges(encoder, "peer_up", help, series)?;
+    let series = peers.map(|peer| ([("peer", peer.as_str())], view.is_seen(peer)));
+    out.gauges("peer_up", help)?.extend(series)?;
 
     let readings = node.health.clocks.readings(view);
     let readings = || {
@@ -43,21 +43,16 @@ fn members(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>)
     };
     let help = "Round-trip time of the latest probe of the member";
     let series = readings().map(|(peer, one)| (peer, one.round_trip.as_secs_f64()));
-    gauges(encoder, "peer_rtt_seconds", help, series)?;
+    out.gauges("peer_rtt_seconds", help)?.extend(series)?;
     let help = "How far the system clock is ahead of the time that this node uses";
     let error_ms = node.runtime.clock.error_ms();
-    gauge(
-        encoder,
-        "clock_error_seconds",
-        help,
-        error_ms as f64 / 1000.0,
-    )?;
+    out.gauge("clock_error_seconds", help, error_ms as f64 / 1000.0)?;
     let help = "How far the member's system clock is ahead of this node's";
     let series = readings().map(|(peer, one)| (peer, one.skew_ms as f64 / 1000.0));
-    gauges(encoder, "peer_clock_skew_seconds", help, series)
+    out.gauges("peer_clock_skew_seconds", help)?.extend(series)
 }
 
-fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+fn ring(node: &Coordinator, view: &View, out: &mut Exposition<'_>) -> fmt::Result {
     let map = view.map();
     let is_ready = map.transfers().is_empty()
         && map.resize().is_none()
@@ -65,9 +60,9 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         && view.ring().owners().iter().all(|owner| view.is_seen(owner));
     let help = "1 if all partition owners are up, a Raft leader is known and no partition is \
                 changing owner, otherwise 0";
-    gauge(encoder, "ring_ready", help, i64::from(is_ready))?;
+    out.gauge("ring_ready", help, is_ready)?;
     let help = "Number of changes of partition owners that this node has seen";
-    counter(encoder, "ring_changes", help, node.observer.ring_changes())?;
+    out.counter("ring_changes", help, node.observer.ring_changes())?;
 
     let owned = || view.ring().partitions_of(view.me());
     let leaving = owned().filter(|one| map.transfers().contains_key(one));
@@ -80,14 +75,14 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         ("fallback", fallbacks.len()),
     ];
     let help = "Number of partitions that this node owns, hands off, or holds hints for";
-    let series = kinds.map(|(kind, count)| ([("kind", kind)], int(count)));
-    gauges(encoder, "ring_partitions", help, series)?;
+    let series = kinds.map(|(kind, count)| ([("kind", kind)], count));
+    out.gauges("ring_partitions", help)?.extend(series)?;
     let help = "Number of live rows that this node holds for partitions of other nodes";
     let keys: u64 = hints.iter().map(|hint| hint.objects).sum();
-    gauge(encoder, "hinted_keys", help, int(keys))
+    out.gauge("hinted_keys", help, keys)
 }
 
-fn replication(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+fn replication(runtime: &Runtime, out: &mut Exposition<'_>) -> fmt::Result {
     let observations = &runtime.observations;
     let series = [Role::Primary, Role::Fallback].map(|role| {
         ReplicaOutcome::ALL.map(|(outcome, label)| {
@@ -97,16 +92,12 @@ fn replication(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::R
         })
     });
     let help = "Number of requests to replicas for quorum reads and writes of causal services";
-    counters(
-        encoder,
-        "replica_requests",
-        help,
-        series.into_iter().flatten(),
-    )?;
+    out.counters("replica_requests", help)?
+        .extend(series.into_iter().flatten())?;
     let help = "Number of commands from this node's clients that failed with NOREPLICAS";
     let failures = observations.refusals.no_replicas();
-    counter(encoder, "quorum_failures", help, failures)?;
+    out.counter("quorum_failures", help, failures)?;
     let help = "Number of rows sent to stale replicas by read repair";
     let [(_, by_reads), ..] = runtime.repairs.counts();
-    counter(encoder, "read_repairs", help, by_reads)
+    out.counter("read_repairs", help, by_reads)
 }

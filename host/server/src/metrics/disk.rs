@@ -2,41 +2,33 @@
 
 use std::fmt;
 
-use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::MetricType;
 use vnode_runtime::Runtime;
 use vnode_store::Engine;
 
-use super::family::{gauge, histogram, int};
+use super::family::{Exposition, Times};
 use crate::erasures;
 
-pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode(engine: &Engine, out: &mut Exposition<'_>) -> fmt::Result {
     if let Some(times) = engine.sync_times() {
         let help = "Duration of each sync of the journal to disk";
-        let name = "storage_sync_duration_seconds";
-        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        histogram(&mut metric, &times)?;
+        out.histograms("storage_sync_duration_seconds", help)?
+            .set(Times::from(&times))?;
     }
     if let Some(Ok(disk)) = engine.directory().map(rustix::fs::statvfs) {
-        let bytes = |blocks: u64| int(blocks.saturating_mul(disk.f_frsize));
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let help = "Space that the node can still use on the file system of its store";
-        gauge(encoder, "disk_free_bytes", help, bytes(disk.f_bavail))?;
+        out.gauge("disk_free_bytes", help, bytes(disk.f_bavail))?;
         let help = "Size of the file system that holds the store";
-        gauge(encoder, "disk_size_bytes", help, bytes(disk.f_blocks))?;
+        out.gauge("disk_size_bytes", help, bytes(disk.f_blocks))?;
     }
     Ok(())
 }
 
-pub(super) fn encode_purge(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode_purge(runtime: &Runtime, out: &mut Exposition<'_>) -> fmt::Result {
     if runtime.engine.purges().is_none() {
         return Ok(());
     }
     let is_pending = erasures::pending(runtime, &runtime.view()).is_some();
     let help = "1 while the store's files may hold data of an erased entity";
-    gauge(
-        encoder,
-        "storage_erasure_pending",
-        help,
-        i64::from(is_pending),
-    )
+    out.gauge("storage_erasure_pending", help, is_pending)
 }

@@ -5,11 +5,10 @@ use std::fmt;
 use std::fs;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::DescriptorEncoder;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::family::{gauge, int};
+use super::family::Exposition;
 
 /// The metrics read from `/proc/self/status`: the line's prefix, a unit conversion factor, the
 /// metric name and the help text.
@@ -26,28 +25,26 @@ pub(super) struct Process {
 }
 
 impl Collector for Process {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let encoder = &mut encoder;
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Exposition(encoder);
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let seconds = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
         let help = "User and system CPU time";
-        encoder
-            .encode_descriptor("cpu_seconds", help, None, MetricType::Counter)?
-            .encode_counter::<NoLabelSet, _, u64>(&seconds, None)?;
+        out.counter("cpu_seconds", help, seconds)?;
         let (help, seconds) = ("Unix time of the node's start", self.started_ms / 1000);
-        gauge(encoder, "start_time_seconds", help, int(seconds))?;
+        out.gauge("start_time_seconds", help, seconds)?;
         if let Ok((soft, _)) = rlimit::Resource::NOFILE.get() {
-            gauge(encoder, "max_fds", "Limit of open files", int(soft))?;
+            out.gauge("max_fds", "Limit of open files", soft)?;
         }
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
-            gauge(encoder, "open_fds", "Open files", int(files.count()))?;
+            out.gauge("open_fds", "Open files", files.count())?;
         }
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         for (label, factor, name, help) in STATUS {
             let line = status.lines().find_map(|line| line.strip_prefix(label));
             let number = line.and_then(|line| line.split_whitespace().next());
             if let Some(Ok(number)) = number.map(str::parse::<i64>) {
-                gauge(encoder, name, help, number.saturating_mul(factor))?;
+                out.gauge(name, help, number.saturating_mul(factor))?;
             }
         }
         Ok(())

@@ -3,46 +3,28 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
-use vnode::service::{RangeOperation, RangeTotals};
+use vnode::service::RangeOperation::{Delete, Read};
+use vnode::service::RangeTotals;
 use vnode_runtime::Runtime;
 
-type Field = fn(&RangeTotals) -> &AtomicU64;
+use super::family::Exposition;
 
-const COUNTERS: [(&str, &str, Field); 3] = [
-    (
-        "range_calls",
-        "Number of range reads and range deletes by guests; each page counts as one",
-        |totals| &totals.calls,
-    ),
-    (
-        "range_rows",
-        "Number of rows returned by range reads or removed by range deletes",
-        |totals| &totals.rows,
-    ),
-    (
-        "range_examined_rows",
-        "Number of rows scanned by range reads and deletes, including deleted and expired rows",
-        |totals| &totals.examined,
-    ),
-];
-const OPERATIONS: [(RangeOperation, &str); 2] = [
-    (RangeOperation::Read, "read"),
-    (RangeOperation::Delete, "delete"),
-];
-
-pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    for (name, help, field) in COUNTERS {
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+pub(super) fn encode(runtime: &Runtime, out: &mut Exposition<'_>) -> fmt::Result {
+    let mut counter = |name, help, field: fn(&RangeTotals) -> &AtomicU64| -> fmt::Result {
+        let mut family = out.counters(name, help)?;
         for service in runtime.services() {
-            for (operation, label) in OPERATIONS {
+            for (operation, label) in [(Read, "read"), (Delete, "delete")] {
                 let count = field(service.ranges.of(operation)).load(Ordering::Relaxed);
-                family
-                    .encode_family(&[("service", service.name()), ("operation", label)])?
-                    .encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+                family.add([("service", service.name()), ("operation", label)], count)?;
             }
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    let help = "Number of range reads and range deletes by guests; each page counts as one";
+    counter("range_calls", help, |totals| &totals.calls)?;
+    let help = "Number of rows returned by range reads or removed by range deletes";
+    counter("range_rows", help, |totals| &totals.rows)?;
+    let help =
+        "Number of rows scanned by range reads and deletes, including deleted and expired rows";
+    counter("range_examined_rows", help, |totals| &totals.examined)
 }
