@@ -79,11 +79,9 @@ pub struct ReadQuery {
     /// as a consistent snapshot: a later page may resend rows that have changed since an earlier
     /// page.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub reader: Option<u64>,
     /// The approximate page size in bytes, up to 1 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub bytes: Option<u64>,
 }
 
@@ -222,7 +220,6 @@ impl RestoreQuery {
 pub struct ImportQuery {
     /// The id of the import's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub lease: Option<u64>,
     /// Only validate the rows, without writing them.
     pub dry_run: bool,

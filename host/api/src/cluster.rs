@@ -101,24 +101,12 @@ impl Member {
 
 string_enum! {
     /// The membership status of a node. Only an operator marks a node `down`.
-    MemberStatus {
+    MemberStatus from vnode_ring::MemberStatus {
         Joining = "joining",
         Valid = "valid",
         Leaving = "leaving",
         Exiting = "exiting",
         Down = "down",
-    }
-}
-
-impl From<vnode_ring::MemberStatus> for MemberStatus {
-    fn from(status: vnode_ring::MemberStatus) -> Self {
-        match status {
-            vnode_ring::MemberStatus::Joining => Self::Joining,
-            vnode_ring::MemberStatus::Valid => Self::Valid,
-            vnode_ring::MemberStatus::Leaving => Self::Leaving,
-            vnode_ring::MemberStatus::Exiting => Self::Exiting,
-            vnode_ring::MemberStatus::Down => Self::Down,
-        }
     }
 }
 

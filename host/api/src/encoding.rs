@@ -4,7 +4,23 @@ use serde::{Deserialize, Deserializer};
 
 /// Defines an enum that is serialized as a JSON string. Unknown strings are preserved in an `Other`
 /// variant.
+///
+/// `Name from Type` also converts from an enum whose variants have the same names.
 macro_rules! string_enum {
+    (
+        $(#[doc = $doc:literal])+
+        $name:ident from $source:ty { $($(#[$meta:meta])* $variant:ident = $text:literal,)+ }
+    ) => {
+        string_enum! { $(#[doc = $doc])+ $name { $($(#[$meta])* $variant = $text,)+ } }
+
+        impl From<$source> for $name {
+            fn from(value: $source) -> Self {
+                match value {
+                    $(<$source>::$variant => Self::$variant,)+
+                }
+            }
+        }
+    };
     (
         $(#[doc = $doc:literal])+
         $name:ident { $($(#[$meta:meta])* $variant:ident = $text:literal,)+ }

@@ -18,11 +18,9 @@ pub struct EntityQuery {
     pub tag: String,
     /// The `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub cursor: Option<String>,
     /// The most changes of a history to return, from 1 to 10 000; 1000 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub limit: Option<usize>,
 }
 

@@ -43,15 +43,12 @@ pub struct FeedQuery {
     /// The cursor of the previous page, or `latest`. Without it, the feed starts at the oldest
     /// change that is kept.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub cursor: Option<String>,
     /// The most changes to return, from 1 to 10 000; 1000 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub limit: Option<usize>,
     /// How long to wait for a change if there is none, up to 60 000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub wait_ms: Option<u64>,
 }
 

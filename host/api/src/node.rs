@@ -11,7 +11,6 @@ use crate::encoding::{ordered_map, present, string_enum};
 pub struct ReadinessQuery {
     /// If present, the checks that pass are listed too.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub verbose: Option<String>,
 }
 
@@ -124,7 +123,6 @@ pub struct Draining {
 pub struct StatsQuery {
     /// Return only the samples after this time (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     #[param(format = DateTime, example = "2026-01-31T12:00:00Z")]
     pub since: Option<String>,
 }

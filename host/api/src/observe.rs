@@ -10,12 +10,10 @@ use utoipa::{IntoParams, ToSchema};
 pub struct LogsQuery {
     /// The maximum number of entries: 100 by default, 1000 at most.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub limit: Option<u32>,
     /// The `next` value of an earlier response, to continue from that position. If it is omitted,
     /// the newest entries are returned.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub after: Option<String>,
 }
 
@@ -59,7 +57,6 @@ pub struct LogEntry {
 pub struct LimitQuery {
     /// The maximum number of items: 100 by default, 1000 at most.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub limit: Option<u32>,
 }
 

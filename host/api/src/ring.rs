@@ -83,11 +83,9 @@ pub struct PreflistQuery {
     pub key: String,
     /// The service of the key; by default the node's first service.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub service: Option<String>,
     /// The number of replicas; by default that of the service.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub n: Option<u16>,
 }
 

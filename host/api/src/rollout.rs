@@ -22,14 +22,12 @@ pub struct Component(pub Vec<u8>);
 pub struct RolloutQuery {
     /// The percentage of the ring that runs the new version first; 5 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub canary: Option<u8>,
     /// Switch all partitions in one stage.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_at_once: bool,
     /// How long each stage is observed, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub soak_ms: Option<u64>,
     /// Proceed even if the new version removes commands or cannot read some stored values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -37,7 +35,6 @@ pub struct RolloutQuery {
     /// A comma-separated list of the commands that are expected to behave differently in the new
     /// version, or `*` for all commands.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub expect_divergence: Option<String>,
     /// Only report what the rollout would do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

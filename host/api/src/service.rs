@@ -73,7 +73,7 @@ pub struct Service {
 string_enum! {
     /// How a service is replicated. The value is `converting` while a causal service is being
     /// converted to strong.
-    Consistency {
+    Consistency from vnode_ring::service::Mode {
         Causal = "causal",
         Converting = "converting",
         Strong = "strong",
@@ -82,7 +82,7 @@ string_enum! {
 
 string_enum! {
     /// How the keys of a service are spread over the ring. `single` keeps all keys in one range.
-    Placement {
+    Placement from vnode_ring::service::Placement {
         Sharded = "sharded",
         Single = "single",
     }
@@ -124,62 +124,50 @@ with_successor! {
 pub struct ServiceChange {
     /// `causal` or `strong`. Making a service strong converts its rows, and cannot be undone.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false, inline)]
+    #[param(inline)]
     pub consistency: Option<Consistency>,
     /// `sharded` or `single`, for a new strong service. It cannot change later.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false, inline)]
+    #[param(inline)]
     pub placement: Option<Placement>,
     /// Number of replicas of each key.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub n: Option<u32>,
     /// Number of replicas that a read waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub r: Option<u32>,
     /// Number of replicas that a write waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub w: Option<u32>,
     /// Number of replicas in a read quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub pr: Option<u32>,
     /// Number of replicas in a write quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub pw: Option<u32>,
     /// Number of replicas that must sync a write to disk before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub dw: Option<u32>,
     /// Minimum number of distinct nodes among the replicas of a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub node_confirms: Option<u32>,
     /// The timeout for a command's reply, in milliseconds; 0 resets it to the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub request_timeout_ms: Option<u64>,
     /// The maximum time that one command may run inside the guest, in milliseconds; 0 resets it to
     /// the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub command_budget_ms: Option<u64>,
     /// The memory limit of one guest instance, in bytes; 0 resets it to the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub memory_bytes: Option<u64>,
     /// How long the tombstones of deleted and expired keys are kept, in milliseconds; 0 resets it
     /// to the node's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub tombstone_grace_ms: Option<u64>,
     /// The number of failures after which a timer, message or HTTP request becomes a dead letter; 0
     /// resets it to 12.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub delivery_attempts: Option<u64>,
     /// URL prefixes that the guest may call from now on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -201,7 +189,6 @@ pub struct DeployQuery {
     ..,
     /// Where the web listener serves the service, as HOST/PREFIX
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub mount: Option<String>,
 }
 
@@ -243,20 +230,10 @@ pub struct Demands {
 
 string_enum! {
     /// How concurrent versions of a value are resolved.
-    MergePolicy {
+    MergePolicy from descriptor::MergePolicy {
         LastWrite = "last-write",
         Siblings = "siblings",
         Custom = "custom",
-    }
-}
-
-impl From<descriptor::MergePolicy> for MergePolicy {
-    fn from(policy: descriptor::MergePolicy) -> Self {
-        match policy {
-            descriptor::MergePolicy::LastWrite => Self::LastWrite,
-            descriptor::MergePolicy::Siblings => Self::Siblings,
-            descriptor::MergePolicy::Custom => Self::Custom,
-        }
     }
 }
 
@@ -320,7 +297,7 @@ impl From<&CommandSpec> for Command {
 
 string_enum! {
     /// How a command is routed.
-    CommandKind {
+    CommandKind from descriptor::CommandKind {
         Read = "read",
         Write = "write",
         Each = "each",
@@ -330,39 +307,14 @@ string_enum! {
     }
 }
 
-impl From<descriptor::CommandKind> for CommandKind {
-    fn from(kind: descriptor::CommandKind) -> Self {
-        match kind {
-            descriptor::CommandKind::Read => Self::Read,
-            descriptor::CommandKind::Write => Self::Write,
-            descriptor::CommandKind::Each => Self::Each,
-            descriptor::CommandKind::Coverage => Self::Coverage,
-            descriptor::CommandKind::CoverageWrite => Self::CoverageWrite,
-            descriptor::CommandKind::Any => Self::Any,
-        }
-    }
-}
-
 string_enum! {
     /// How the replies of several vnodes are combined.
-    Aggregate {
+    Aggregate from descriptor::Aggregate {
         Single = "single",
         Sum = "sum",
         Concat = "concat",
         AllOk = "all-ok",
         Cursor = "cursor",
-    }
-}
-
-impl From<descriptor::Aggregate> for Aggregate {
-    fn from(aggregate: descriptor::Aggregate) -> Self {
-        match aggregate {
-            descriptor::Aggregate::Single => Self::Single,
-            descriptor::Aggregate::Sum => Self::Sum,
-            descriptor::Aggregate::Concat => Self::Concat,
-            descriptor::Aggregate::AllOk => Self::AllOk,
-            descriptor::Aggregate::Cursor => Self::Cursor,
-        }
     }
 }
 
@@ -403,7 +355,6 @@ pub struct Versions {
 pub struct VnodesQuery {
     /// The name of a member; by default the node that receives the request.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub node: Option<String>,
 }
 

@@ -14,16 +14,13 @@ use crate::encoding::string_enum;
 pub struct ShadowQuery {
     /// Comma-separated partitions to shadow; by default a few that are spread over the ring.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     #[param(example = "3,7")]
     pub partitions: Option<String>,
     /// The percentage of this node's partitions to shadow; an alternative to `partitions`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub share: Option<u8>,
     /// How long to run, in milliseconds; 30 seconds by default and one day at most.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub for_ms: Option<u64>,
 }
 

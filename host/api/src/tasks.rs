@@ -39,7 +39,6 @@ pub struct DeadLetter {
 pub struct DeadLettersQuery {
     /// Continue after the dead letter with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub after: Option<String>,
 }
 

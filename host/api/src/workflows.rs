@@ -25,19 +25,15 @@ pub struct Workflows {
 pub struct WorkflowsQuery {
     /// Only those in this state.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub state: Option<String>,
     /// Only those with this name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub name: Option<String>,
     /// How many to list, from 1 to 10 000; 100 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub limit: Option<usize>,
     /// Stop reading after this time. A listing reads all rows of the service.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[param(nullable = false)]
     pub within_ms: Option<u64>,
 }
 

@@ -104,7 +104,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
     }
     router
         .fallback(|| async {
-            Problem::new(StatusCode::NOT_FOUND, "there is no such route")
+            Problem::not_found("there is no such route")
                 .hint("GET /v1/openapi.json lists the routes")
         })
         .method_not_allowed_fallback(|method: Method| async move {

@@ -15,7 +15,6 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_api::backup::{
     Catalog, CatalogEntry, HoldAction, HoldRequest, INTERRUPTED, ReadQuery, ServiceDefinition,
@@ -31,7 +30,7 @@ use vnode_runtime::backup::{self, HoldStep};
 
 use super::body::JsonBody;
 use super::deploys::refused;
-use super::problem::Problem;
+use super::problem::{Problem, unavailable};
 use super::{Node, services};
 use crate::shared::Shared;
 
@@ -204,11 +203,10 @@ pub(super) async fn read_rows(
 fn read_failed(error: ReadError) -> Problem {
     match error {
         ReadError::Unavailable(why) => unavailable(why),
-        ReadError::Interrupted => Problem::new(StatusCode::CONFLICT, error.to_string())
+        ReadError::Interrupted => Problem::conflict(error)
             .code(INTERRUPTED)
             .hint("restart the read from the beginning of the service's rows"),
-        ReadError::Damaged(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            .hint("check each node's disk for errors"),
+        ReadError::Damaged(_) => Problem::internal(error).hint("check each node's disk for errors"),
     }
 }
 
@@ -253,7 +251,7 @@ async fn hold_all(
                      backup"
                 ),
             };
-            return Err(Problem::new(StatusCode::CONFLICT, detail).hint("start the backup again"));
+            return Err(Problem::conflict(detail).hint("start the backup again"));
         }
     }
     Ok(())
@@ -274,12 +272,7 @@ fn hosted(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
     service.ok_or_else(|| services::not_found(node, name))
 }
 
-fn unavailable(why: impl ToString) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
-        .hint("try again; `host status` shows which nodes are down")
-}
-
-fn invalid(why: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+fn invalid(why: impl ToString) -> Problem {
+    Problem::invalid(why)
         .hint("this route is meant to be called by `host backup`, `host export` and `host import`")
 }

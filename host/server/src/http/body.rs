@@ -85,7 +85,7 @@ async fn read(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Vec<u
     {
         let part = part.map_err(|error| {
             let detail = format!("cannot read the request body: {error}");
-            Problem::new(StatusCode::BAD_REQUEST, detail)
+            Problem::bad_request(detail)
         })?;
         received += part.len();
         body = body.filter(|_| received <= bytes_max);

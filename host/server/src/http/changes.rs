@@ -72,7 +72,7 @@ async fn apply(node: &Shared, request: ChangeRequest) -> Result<ChangeOutcome, P
         },
         ChangeAction::Other(action) => {
             let detail = format!("unknown cluster change action {action:?}");
-            return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail).hint(ACTIONS));
+            return Err(Problem::invalid(detail).hint(ACTIONS));
         }
     };
     stage(
@@ -103,7 +103,7 @@ async fn stage(node: &Shared, staged: Staged) -> Result<ChangeOutcome, Problem> 
 async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> {
     if !address.contains(':') {
         let detail = format!("{address} has no port");
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+        return Err(Problem::invalid(detail)
             .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
     }
     let peer = peer_address(&address).await;
@@ -139,7 +139,7 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
             "the cluster has admitted {name}, but this node has not received the cluster \
                      map yet"
         );
-        Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+        Problem::conflict(detail).hint(format!(
             "run `host cluster leave {name} --endpoint URL` against another member; if no member \
              can reach {name}, use force-remove instead"
         ))
@@ -158,7 +158,7 @@ async fn uncancellable<T: Send + 'static>(
     change: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Problem> {
     let ended = tokio::spawn(change).await;
-    ended.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    ended.map_err(Problem::internal)
 }
 
 /// Checks that this node has the resources to resize the ring to `partitions`. Returns `partitions`
@@ -166,7 +166,6 @@ async fn uncancellable<T: Send + 'static>(
 fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem> {
     let view = node.runtime().view();
     let present = view.ring().size().get();
-    let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
     if partitions > present {
         // Each old vnode keeps running until the two vnodes that replace it have taken over, so
         // three times as many vnodes exist at once.
@@ -174,7 +173,7 @@ fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem>
             3 * node.runtime().services().len() * view.ring().partitions_of(view.me()).count();
         Capacity::of_process()
             .check(&node.config, at_once)
-            .map_err(|shortage| refuse(shortage.to_string()).hint(shortage.hint()))?;
+            .map_err(|shortage| Problem::invalid(&shortage).hint(shortage.hint()))?;
     }
     if partitions != present
         && let Some(budget) = node.engine.memory_budget()
@@ -182,7 +181,7 @@ fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem>
     {
         let detail = "not enough memory to resize: a resize copies every row, and the rows already \
             take more than half of memory_max";
-        return Err(refuse(detail.into()).hint("delete keys, add nodes or raise --memory-max"));
+        return Err(Problem::invalid(detail).hint("delete keys, add nodes or raise --memory-max"));
     }
     Ok(partitions)
 }
@@ -200,7 +199,7 @@ fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
                 "{name} has n={found}, but another service has n={n}; a ring can be resized only \
                  if all services have the same n"
             );
-            Err(Problem::new(StatusCode::CONFLICT, detail)
+            Err(Problem::conflict(detail)
                 .hint("`host service set NAME --n N` changes the replica count of a service"))
         }
     }
@@ -210,7 +209,7 @@ fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
 async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Problem> {
     if node.runtime().view().is_seen(&about) {
         let detail = format!("{about} is up");
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
+        return Err(Problem::conflict(detail)
             .hint("only an unreachable node can be marked down, and detection takes a few seconds; `host cluster leave` removes a running node gracefully"));
     }
     let epoch = propose(node, MapChange::MarkedDown(about.clone())).await?;
@@ -247,7 +246,7 @@ pub(super) async fn propose(node: &Shared, event: MapChange) -> Result<u64, Prob
 pub(super) fn propose_problem(error: ProposeError) -> Problem {
     match error {
         ProposeError::Refused(error) => refused(error),
-        error => Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+        error => Problem::unavailable(error)
             .hint("`host cluster status` shows the members; changes need a majority of the voters"),
     }
 }
@@ -283,11 +282,10 @@ fn join_problem(error: JoinError) -> Problem {
 }
 
 fn name_of(name: &str) -> Result<NodeName, Problem> {
-    NodeName::new(name)
-        .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
+    NodeName::new(name).map_err(Problem::invalid)
 }
 
 fn missing(field: &str) -> Problem {
     let detail = format!("{field:?} is missing");
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+    Problem::invalid(detail)
 }

@@ -154,13 +154,7 @@ pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> Vec<St
 
 /// The fraction of the ring that `partitions` make up, from 0 to 1.
 pub(super) fn share(partitions: usize, view: &View) -> f64 {
-    // The cast is exact, because a ring has at most 4096 partitions.
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "a partition count is small enough to convert to f64 exactly"
-    )]
-    let partitions = partitions as f64;
-    partitions / f64::from(view.ring().size().get())
+    partitions as f64 / f64::from(view.ring().size().get())
 }
 
 pub(super) async fn drain(State(node): Node) -> (StatusCode, Json<Draining>) {

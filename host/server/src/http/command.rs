@@ -20,7 +20,7 @@ use vnode::service::Ended;
 use vnode::trace::Step;
 use vnode_access::Caller;
 use vnode_api::command::{CommandError, CommandReply, CommandRequest, StreamLine, TraceStep};
-use vnode_protocol::descriptor::{CommandKind, CommandSpec};
+use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
@@ -35,7 +35,7 @@ use vnode_runtime::router::{call, coverage};
 
 use super::access::Identity;
 use super::placement::{Executors, Placement};
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use super::{Node, body, services};
 use crate::shared::Shared;
 
@@ -68,15 +68,13 @@ pub(super) async fn run(
     threads: Option<Threads<'_>>,
 ) -> Result<Response, Problem> {
     let (mut parts, body) = request.into_parts();
-    let identity = parts.extensions.remove::<Identity>().ok_or_else(|| {
-        Problem::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "the request was not authenticated",
-        )
-    })?;
+    let identity = parts
+        .extensions
+        .remove::<Identity>()
+        .ok_or_else(|| Problem::internal("the request was not authenticated"))?;
     let mut call: CommandRequest = body::json(&parts.headers, body, REQUEST_BYTES_MAX)
         .await
-        .map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
+        .or_hint(r#"send {"args": ["key", "value"]}"#)?;
     let target = target(node, service, command)?;
     let limits = &node
         .runtime()
@@ -91,8 +89,7 @@ pub(super) async fn run(
         .get("idempotency-key")
         .map(|token| Token::new(unquoted(token.as_bytes())));
     let token = token.transpose().map_err(|failure| {
-        Problem::new(StatusCode::BAD_REQUEST, failure.to_string())
-            .hint("send a UUID as the Idempotency-Key")
+        Problem::bad_request(failure).hint("send a UUID as the Idempotency-Key")
     })?;
     let executor = match threads {
         Some((placement, executors)) if suits_executor(node, target, &call) => {
@@ -108,8 +105,7 @@ pub(super) async fn run(
         if call.trace || token.is_some() || options(&call) != RequestOptions::default() {
             let detail =
                 "a streamed command cannot have a quorum, time limit, trace or Idempotency-Key";
-            return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
-                .hint("with \"stream\" send \"args\" alone"));
+            return Err(Problem::bad_request(detail).hint("with \"stream\" send \"args\" alone"));
         }
         return stream(Arc::clone(node), target, words);
     }
@@ -161,14 +157,7 @@ fn suits_executor(node: &Shared, target: GuestCommand, call: &CommandRequest) ->
             .registry
             .command_table()
             .spec(target)
-            .is_some_and(is_coverage)
-}
-
-fn is_coverage(spec: &CommandSpec) -> bool {
-    matches!(
-        spec.kind,
-        CommandKind::Coverage | CommandKind::CoverageWrite
-    )
+            .is_some_and(CommandSpec::covers)
 }
 
 fn size_of_reply(reply: &Reply) -> usize {
@@ -184,12 +173,8 @@ fn respond(reply: Reply, replicas: Option<Vec<TraceStep>>) -> Result<Response, P
         Reply::Whole(reply) => reply,
         Reply::Array(pieces) => return Ok(long_array(pieces, replicas)),
     };
-    let value = Value::parse(&reply, &ReplyLimits::default()).map_err(|error| {
-        Problem::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the reply cannot be read: {error}"),
-        )
-    })?;
+    let value = Value::parse(&reply, &ReplyLimits::default())
+        .map_err(|error| Problem::internal(format!("the reply cannot be read: {error}")))?;
     match value {
         Value::Error { code, message } => Err(refused(code, message)),
         value => {
@@ -303,9 +288,7 @@ fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, P
         .find(named.as_bytes())
     else {
         let detail = format!("service {service:?} has no command {command:?}");
-        return Err(
-            Problem::new(StatusCode::NOT_FOUND, detail).hint("GET /v1/services lists the commands")
-        );
+        return Err(Problem::not_found(detail).hint("GET /v1/services lists the commands"));
     };
     Ok(target)
 }
@@ -369,9 +352,8 @@ fn stream(
 ) -> Result<Response, Problem> {
     let command_table = node.runtime().registry.command_table();
     let spec = command_table.spec(target);
-    if !spec.is_some_and(|spec| is_coverage(spec) && spec.takes(words.len())) {
-        return Err(Problem::new(
-            StatusCode::BAD_REQUEST,
+    if !spec.is_some_and(|spec| spec.covers() && spec.takes(words.len())) {
+        return Err(Problem::bad_request(
             "only a coverage command with the right number of arguments can be streamed",
         )
         .hint("leave \"stream\" out"));

@@ -1,7 +1,7 @@
 //! The dashboard's files, embedded from `server/ui/`.
 
 use axum::extract::Path;
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 
 use super::problem::Problem;
@@ -59,10 +59,10 @@ pub(super) async fn dashboard_file(Path(file): Path<String>) -> Result<Response,
     let has_name = |path: &str| path.rsplit('/').next() == Some(file.as_str());
     match FILES.iter().find(|(path, _)| has_name(path)) {
         Some((path, text)) => Ok(respond(path, text)),
-        None => Err(
-            Problem::new(StatusCode::NOT_FOUND, "the dashboard has no such file")
-                .hint("reload the dashboard at /"),
-        ),
+        None => {
+            Err(Problem::not_found("the dashboard has no such file")
+                .hint("reload the dashboard at /"))
+        }
     }
 }
 

@@ -2,14 +2,12 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
-use vnode::failure::Failure;
 use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery, Settled};
 use vnode_runtime::tasks::Kind;
 use vnode_runtime::tasks::dead_letters::{self, Settlement, StoredTask, TaskId};
 
 use super::Node;
-use super::problem::Problem;
+use super::problem::{Problem, unavailable};
 use super::services::find;
 use crate::shared::Shared;
 
@@ -76,14 +74,6 @@ fn parse_id(id: &str) -> Result<TaskId, Problem> {
 }
 
 fn unknown(id: &str) -> Problem {
-    Problem::new(
-        StatusCode::NOT_FOUND,
-        format!("there is no dead letter {id:.80}"),
-    )
-    .hint("`host effects dead-letters SERVICE` lists the dead letters")
-}
-
-fn unavailable(failure: Failure) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, failure.to_string())
-        .hint("try again; `host status` shows which nodes are down")
+    Problem::not_found(format!("there is no dead letter {id:.80}"))
+        .hint("`host effects dead-letters SERVICE` lists the dead letters")
 }

@@ -23,7 +23,7 @@ use super::access::Identity;
 use super::backups::leases::require_unleased;
 use super::body::JsonBody;
 use super::changes::propose_problem;
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use super::query::ListQuery;
 use super::{Node, endpoints, services, static_files, web};
 use crate::capacity::Capacity;
@@ -72,7 +72,7 @@ async fn deploy(
     let change = to_change(query.into())?;
     let mut guest = compile(node, identity, name.as_deref(), bytes.clone()).await?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
-    check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
+    check_service_name(&name).map_err(invalid)?;
     authorize(identity, &name, &change)?;
     require_unleased(node, &name, None).await?;
     let (view, known) = (
@@ -100,7 +100,7 @@ async fn deploy(
         {
             let detail = format!("{name} is already deployed, with another component");
             let hint = "use `host guest upgrade FILE`, and `host service set --mount`";
-            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint));
+            return Err(Problem::conflict(detail).hint(hint));
         }
         web::apply(node, &name, mount).await?;
     }
@@ -150,7 +150,7 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     );
     let hint =
         format!("choose another name with --as, or run `host service remove {name} --purge --yes`");
-    Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
+    Err(Problem::conflict(detail).hint(hint))
 }
 
 /// Refuses to deploy a service if the process limits are too low for its guest instances plus those
@@ -180,7 +180,7 @@ async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<()
     while let Err(why) = trim::check_ready(node.handoff()).await {
         if Instant::now() >= deadline {
             let detail = format!("{what} could miss acknowledged writes: {why}");
-            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+            return Err(Problem::conflict(detail).hint(
                 "nothing was changed; start every member, and retry after `host cluster wait`",
             ));
         }
@@ -199,7 +199,7 @@ pub(super) async fn change_service(
     require_unleased(&node, &name, None).await?;
     let service = services::find(&node, &name)?;
     if query.is_some_and(|query| !query.is_empty()) {
-        let problem = invalid("PATCH takes its settings in the body, not in the query".into());
+        let problem = invalid("PATCH takes its settings in the body, not in the query");
         return Err(problem.hint(r#"send JSON such as {"n": 3, "set": ["KEY=VALUE"]}"#));
     }
     let change = to_change(change)?;
@@ -215,10 +215,7 @@ pub(super) async fn remove_service(
     Path(name): Path<String>,
     query: Result<Query<RemoveQuery>, QueryRejection>,
 ) -> Result<Json<Removed>, Problem> {
-    let Query(RemoveQuery { purge }) = query.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("the only parameter is purge=true")
-    })?;
+    let Query(RemoveQuery { purge }) = query.or_hint("the only parameter is purge=true")?;
     require_unleased(&node, &name, None).await?;
     // Normalize the name to the spelling in the cluster map. If this node cannot run the service,
     // the registry does not have it, so use the name as given.
@@ -243,28 +240,22 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });
     let unset = requested.unset.iter().map(|key| Ok((key.clone(), None)));
-    let mode = requested
-        .consistency
-        .as_ref()
-        .map(|requested| match requested {
-            api::Consistency::Causal => Ok(Mode::Causal),
-            api::Consistency::Strong => Ok(Mode::Strong),
-            other => Err(invalid(format!(
-                "consistency must be causal or strong, not {:.64}",
-                other.as_str()
-            ))),
-        });
-    let placement = requested
-        .placement
-        .as_ref()
-        .map(|requested| match requested {
-            api::Placement::Sharded => Ok(Placement::Sharded),
-            api::Placement::Single => Ok(Placement::Single),
-            other => Err(invalid(format!(
-                "placement must be sharded or single, not {:.64}",
-                other.as_str()
-            ))),
-        });
+    let mode = |requested| match requested {
+        api::Consistency::Causal => Ok(Mode::Causal),
+        api::Consistency::Strong => Ok(Mode::Strong),
+        other => Err(format!(
+            "consistency must be causal or strong, not {other:.64}"
+        )),
+    };
+    let placement = |requested| match requested {
+        api::Placement::Sharded => Ok(Placement::Sharded),
+        api::Placement::Single => Ok(Placement::Single),
+        other => Err(format!(
+            "placement must be sharded or single, not {other:.64}"
+        )),
+    };
+    let mode = requested.consistency.map(mode);
+    let placement = requested.placement.map(placement);
     requested
         .allow_http
         .iter()
@@ -272,8 +263,8 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
     let allowed = requested.allow_http.iter().map(|url| (url.clone(), true));
     let denied = requested.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
-        mode: mode.transpose()?,
-        placement: placement.transpose()?,
+        mode: mode.transpose().map_err(invalid)?,
+        placement: placement.transpose().map_err(invalid)?,
         n: requested.n,
         r: requested.r,
         w: requested.w,
@@ -309,10 +300,7 @@ fn check_endpoint(url: &str) -> Result<(), Problem> {
 
 /// Returns the component from a request body, or an error response if the body cannot be read.
 pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
-    body.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("send the component as the request body; component_bytes_max limits its size")
-    })
+    body.or_hint("send the component as the request body; component_bytes_max limits its size")
 }
 
 /// Checks and compiles an upload. Users take turns, or services in a cluster without users.
@@ -327,7 +315,7 @@ pub(super) async fn compile(
     let loaded = node.rollouts().load_in_turn(uploader, bytes).await;
     let busy = || {
         let detail = "too many of your uploads are waiting to be compiled";
-        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).code("BUSY");
+        let problem = Problem::unavailable(detail).code("BUSY");
         problem.hint("nothing was changed; retry when the earlier uploads have been answered")
     };
     loaded.ok_or_else(busy)?.map_err(unfit)
@@ -335,12 +323,12 @@ pub(super) async fn compile(
 
 /// The response for a component that cannot be served.
 pub(super) fn unfit(why: String) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+    Problem::invalid(why)
         .hint("`host inspect FILE` and `host check FILE` show details of a component")
 }
 
-fn invalid(why: String) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+fn invalid(why: impl ToString) -> Problem {
+    Problem::invalid(why)
         .hint("nothing was changed; `host service deploy --help` lists the settings")
 }
 
@@ -352,12 +340,11 @@ pub(super) fn refused(error: DeployError) -> Problem {
              check FILE`",
         ),
         DeployError::Propose(error) => propose_problem(error),
-        DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
+        DeployError::OldMembers => Problem::conflict(detail).hint(
             "finish upgrading all nodes; until then each node serves only the guests given with \
              its --vnode flags",
         ),
-        DeployError::Store(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
-            .hint("check the disk of this node"),
+        DeployError::Store(_) => Problem::internal(detail).hint("check the disk of this node"),
         DeployError::Behind { .. } => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail).hint(
             "the lagging node keeps trying to apply the change; run `host status` on it to \
                    see its problems",

@@ -30,7 +30,7 @@ use vnode_ring::strong::decode;
 use self::viewer::Viewer;
 use super::access::Identity;
 use super::body::JsonBody;
-use super::problem::Problem;
+use super::problem::{Problem, unavailable};
 use super::services::find;
 use super::{Node, deploys};
 use crate::shared::Shared;
@@ -117,11 +117,9 @@ pub(super) async fn read_past(
 ) -> Result<Vec<u8>, Problem> {
     let service = find(&node, &name)?;
     let request = body.ok().and_then(|bytes| decode(&bytes)).ok_or_else(|| {
-        Problem::new(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            "the request body is not a valid step",
+        Problem::invalid("the request body is not a valid step").hint(
+            "use `host history restore-service` or `host history replay` of the node's version",
         )
-        .hint("use `host history restore-service` or `host history replay` of the node's version")
     })?;
     let viewer = Viewer::new(node.runtime(), &service, &identity)?;
     let (history, filter) = (
@@ -138,19 +136,15 @@ pub(super) async fn read_past(
 
 fn parameters<T>(query: Result<Query<T>, QueryRejection>, names: &str) -> Result<T, Problem> {
     query.map(|Query(query)| query).map_err(|rejection| {
-        Problem::new(StatusCode::BAD_REQUEST, rejection.body_text())
-            .hint(format!("the parameters are {names}"))
+        Problem::bad_request(rejection.body_text()).hint(format!("the parameters are {names}"))
     })
 }
 
 fn limit(given: Option<usize>) -> Result<usize, Problem> {
     let limit = Some(given.unwrap_or(LIMIT_DEFAULT)).filter(|one| (1..=LIMIT_MAX).contains(one));
     limit.ok_or_else(|| {
-        Problem::new(
-            StatusCode::BAD_REQUEST,
-            format!("the limit must be from 1 to {LIMIT_MAX}"),
-        )
-        .hint("choose such a limit, and follow the cursor for more")
+        Problem::bad_request(format!("the limit must be from 1 to {LIMIT_MAX}"))
+            .hint("choose such a limit, and follow the cursor for more")
     })
 }
 
@@ -158,22 +152,18 @@ fn limit(given: Option<usize>) -> Result<usize, Problem> {
 fn cursor<T>(text: &str, parse: impl FnOnce(Vec<u8>) -> Option<T>) -> Result<T, Problem> {
     let parsed = URL_SAFE_NO_PAD.decode(text).ok().and_then(parse);
     parsed.ok_or_else(|| {
-        Problem::new(StatusCode::BAD_REQUEST, "the cursor is malformed")
+        Problem::bad_request("the cursor is malformed")
             .hint("pass the cursor of the previous page unchanged, or none to start over")
     })
 }
 
 fn failed(failure: Failure) -> Problem {
-    let (status, hint) = match failure.code() {
+    match failure.code() {
         "TOOBIG" | "OOM" | "ERR" | "SCHEMA" => {
-            (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed")
+            Problem::invalid(failure).hint("nothing was changed")
         }
-        _ => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "try again; `host status` shows which nodes are down",
-        ),
-    };
-    Problem::new(status, failure.to_string()).hint(hint)
+        _ => unavailable(failure),
+    }
 }
 
 impl From<HistoryError> for Problem {

@@ -1,7 +1,7 @@
 //! The health checks and metrics of one node.
 
 use std::sync::LazyLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -28,27 +28,21 @@ pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQu
     let mut text = String::new();
     for (name, good) in checks {
         if query.verbose.is_some() || !good {
-            let mark = if good { "+" } else { "-" };
-            let word = if good { "ok" } else { "failed" };
+            let (mark, word) = if good { ("+", "ok") } else { ("-", "failed") };
             text.push_str(&format!("[{mark}]{name} {word}\n"));
         }
     }
-    text.push_str(if ready { "ready\n" } else { "not ready\n" });
-    let status = if ready {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
-    (status, text).into_response()
+    match ready {
+        true => (text + "ready\n").into_response(),
+        false => (StatusCode::SERVICE_UNAVAILABLE, text + "not ready\n").into_response(),
+    }
 }
 
 pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Response, Problem> {
-    let text = node.metrics.text().map_err(|_| {
-        Problem::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "cannot encode the metrics",
-        )
-    })?;
+    let text = node
+        .metrics
+        .text()
+        .map_err(|_| Problem::internal("cannot encode the metrics"))?;
     let accepted = headers
         .get(header::ACCEPT)
         .and_then(|kinds| kinds.to_str().ok());
@@ -76,9 +70,7 @@ pub(super) async fn status(State(node): Node) -> Json<Status> {
     let problems = problems.into_iter().map(|problem| HealthProblem {
         code: problem.code.into(),
         text: problem.text,
-        since: Some(rfc3339(
-            UNIX_EPOCH + Duration::from_millis(problem.since_ms),
-        )),
+        since: Some(vnode_api::time::format(problem.since_ms)),
         hint: Some(problem.hint),
     });
     Json(Status {

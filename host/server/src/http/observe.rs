@@ -1,10 +1,9 @@
 //! Guest logs, hot keys, the slow log and the log level.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use vnode_api::observe::{
     ExplainedCommand, ExplainedLog, HotKeys, LimitQuery, LogLevel, Logs, LogsQuery, SetLogLevel,
     SlowCommand, StageTimes,
@@ -13,8 +12,7 @@ use vnode_runtime::observe::slow_log::explained;
 
 use super::Node;
 use super::body::JsonBody;
-use super::monitoring::rfc3339;
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use super::services::find;
 use crate::observe::logs::Cursor;
 use crate::observe::{self, text};
@@ -38,11 +36,7 @@ pub(super) async fn read_logs(
 
 fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
     Cursor::parse(text).ok_or_else(|| {
-        Problem::new(
-            StatusCode::BAD_REQUEST,
-            "the `after` parameter is not a valid log position",
-        )
-        .hint(
+        Problem::bad_request("the `after` parameter is not a valid log position").hint(
             "set `after` to the `next` value of an earlier response, or omit it to get the \
                 newest entries",
         )
@@ -66,7 +60,7 @@ pub(super) async fn slow_log(
     let entries = entries.into_iter().map(|(entry, spent)| ExplainedCommand {
         command: SlowCommand {
             id: entry.id,
-            time: rfc3339(UNIX_EPOCH + Duration::from_millis(entry.time_ms)),
+            time: vnode_api::time::format(entry.time_ms),
             duration_us: us(entry.took),
             arguments: entry.words.iter().map(|word| text(word)).collect(),
             client: entry.address,
@@ -92,16 +86,16 @@ pub(super) async fn set_log_level(
     State(node): Node,
     body: Result<JsonBody<SetLogLevel, FILTER_BYTES_MAX>, Problem>,
 ) -> Result<Json<LogLevel>, Problem> {
-    let JsonBody(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
+    let JsonBody(wanted) = body.or_hint(r#"send {"level": "debug"}"#)?;
     let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
         let detail = "this node cannot change the log level of its process";
-        Problem::new(StatusCode::CONFLICT, detail).hint(
+        Problem::conflict(detail).hint(
             "retry if the node has just started; if the node is embedded in another program, \
              configure that program's logging",
         )
     })?;
     control.set(&wanted.level).map_err(|why| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("level: {why}"))
+        Problem::invalid(format!("level: {why}"))
             .hint(format!("the log level is still {}", control.get()))
     })?;
     Ok(Json(describe(&node)))

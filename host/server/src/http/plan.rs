@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use vnode_api::plan::{
     self as api, Committed, PlanTotal, PlannedMember, PlannedMove, PlannedResize, PlannedTransfer,
     Safety,
@@ -130,29 +129,6 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// The total size of a group of partition moves. Sizes that an owner has not reported are counted
-/// as unknown.
-#[derive(Clone, Copy, Default)]
-struct Load {
-    partitions: usize,
-    unknown: usize,
-    objects: u64,
-    bytes: u64,
-}
-
-impl Load {
-    fn add(&mut self, holding: Option<Amount>) {
-        self.partitions += 1;
-        match holding {
-            Some(holding) => {
-                self.objects += holding.objects;
-                self.bytes += holding.bytes;
-            }
-            None => self.unknown += 1,
-        }
-    }
-}
-
 /// Estimated transfer time for `bytes`, in seconds with millisecond precision.
 fn seconds(bytes: u64) -> f64 {
     let ms = bytes.saturating_mul(1000) / RATE_BYTES_PER_SECOND;
@@ -227,41 +203,34 @@ fn transfers(
     plan: &Plan,
     holdings: &BTreeMap<NodeName, PartitionSizes>,
 ) -> (Vec<PlannedTransfer>, PlanTotal) {
-    let mut pairs: BTreeMap<(&NodeName, &NodeName, bool), Load> = BTreeMap::new();
-    // Each node sends its partitions one at a time, and all nodes send in parallel.
-    let mut senders: BTreeMap<&NodeName, u64> = BTreeMap::new();
-    let mut total = Load::default();
+    let mut pairs = BTreeMap::new();
     for step in &plan.moves {
-        let move_size = move_size(step, holdings);
-        let pair = (&step.from, &step.to, step.lossy);
-        pairs.entry(pair).or_default().add(move_size);
-        if !step.lossy {
-            total.add(move_size);
-            *senders.entry(&step.from).or_default() += move_size.unwrap_or_default().bytes;
-        }
-    }
-    let longest = senders.values().copied().max().unwrap_or_default();
-    let pairs = pairs
-        .into_iter()
-        .map(|((from, to, lossy), load)| PlannedTransfer {
-            from: from.to_string(),
-            to: to.to_string(),
-            lossy,
-            partitions: load.partitions,
-            unknown_partitions: load.unknown,
-            objects: load.objects,
-            bytes: load.bytes,
-            estimated_seconds: seconds(load.bytes),
+        let pair = pairs.entry((&step.from, &step.to, step.lossy));
+        let pair = pair.or_insert_with(|| PlannedTransfer {
+            from: step.from.to_string(),
+            to: step.to.to_string(),
+            lossy: step.lossy,
+            ..PlannedTransfer::default()
         });
-    let total = PlanTotal {
-        partitions: total.partitions,
-        unknown_partitions: total.unknown,
-        objects: total.objects,
-        bytes: total.bytes,
-        estimated_seconds: seconds(longest),
-        rate_bytes_per_second: RATE_BYTES_PER_SECOND,
-    };
-    (pairs.collect(), total)
+        let size = move_size(step, holdings);
+        pair.partitions += 1;
+        pair.unknown_partitions += usize::from(size.is_none());
+        pair.objects += size.unwrap_or_default().objects;
+        pair.bytes += size.unwrap_or_default().bytes;
+        pair.estimated_seconds = seconds(pair.bytes);
+    }
+    let (mut total, mut senders) = (PlanTotal::default(), BTreeMap::<_, u64>::new());
+    for pair in pairs.values().filter(|pair| !pair.lossy) {
+        total.partitions += pair.partitions;
+        total.unknown_partitions += pair.unknown_partitions;
+        total.objects += pair.objects;
+        total.bytes += pair.bytes;
+        *senders.entry(&pair.from).or_default() += pair.bytes;
+    }
+    // Each node sends its partitions one at a time, and all nodes send in parallel.
+    total.estimated_seconds = seconds(senders.into_values().max().unwrap_or_default());
+    total.rate_bytes_per_second = RATE_BYTES_PER_SECOND;
+    (pairs.into_values().collect(), total)
 }
 
 /// Describes a change that would spread the replicas over enough nodes and locations. If members
@@ -275,10 +244,7 @@ fn cure(cure: &Cure, located: bool) -> String {
                 None if located => ", each in a new location".into(),
                 None => String::new(),
             };
-            format!(
-                "{count} more node{}{place}",
-                if *count == 1 { "" } else { "s" }
-            )
+            vnode_api::text::count(count, "more node") + &place
         }
         Cure::SmallerN { n } => format!("n={n}"),
     }
@@ -294,19 +260,19 @@ pub(super) async fn commit_plan(
         ("shown", None) => {
             let detail = "there is no plan to commit: this node has not shown a plan since it \
                           started; a plan can be shown only while changes are staged";
-            return Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("review the plan first: `host cluster plan`"));
+            return Err(
+                Problem::conflict(detail).hint("review the plan first: `host cluster plan`")
+            );
         }
         (text, _) => text.parse().map_err(|error: vnode_ring::NotPlanId| {
-            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
-                .hint("`host cluster plan` shows the plan id")
+            Problem::invalid(error).hint("`host cluster plan` shows the plan id")
         })?,
     };
     let plan = plan_with_id(&node, id).await?;
     if let Some(why) = objection(node.handoff(), &plan).await {
         let hint = "fix the problem, then plan and commit again; to discard a node's rows instead, \
             use `host cluster force-remove`";
-        return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
+        return Err(Problem::conflict(why).hint(hint));
     }
     let epoch = propose(&node, plan.commit().into()).await?;
     Ok(Json(Committed {

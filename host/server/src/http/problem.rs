@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::body::to_bytes;
+use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use vnode_api::problem as api;
@@ -22,14 +23,38 @@ pub(super) struct Problem {
 
 impl Problem {
     /// Creates a problem with a human-readable `detail` and a generic hint.
-    pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
+    pub(super) fn new(status: StatusCode, detail: impl ToString) -> Problem {
         Problem {
             status,
-            detail: detail.into(),
+            detail: detail.to_string(),
             hint: "see GET /v1/openapi.json for the routes, GET /v1/status for the node's health"
                 .into(),
             code: None,
         }
+    }
+
+    pub(super) fn bad_request(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::BAD_REQUEST, detail)
+    }
+
+    pub(super) fn not_found(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::NOT_FOUND, detail)
+    }
+
+    pub(super) fn conflict(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::CONFLICT, detail)
+    }
+
+    pub(super) fn invalid(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+    }
+
+    pub(super) fn internal(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+    }
+
+    pub(super) fn unavailable(detail: impl ToString) -> Problem {
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
     /// Replaces the status with the one that a guest has declared for the error's code.
@@ -64,7 +89,7 @@ pub(super) async fn reword(response: Response) -> Response {
     }
     let message = to_bytes(response.into_body(), REJECTION_BYTES_MAX).await;
     let message = message.unwrap_or_default();
-    Problem::new(StatusCode::BAD_REQUEST, String::from_utf8_lossy(&message)).into_response()
+    Problem::bad_request(String::from_utf8_lossy(&message)).into_response()
 }
 
 impl IntoResponse for Problem {
@@ -80,4 +105,32 @@ impl IntoResponse for Problem {
         let kind = [(header::CONTENT_TYPE, api::MEDIA_TYPE)];
         (self.status, kind, Json(body)).into_response()
     }
+}
+
+impl From<QueryRejection> for Problem {
+    fn from(rejection: QueryRejection) -> Problem {
+        Problem::new(rejection.status(), rejection.body_text())
+    }
+}
+
+impl From<BytesRejection> for Problem {
+    fn from(rejection: BytesRejection) -> Problem {
+        Problem::new(rejection.status(), rejection.body_text())
+    }
+}
+
+/// Turns an extractor's rejection into a problem whose hint says what the route expects.
+pub(super) trait OrHint<T> {
+    fn or_hint(self, hint: &str) -> Result<T, Problem>;
+}
+
+impl<T, E: Into<Problem>> OrHint<T> for Result<T, E> {
+    fn or_hint(self, hint: &str) -> Result<T, Problem> {
+        self.map_err(|error| error.into().hint(hint))
+    }
+}
+
+/// The problem of a request that needs a node that is down.
+pub(super) fn unavailable(why: impl ToString) -> Problem {
+    Problem::unavailable(why).hint("try again; `host status` shows which nodes are down")
 }

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use vnode_api::ring::{Fallback, PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
 use vnode_ring::{NodeName, View};
 
 use super::cluster::names;
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use super::{Node, services, transfers};
 
 /// Largest ring for which fallbacks are listed; finding them is quadratic in the ring size.
@@ -69,10 +68,8 @@ pub(super) async fn preflist(
     State(node): Node,
     query: Result<Query<PreflistQuery>, QueryRejection>,
 ) -> Result<Json<Preflist>, Problem> {
-    let Query(query) = query.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("send ?key=KEY, and optionally &service=NAME and &n=REPLICAS")
-    })?;
+    let Query(query) =
+        query.or_hint("send ?key=KEY, and optionally &service=NAME and &n=REPLICAS")?;
     let service = match &query.service {
         Some(name) => node.runtime().registry.service(name),
         None => node.serving().first().copied(),
@@ -82,8 +79,7 @@ pub(super) async fn preflist(
     let n = query.n.unwrap_or(service.n());
     if n == 0 {
         let detail = "n=0: the number of replicas must be at least 1";
-        return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
-            .hint("omit n to use the service's setting"));
+        return Err(Problem::bad_request(detail).hint("omit n to use the service's setting"));
     }
     let view = node.runtime().view();
     let placement = &service.placement;

@@ -31,7 +31,8 @@ use super::backups::leases::require_unleased;
 use super::body::IgnoredBody;
 use super::changes::propose;
 use super::deploys::{self, unfit};
-use super::problem::Problem;
+use super::monitoring::milliseconds;
+use super::problem::{OrHint, Problem};
 use super::{Node, services, sessions, static_files, workflows};
 use crate::shared::Shared;
 
@@ -45,10 +46,10 @@ pub(super) async fn start_rollout(
     query: Result<Query<RolloutQuery>, QueryRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let Query(query) = query.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("the parameters are canary=PERCENT, all_at_once=true, soak_ms=N, force=true, expect_divergence=COMMANDS, unguarded=true and plan=true")
-    })?;
+    let Query(query) = query.or_hint(
+        "the parameters are canary=PERCENT, all_at_once=true, soak_ms=N, force=true, \
+         expect_divergence=COMMANDS, unguarded=true and plan=true",
+    )?;
     let body = deploys::component(body)?;
     if !query.plan {
         require_unleased(&node, &service, None).await?;
@@ -101,10 +102,9 @@ pub(super) async fn start_rollout(
     }
     if !changes.needs_force.is_empty() && !query.force {
         let why = changes.needs_force.join("; ");
-        return Err(Problem::new(
-            StatusCode::CONFLICT,
-            format!("the rollout was refused because these changes need --force: {why}"),
-        )
+        return Err(Problem::conflict(format!(
+            "the rollout was refused because these changes need --force: {why}"
+        ))
         .hint("`host guest upgrade FILE --dry-run` shows all changes; --force accepts them"));
     }
     let how = (terms, !query.unguarded);
@@ -170,8 +170,7 @@ pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>
     };
     service.guest_version(&release.digest).ok_or_else(|| {
         let detail = format!("version {} is not on this node yet", release.version);
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
-            .hint("retry, or send the request to another node")
+        Problem::unavailable(detail).hint("retry, or send the request to another node")
     })
 }
 
@@ -184,7 +183,7 @@ fn terms(
     let canary_percent = query.canary.unwrap_or(CANARY_PERCENT);
     if !(1..=100).contains(&canary_percent) || (query.canary.is_some() && query.all_at_once) {
         let detail = "canary must be 1 to 100 percent, and cannot be combined with all_at_once";
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
+        return Err(Problem::invalid(detail));
     }
     let soak = node.config.limits.rollout_soak;
     let clamp_to_u16 = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
@@ -193,9 +192,7 @@ fn terms(
         w: clamp_to_u16(service.settings().w).min(service.n()),
         canary_percent,
         all_at_once: query.all_at_once,
-        soak_ms: query
-            .soak_ms
-            .unwrap_or_else(|| u64::try_from(soak.as_millis()).unwrap_or(u64::MAX)),
+        soak_ms: query.soak_ms.unwrap_or(milliseconds(soak)),
         forced: query.force,
         expected: expected(
             query.expect_divergence.as_deref().unwrap_or_default(),
@@ -225,7 +222,7 @@ fn expected(commands: &str, guest: &Guest) -> Result<Expected, Problem> {
     match names.iter().find(unknown) {
         Some(name) => {
             let detail = format!("expect_divergence: the new version has no command {name:?}");
-            Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+            Err(Problem::invalid(detail)
                 .hint("give a comma-separated list of commands, or * for all"))
         }
         None => Ok(Expected::Of(names)),
@@ -255,7 +252,7 @@ pub(super) async fn control_rollout(
         action == RolloutAction::Rollback && view.map().guarding(service.name()) != Guarding::Off;
     if restore && !lists_writes {
         let detail = "only the rollback of a guarded rollout can restore keys; nothing was changed";
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
+        return Err(Problem::conflict(detail)
             .hint("an unguarded rollout keeps no undo record; roll it back without --restore"));
     }
     if action == RolloutAction::Rollback && !force {
@@ -279,7 +276,7 @@ pub(super) async fn control_rollout(
         },
         RolloutAction::Other(other) => {
             let detail = format!("there is no rollout action {other:?}");
-            return Err(Problem::new(StatusCode::NOT_FOUND, detail)
+            return Err(Problem::not_found(detail)
                 .hint("the valid rollout actions are advance, pause, finalize and rollback"));
         }
     };
@@ -290,15 +287,12 @@ pub(super) async fn control_rollout(
             .await;
         // While older members keep the acknowledgement from being stored, keys can still be
         // restored.
-        acknowledged.or_else(|error| {
-            if restore {
-                Ok(())
-            } else {
-                Err(deploys::refused(error))
-            }
-        })?;
+        if !restore {
+            acknowledged.map_err(deploys::refused)?;
+        }
     } else if !(restore && rollout.stage == Stage::RolledBack) {
-        propose_rollout_event(&node, &service, event).await?;
+        let service = service.name().to_owned();
+        propose(&node, MapChange::Rollout { service, event }).await?;
     }
     let writes = match lists_writes {
         true => Some(unchecked_writes(&node, &service, id, restore).await?),
@@ -334,8 +328,9 @@ pub(super) async fn list_writes(
     let rollout = rollout_of(&view, &service)?;
     if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
         let detail = "the rollout is unguarded or finalized, so there is no record of its writes";
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("`host guest show` shows the state of the rollout"));
+        return Err(
+            Problem::conflict(detail).hint("`host guest show` shows the state of the rollout")
+        );
     }
     let writes = node
         .rollouts()
@@ -344,22 +339,11 @@ pub(super) async fn list_writes(
     Ok(Json(report::writes(writes)))
 }
 
-async fn propose_rollout_event(
-    node: &Shared,
-    service: &Service,
-    event: RolloutEvent,
-) -> Result<(), Problem> {
-    let service = service.name().to_owned();
-    propose(node, MapChange::Rollout { service, event }).await?;
-    Ok(())
-}
-
 pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Rollout, Problem> {
     let versions = view.map().versions().get(service.name());
     versions.and_then(Versions::rollout).ok_or_else(|| {
         let detail = format!("{} has had no rollout", service.name());
-        Problem::new(StatusCode::NOT_FOUND, detail)
-            .hint("`host guest upgrade FILE` starts a rollout")
+        Problem::not_found(detail).hint("`host guest upgrade FILE` starts a rollout")
     })
 }
 

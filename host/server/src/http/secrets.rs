@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use vnode_api::web::Secrets;
 use vnode_ring::map::apps::{AppEvent, Ciphertext};
 use vnode_ring::map::web::{Secret, WebEvent};
@@ -31,9 +30,9 @@ pub(super) async fn set_secret(
 ) -> Result<Json<Secrets>, Problem> {
     let service = services::find(&node, &service)?;
     let (service, value, rollouts) = (service.name(), Secret(value.into()), node.rollouts());
-    value.check(&name).map_err(|why| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
-    })?;
+    value
+        .check(&name)
+        .map_err(|why| Problem::invalid(why).hint("nothing was changed"))?;
     let changed = match encrypt(&node, &name, &value).await? {
         Some(value) => {
             rollouts
@@ -58,9 +57,7 @@ pub(super) async fn remove_secret(
     let view = node.runtime().view();
     if !view.map().secrets(service.name()).names().contains(&name) {
         let detail = format!("{} has no secret {name:.64?}", service.name());
-        return Err(
-            Problem::new(StatusCode::NOT_FOUND, detail).hint("`host secret list` shows the names")
-        );
+        return Err(Problem::not_found(detail).hint("`host secret list` shows the names"));
     }
     let removed = node
         .rollouts()
@@ -88,7 +85,7 @@ async fn encrypt(node: &Shared, name: &str, value: &Secret) -> Result<Option<Cip
             let detail = "the secret cannot be encrypted until the members have the same key";
             let hint = "nothing was changed; upgrade all nodes, and start them with the same \
                         --secrets-key-file";
-            Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
+            Err(Problem::conflict(detail).hint(hint))
         }
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use axum::{Extension, Json};
 use vnode::service::Service;
 use vnode_access::{Resource, Role};
@@ -15,7 +14,6 @@ use vnode_protocol::app::Visibility;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::View;
-use vnode_ring::service::{Mode, Placement};
 
 use super::access::Identity;
 use super::problem::Problem;
@@ -126,15 +124,8 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             tombstone_grace_ms: settings.limits.tombstone_grace_ms,
             delivery_attempts: settings.limits.delivery_attempts,
         },
-        consistency: match settings.mode {
-            Mode::Causal => api::Consistency::Causal,
-            Mode::Converting => api::Consistency::Converting,
-            Mode::Strong => api::Consistency::Strong,
-        },
-        placement: match settings.placement {
-            Placement::Sharded => api::Placement::Sharded,
-            Placement::Single => api::Placement::Single,
-        },
+        consistency: settings.mode.into(),
+        placement: settings.placement.into(),
         in_sync: in_sync_sets(&view, service),
         allow_http: settings.endpoints.iter().map(Into::into).collect(),
         config: settings.config,
@@ -175,15 +166,14 @@ pub(super) async fn list_vnodes(
             members
                 .find(|member| member.as_str() == name)
                 .ok_or_else(|| {
-                    Problem::new(StatusCode::NOT_FOUND, format!("there is no node {name:?}"))
+                    Problem::not_found(format!("there is no node {name:?}"))
                         .hint("GET /v1/cluster lists the members")
                 })?
         }
     };
     let vnodes = vnodes::of_node(node.runtime(), name).await.ok_or_else(|| {
         let detail = format!("{name} does not answer");
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
-            .hint("GET /v1/status lists the unreachable nodes")
+        Problem::unavailable(detail).hint("GET /v1/status lists the unreachable nodes")
     })?;
     let vnodes = vnodes.into_iter().map(describe_vnode).collect();
     Ok(Json(Vnodes { vnodes }))
@@ -222,15 +212,11 @@ pub(super) fn not_found(node: &Shared, name: &str) -> Problem {
             "the service's rows are kept; run `host service deploy FILE --as \
             {name}` to serve them again"
         );
-        return Problem::new(StatusCode::NOT_FOUND, detail).hint(hint);
+        return Problem::not_found(detail).hint(hint);
     }
     let services = node.serving().into_iter();
     let names: Vec<&str> = services.map(|service| service.name()).collect();
-    Problem::new(
-        StatusCode::NOT_FOUND,
-        format!("there is no service {name:?}"),
-    )
-    .hint(match names.is_empty() {
+    Problem::not_found(format!("there is no service {name:?}")).hint(match names.is_empty() {
         true => "`host service deploy FILE` adds the first service".into(),
         false => format!("this node serves {}", names.join(", ")),
     })

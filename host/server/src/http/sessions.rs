@@ -1,6 +1,5 @@
 //! Refuses the tokens of end users whose accounts an operation may have undone.
 
-use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_protocol::app::end_user::{EndUser, own_issuer};
 use vnode_ring::map::apps::AppEvent;
@@ -108,14 +107,14 @@ pub(super) async fn require_no_workflow(
     if let Err(failure) = listed.await {
         let detail = format!("cannot check for workflows of the entity's user: {failure}");
         let hint = "nothing was changed; try again, or skip the check with --force";
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).hint(hint));
+        return Err(Problem::unavailable(detail).hint(hint));
     }
     let Some(head) = found else {
         return Ok(());
     };
     let id = head.id().escape_ascii();
     let detail = format!("the tag names the user of the unfinished workflow {id}");
-    Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+    Err(Problem::conflict(detail).hint(format!(
         "nothing was changed; end it with `host workflow cancel {name} ID`, or add --force if the \
          entity is not that user's account"
     )))
@@ -146,7 +145,7 @@ pub(super) fn require_revocable(node: &Shared, name: &str) -> Result<(), Problem
         return Ok(());
     }
     let detail = format!("old tokens of {name} could open other accounts if its rows went back");
-    Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+    Err(Problem::conflict(detail).hint(format!(
         "finish the upgrade to feature level 4; or stop its clients and run `host secret remove \
          {name} {TOKEN_KEY}`, which signs all users out and lets retried procedures run again"
     )))

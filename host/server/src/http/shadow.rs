@@ -23,7 +23,7 @@ use vnode_rollout::shadows::ShadowRun;
 
 use super::access::Identity;
 use super::monitoring::milliseconds;
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use super::rollouts::{load, served};
 use super::{Node, services};
 use crate::shared::Shared;
@@ -42,12 +42,10 @@ pub(super) async fn start_shadow(
     query: Result<Query<ShadowQuery>, QueryRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<(StatusCode, Json<ShadowReport>), Problem> {
-    let Query(query) = query.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text()).hint(
-            "the valid query parameters are partitions=LIST (such as 3,7) or share=PERCENT, \
+    let Query(query) = query.or_hint(
+        "the valid query parameters are partitions=LIST (such as 3,7) or share=PERCENT, \
                    and for_ms=N",
-        )
-    })?;
+    )?;
     let body = super::deploys::component(body)?;
     let service = services::find(&node, &service)?;
     let guest = load(&node, &identity, &service, body).await?;
@@ -64,7 +62,7 @@ pub(super) async fn start_shadow(
              {written}",
             guest.descriptor().version
         );
-        return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+        return Err(Problem::conflict(detail).hint(
             "use a guest version that can read the stored schema; an upgrade to the given version \
              would be refused for the same reason",
         ));
@@ -72,7 +70,7 @@ pub(super) async fn start_shadow(
     let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
     if within.is_zero() || within > DURATION_MAX {
         let detail = "for_ms: must be greater than 0 and at most one day";
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
+        return Err(Problem::invalid(detail));
     }
     let partitions = chosen(&view, &query)?;
     let tried = service.beside(guest);
@@ -81,7 +79,7 @@ pub(super) async fn start_shadow(
         .begin_shadow(&service, running, tried, partitions, within);
     begun.map_err(|other| {
         let detail = format!("version {} is already running as a shadow", other.version());
-        Problem::new(StatusCode::CONFLICT, detail).hint(
+        Problem::conflict(detail).hint(
             "stop the current shadow run with `host guest shadow --stop`, or with DELETE on this \
              route",
         )
@@ -116,7 +114,7 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
                 "a rollout to version {} is under way ({})",
                 rollout.to.version, rollout.stage
             );
-            Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+            Err(Problem::conflict(detail).hint(
                 "the rollout already compares both versions on its canaries; `host guest show` \
                  shows the results",
             ))
@@ -128,7 +126,7 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
 /// Selects the partitions of this node that the query asks to shadow.
 fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Problem> {
     let unfit = |detail: String| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+        Problem::invalid(detail)
             .hint("send the request to the partition's owner; `host ring` lists the owners")
     };
     let owned: Vec<PartitionId> = view.ring().partitions_of(view.me()).collect();
@@ -172,8 +170,7 @@ fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Prob
             "no shadow version of {} has been run on this node",
             service.name()
         );
-        Problem::new(StatusCode::NOT_FOUND, detail)
-            .hint("start a shadow run with `host guest shadow FILE`")
+        Problem::not_found(detail).hint("start a shadow run with `host guest shadow FILE`")
     })?;
     Ok(body(node, service, &asked))
 }

@@ -1,7 +1,6 @@
 //! Carries a service's static files over to a new version that was uploaded without any.
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use vnode::service::Service;
 use vnode_protocol::app::files;
 
@@ -25,8 +24,7 @@ pub(super) async fn inherit(
         .await;
     let earlier = earlier.map_err(|why| {
         let detail = format!("the service's static files cannot be read: {why}");
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
-            .hint("nothing was changed; give --static or --no-static")
+        Problem::unavailable(detail).hint("nothing was changed; give --static or --no-static")
     })?;
     let mut whole = component.to_vec();
     files::append_all(&mut whole, &earlier);

@@ -1,15 +1,14 @@
 //! The HTTP route that returns a node's recent statistics, for charts.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use vnode::service::DURATION_BUCKETS_US;
 use vnode_api::node::{CommandStats, Sample, ServiceSample, Stats, StatsQuery};
 
 use super::Node;
-use super::monitoring::{milliseconds, rfc3339};
+use super::monitoring::milliseconds;
 use super::problem::Problem;
 use crate::shared::Shared;
 use crate::stats::{EVERY, RecentCommands, Record, trimmed};
@@ -35,7 +34,7 @@ pub(super) async fn stats(
 fn parse_since(text: &str) -> Result<u64, Problem> {
     let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
         let detail = format!("since: {text:?} is not a time");
-        Problem::new(StatusCode::BAD_REQUEST, detail)
+        Problem::bad_request(detail)
             .hint("write the time as 2026-01-31T12:00:00Z, or omit it to get all samples")
     })?;
     Ok(milliseconds(
@@ -58,7 +57,7 @@ fn sample(node: &Shared, record: &Record) -> Sample {
         (service.name().to_owned(), counts)
     });
     Sample {
-        time: rfc3339(UNIX_EPOCH + Duration::from_millis(record.sample.at_ms)),
+        time: vnode_api::time::format(record.sample.at_ms),
         clients: record.sample.clients,
         services: services.collect(),
     }

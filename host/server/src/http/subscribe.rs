@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::response::Response;
 use tokio::sync::mpsc;
 use vnode_access::{Resource, Role};
@@ -24,9 +23,7 @@ pub(super) async fn subscribe(
     Extension(identity): Extension<Identity>,
     ListQuery(query): ListQuery<SubscribeQuery>,
 ) -> Result<Response, Problem> {
-    let bad = |why: String| {
-        Problem::new(StatusCode::BAD_REQUEST, why).hint("add ?channel=NAME or ?pattern=GLOB")
-    };
+    let bad = |why: String| Problem::bad_request(why).hint("add ?channel=NAME or ?pattern=GLOB");
     let SubscribeQuery { channel, pattern } = query.map_err(|error| bad(error.to_string()))?;
     let channels = channel
         .iter()

@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use tokio::time::Instant;
 use vnode_api::transfers::{
     self as api, LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, RepairStarted,
@@ -19,7 +18,7 @@ use super::Node;
 use super::body::JsonBody;
 use super::changes::propose;
 use super::cluster::names;
-use super::problem::Problem;
+use super::problem::{OrHint, Problem};
 use crate::shared::Shared;
 
 pub(super) async fn list_transfers(State(node): Node) -> Json<api::Transfers> {
@@ -111,9 +110,10 @@ pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> P
 type Body<T> = Result<JsonBody<T>, Problem>;
 
 fn body<T>(body: Body<T>) -> Result<T, Problem> {
-    body.map(|JsonBody(body)| body).map_err(|problem| {
-        problem.hint(r#"send {"out": 4, "in": 4, "bytes_per_second": 0, "here": false} to limit, {"partition": 17} to repair"#)
-    })
+    body.map(|JsonBody(body)| body).or_hint(concat!(
+        r#"send {"out": 4, "in": 4, "bytes_per_second": 0, "here": false} to limit, "#,
+        r#"{"partition": 17} to repair"#
+    ))
 }
 
 pub(super) async fn limit_transfers(
@@ -123,7 +123,7 @@ pub(super) async fn limit_transfers(
     let request = body(request)?;
     if request.out == Some(0) || request.r#in == Some(0) {
         let detail = "a transfer limit of 0 would block all transfers; pause the transfers instead";
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+        return Err(Problem::invalid(detail)
             .hint("`host transfers pause` suspends transfers until `host transfers resume`"));
     }
     change(&node, request.here, |limits| {
@@ -176,14 +176,13 @@ pub(super) async fn repair_partition(
 ) -> Result<Json<RepairStarted>, Problem> {
     let number = body(request)?.partition;
     let known = node.runtime().ring_size().partition(number);
-    let partition =
-        known.map_err(|error| Problem::new(StatusCode::NOT_FOUND, error.to_string()))?;
+    let partition = known.map_err(Problem::not_found)?;
     match repair::start(node.handoff(), partition).await {
         Ok(owner) => Ok(Json(RepairStarted {
             partition: partition.number(),
             node: owner.into(),
         })),
-        Err(why) => Err(Problem::new(StatusCode::CONFLICT, why).hint(
+        Err(why) => Err(Problem::conflict(why).hint(
             "`host transfers` lists the current transfers, and `host ring partition` shows \
                    a partition's owner",
         )),

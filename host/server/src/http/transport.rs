@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -129,7 +128,7 @@ impl Transport {
     }
 
     fn refuse_plaintext(&self) -> Response {
-        let problem = Problem::new(StatusCode::BAD_REQUEST, "this port requires TLS")
+        let problem = Problem::bad_request("this port requires TLS")
             .hint("use https://, and specify the CA certificate with --ca-cert or VNODE_CA_CERT");
         ([(PEER_HEADER, self.peer_address.clone())], problem).into_response()
     }
@@ -137,7 +136,7 @@ impl Transport {
 
 fn too_many_connections() -> Response {
     let detail = "too many HTTP connections (connections_max)";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+    Problem::unavailable(detail)
         .code("BUSY")
         .hint("close idle connections and retry, or raise connections_max and the open-file limit")
         .into_response()

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
 use vnode_access::secret::{self, SecretError};
 use vnode_api::users::{
@@ -121,7 +120,7 @@ fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
     let role = Role::ALL.into_iter().find(|one| one.name() == role);
     let role = role.ok_or_else(|| invalid("the role must be read, write, deploy or admin"))?;
     for service in &request.services {
-        check_service_name(service).map_err(|error| invalid(error.to_string()))?;
+        check_service_name(service).map_err(invalid)?;
     }
     let [services, prefixes, channels] = limits.map(|limit| limit.iter().cloned().collect());
     Ok(Some(Grant {
@@ -143,8 +142,7 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
     vnode_ring::access::check_name(name)?;
     if node.cluster.feature_level() < FeatureLevel::V2 {
         let detail = "users cannot be managed until every member has been upgraded and is up";
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("`host cluster status` shows the feature level"));
+        return Err(Problem::conflict(detail).hint("`host cluster status` shows the feature level"));
     }
     let proposed = node
         .cluster
@@ -191,17 +189,14 @@ async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
     false
 }
 
-fn invalid(why: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
-        .hint("nothing was changed; see `host user --help`")
+fn invalid(why: impl ToString) -> Problem {
+    Problem::invalid(why).hint("nothing was changed; see `host user --help`")
 }
 
 impl From<SecretError> for Problem {
     fn from(error: SecretError) -> Problem {
         match error {
-            SecretError::System(_) => {
-                Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            }
+            SecretError::System(_) => Problem::internal(error),
             SecretError::Length | SecretError::LikeToken => invalid(error.to_string()),
         }
     }
@@ -209,24 +204,19 @@ impl From<SecretError> for Problem {
 
 impl From<UserError> for Problem {
     fn from(error: UserError) -> Problem {
-        let (status, hint) = match error {
+        let hint = match error {
             UserError::Invalid(why) => return invalid(why),
-            UserError::Unknown(_) => (StatusCode::NOT_FOUND, "`host user list` shows the users"),
-            UserError::Exists(_) => (
-                StatusCode::CONFLICT,
-                "use `host user set` to change an existing user",
-            ),
-            UserError::NoAdmin => (StatusCode::CONFLICT, "add a user with --role admin first"),
-            UserError::Last(_) => (
-                StatusCode::CONFLICT,
-                "add --disable-access-control to remove the last user",
-            ),
-            UserError::TooManyUsers => (StatusCode::CONFLICT, "remove a user first"),
-            UserError::TooManyTokens(_) => (
-                StatusCode::CONFLICT,
-                "revoke old tokens with `host user revoke NAME --keep N`",
-            ),
+            UserError::Unknown(_) => {
+                return Problem::not_found(error).hint("`host user list` shows the users");
+            }
+            UserError::Exists(_) => "use `host user set` to change an existing user",
+            UserError::NoAdmin => "add a user with --role admin first",
+            UserError::Last(_) => "add --disable-access-control to remove the last user",
+            UserError::TooManyUsers => "remove a user first",
+            UserError::TooManyTokens(_) => {
+                "revoke old tokens with `host user revoke NAME --keep N`"
+            }
         };
-        Problem::new(status, error.to_string()).hint(hint)
+        Problem::conflict(error).hint(hint)
     }
 }

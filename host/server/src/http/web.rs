@@ -1,7 +1,6 @@
 //! Shows the web listener, and changes the web settings of services.
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use vnode_access::{Resource, Role};
@@ -40,11 +39,8 @@ pub(super) async fn describe_service(
     let document = listener.and_then(|one| Some(one.web.sites().named(service.name())?.describe()));
     let response = document.map(|document| Json(document).into_response());
     response.ok_or_else(|| {
-        Problem::new(
-            StatusCode::NOT_FOUND,
-            format!("{} has no public calls or routes", service.name()),
-        )
-        .hint("declare a command, procedure or workflow as public or anonymous")
+        Problem::not_found(format!("{} has no public calls or routes", service.name()))
+            .hint("declare a command, procedure or workflow as public or anonymous")
     })
 }
 
@@ -112,7 +108,7 @@ pub(super) fn validate(
         })
     };
     normalize().map_err(|why| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+        Problem::invalid(why)
             .hint("nothing was changed; `host service set --help` describes the settings")
     })
 }
@@ -121,7 +117,7 @@ pub(super) async fn apply(node: &Shared, service: &str, change: WebChange) -> Re
     let mut issuers = change.issuers.iter().flatten();
     if issuers.any(|(_, audiences)| audiences.contains('\n')) && !node.runtime().is_at_level_4() {
         let why = "several audiences for one issuer need feature level 4";
-        return Err(Problem::new(StatusCode::CONFLICT, why).hint("upgrade every node first"));
+        return Err(Problem::conflict(why).hint("upgrade every node first"));
     }
     let changed = node
         .rollouts()
@@ -142,7 +138,7 @@ pub(super) fn check_clash(
     let mount = Mount::parse(mount.unwrap_or_default()).unwrap_or_default();
     match listener.and_then(|one| one.web.sites().clash(service, &mount, manifest)) {
         None => Ok(()),
-        Some(clash) => Err(Problem::new(StatusCode::CONFLICT, clash)
+        Some(clash) => Err(Problem::conflict(clash)
             .hint("nothing was changed; give one service its own host or prefix with --mount")),
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use tokio::time::timeout;
 use vnode::failure::Failure;
 use vnode::service::Service;
@@ -47,7 +46,7 @@ pub(super) async fn list_workflows(
             "the parameters are state ({}), name, limit and within_ms",
             STATES.join(", ")
         );
-        Problem::new(StatusCode::BAD_REQUEST, why).hint(hint)
+        Problem::bad_request(why).hint(hint)
     };
     let Query(query) = query.map_err(|rejection| invalid(rejection.body_text()))?;
     let limit = query.limit.unwrap_or(LISTED_DEFAULT);
@@ -145,10 +144,8 @@ async fn control(
         .map_err(problem)?
     {
         Value::Bool(true) => show(node, &service, &id).await,
-        _ => Err(
-            Problem::new(StatusCode::CONFLICT, "the workflow has already finished")
-                .hint("nothing was changed; `host workflow show SERVICE ID` shows how it ended"),
-        ),
+        _ => Err(Problem::conflict("the workflow has already finished")
+            .hint("nothing was changed; `host workflow show SERVICE ID` shows how it ended")),
     }
 }
 
@@ -165,22 +162,17 @@ async fn show(
 }
 
 fn problem(failure: Failure) -> Problem {
-    let (status, hint) = match failure.code() {
-        "NOTFOUND" => (
-            StatusCode::NOT_FOUND,
-            "`host workflow list SERVICE` lists the workflows; finished ones are kept for a set time",
+    match failure.code() {
+        "NOTFOUND" => Problem::not_found(failure).hint(
+            "`host workflow list SERVICE` lists the workflows; finished ones are kept \
+             for a set time",
         ),
-        "CONFLICT" => (
-            StatusCode::CONFLICT,
-            "`host workflow show SERVICE ID` shows its state",
-        ),
-        "INVALID" | "TOOBIG" | "ERR" => (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed"),
-        _ => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "`host status` shows which nodes are down",
-        ),
-    };
-    Problem::new(status, failure.to_string()).hint(hint)
+        "CONFLICT" => {
+            Problem::conflict(failure).hint("`host workflow show SERVICE ID` shows its state")
+        }
+        "INVALID" | "TOOBIG" | "ERR" => Problem::invalid(failure).hint("nothing was changed"),
+        _ => Problem::unavailable(failure).hint("`host status` shows which nodes are down"),
+    }
 }
 
 /// Replays the service's running workflows on `guest`, and describes those that it cannot continue.
@@ -231,7 +223,7 @@ pub(super) async fn check_rollback(
         "the rollback was refused: the old version cannot continue running workflows such as \
          {name} {id:.80?}, because {fault}"
     );
-    Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+    Err(Problem::conflict(detail).hint(
         "let them finish, cancel them, or roll out a fixed version; after `host guest rollback \
          --force` they wait until a version with their steps is deployed",
     ))

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use vnode::service::Service;
+use vnode_api::text::count;
 use vnode_cluster::tls::{ClientTls, Reload};
 use vnode_config::{StorageKind, SyncMode};
 use vnode_protocol::descriptor::CommandSpec;
@@ -38,16 +39,11 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         let names = command_names(command_table.catalog(), service);
         writeln!(
             out,
-            "guest     {} {}  sha256 {digest}  {}  {} {}: {}",
+            "guest     {} {}  sha256 {digest}  {}  {}: {}",
             descriptor.name,
             descriptor.version,
             vnode_wasm::interface::NAME,
-            names.len(),
-            if names.len() == 1 {
-                "command"
-            } else {
-                "commands"
-            },
+            count(names.len(), "command"),
             names.join(" "),
         )?;
         if service.is_strong() {

@@ -94,8 +94,7 @@ pub enum GuestError {
 }
 
 fn names() -> String {
-    let names: Vec<&str> = BUILT_IN.iter().map(|(name, _)| *name).collect();
-    names.join(", ")
+    Vec::from_iter(BUILT_IN.iter().map(|(name, _)| *name)).join(", ")
 }
 
 /// Whether a node would have nothing to serve: it has no `--vnode`, no cluster to join, and no

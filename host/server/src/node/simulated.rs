@@ -16,7 +16,6 @@ use vnode_runtime::Stamps;
 use vnode_runtime::peer::net::TcpListener;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
 use vnode_runtime::scheduler::executor::Executor;
-use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Engine, Simulated};
 use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
@@ -131,18 +130,8 @@ pub async fn run_damaged(
     let (shared, about) = parts.assemble(&membership, Stamps { first_id, clock });
     let coordinator = &shared.coordinator;
     for (service, partition) in threads::service_partitions(coordinator) {
-        let cell = coordinator
-            .runtime
-            .scheduler
-            .cell(usize::from(service.index), partition);
         let store = engine.open(service.storage_name(), partition.id())?;
-        let vnode = vnodes::create(
-            &coordinator.runtime,
-            &service,
-            (coordinator.runtime.ring_size(), partition),
-            store,
-        )?;
-        coordinator.runtime.scheduler.cells().place(cell, vnode);
+        threads::place(shared.runtime(), &service, partition, store)?;
     }
     if is_damaged {
         shared.health().damage.note_unrepaired();

@@ -9,12 +9,13 @@ use vnode::service::Service;
 use vnode_cluster::DataLinkDialer;
 use vnode_config::Config;
 use vnode_ring::PartitionId;
+use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
 use vnode_runtime::scheduler::executor::Executor;
 use vnode_runtime::scheduler::row_loads::LOADS_MAX;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::vital::Vital;
-use vnode_store::{Engine, StoreError};
+use vnode_store::{Engine, Store};
 
 use super::turns::request_short_time_slice;
 use super::{NodeError, system};
@@ -55,7 +56,7 @@ pub(super) fn start(
             .scheduler
             .cell(usize::from(service.index), partition);
         if let Some(share) = shares.get_mut(coordinator.runtime.scheduler.executor_of(cell)) {
-            share.push((cell, service, partition, store));
+            share.push((service, partition, store));
         }
     }
     let (started, all_started) = channel();
@@ -77,30 +78,15 @@ pub(super) fn start(
                     .max_blocking_threads(LOADS_MAX)
                     .enable_all()
                     .build();
-                let vnodes: Result<(), StoreError> =
-                    share
-                        .into_iter()
-                        .try_for_each(|(cell, service, partition, store)| {
-                            let size = coordinator.runtime.ring_size();
-                            let vnode = vnodes::create(
-                                &coordinator.runtime,
-                                &service,
-                                (size, partition),
-                                store,
-                            )?;
-                            coordinator.runtime.scheduler.cells().place(cell, vnode);
-                            Ok(())
-                        });
-                let runtime = match (runtime, vnodes) {
-                    (Ok(runtime), Ok(())) => runtime,
-                    (Err(source), _) => {
-                        drop(started.send(Err(system("start an executor")(source))));
-                        return;
-                    }
-                    (_, Err(error)) => {
-                        drop(started.send(Err(error.into())));
-                        return;
-                    }
+                let runtime = runtime.map_err(system("start an executor"));
+                let placed = share
+                    .into_iter()
+                    .try_for_each(|(service, partition, store)| {
+                        place(&coordinator.runtime, &service, partition, store)
+                    });
+                let runtime = match runtime.and_then(|runtime| placed.map(|()| runtime)) {
+                    Ok(runtime) => runtime,
+                    Err(error) => return drop(started.send(Err(error))),
                 };
                 drop(started.send(Ok(())));
                 let local = tokio::task::LocalSet::new();
@@ -132,4 +118,17 @@ pub(super) fn service_partitions(coordinator: &Coordinator) -> Vec<(Arc<Service>
         }
     }
     pairs
+}
+
+/// Creates a vnode on the calling thread, and puts it in its cell.
+pub(super) fn place(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    partition: PartitionId,
+    store: Box<dyn Store>,
+) -> Result<(), NodeError> {
+    let vnode = vnodes::create(runtime, service, (runtime.ring_size(), partition), store)?;
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    runtime.scheduler.cells().place(cell, vnode);
+    Ok(())
 }

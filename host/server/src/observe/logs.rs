@@ -5,7 +5,6 @@
 //! cursor.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,9 +14,6 @@ use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::observe::{LogLine, LogLines};
 
 use super::query_all;
-
-/// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 vnode_runtime::rpc! {
     /// Requests a service's log lines after the one with this id, or else the newest.
@@ -114,9 +110,8 @@ fn merge(
 }
 
 fn entry(node: &str, line: &LogLine) -> LogEntry {
-    let time = UNIX_EPOCH + Duration::from_millis(line.time_ms.min(TIME_MS_MAX));
     LogEntry {
-        time: humantime::format_rfc3339_millis(time).to_string(),
+        time: vnode_api::time::format(line.time_ms),
         node: node.to_owned(),
         partition: line.partition,
         level: line.level.clone(),

@@ -5,7 +5,7 @@
 
 use axum::Json;
 use axum::extract::{FromRequest, Request, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, header};
 use vnode_access::{AUDIT, Caller, Credentials, Sessions};
 use vnode_api::users::{Login, Session};
 
@@ -35,18 +35,14 @@ pub(in crate::http) async fn log_in(
         .await
         // Discard the parser's error, because it could contain the password.
         .map_err(|_| {
-            Problem::new(
-                StatusCode::UNPROCESSABLE_ENTITY,
-                "the request body is not a valid login request",
-            )
-            .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
+            Problem::invalid("the request body is not a valid login request")
+                .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
         })?;
     let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());
     let access = &node.runtime().access;
     let caller = vnode_runtime::client::login::log_in(node.runtime(), &credentials, client).await?;
     let id = access.sessions.open(caller.clone());
-    let id =
-        id.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let id = id.map_err(Problem::internal)?;
     tracing::info!(target: AUDIT, user = &**caller.name(), %client, "dashboard login");
     let cookie = set_cookie(&node, &headers, &id, Sessions::LIFETIME.as_secs());
     Ok((cookie, describe(&node, Some(&caller))))

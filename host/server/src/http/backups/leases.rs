@@ -48,7 +48,7 @@ pub(in crate::http) async fn require_unleased(
     }
     let free = node.rollouts().await_unleased(service).await;
     free.map_err(|error| {
-        Problem::new(StatusCode::CONFLICT, error.to_string())
+        Problem::conflict(error)
             .hint("nothing was changed; run the command again after the restore or import ends")
     })
 }
@@ -63,5 +63,5 @@ pub(super) fn holder(node: &Shared, service: &str) -> Option<u64> {
 pub(super) fn lapsed(operation: &str) -> Problem {
     let detail =
         format!("this {operation} is no longer in progress; it has ended or its lease expired");
-    Problem::new(StatusCode::CONFLICT, detail).hint("run the command again")
+    Problem::conflict(detail).hint("run the command again")
 }

@@ -91,7 +91,7 @@ pub(in crate::http) async fn begin_restore(
 fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<(), Problem> {
     if request.hash != view.ring().hash() {
         let detail = "the backup comes from a cluster that hashes keys differently";
-        return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+        return Err(Problem::conflict(detail).hint(
             "nothing was changed; start the new cluster with the same --hash as the cluster \
                    that was backed up",
         ));
@@ -101,25 +101,25 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
         && let Some(down) = view.nodes().iter().find(|member| !view.is_up(member))
     {
         let detail = format!("a strong service cannot be restored while {down} is down");
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
+        return Err(Problem::conflict(detail)
             .hint("nothing was changed; start that node, or remove it from the cluster"));
     }
     let mut names = BTreeSet::from_iter(node.serving().into_iter().map(|one| one.name()));
     for service in &request.services {
         let name = &service.name;
-        check_service_name(name).map_err(|error| invalid(error.to_string()))?;
+        check_service_name(name).map_err(invalid)?;
         let known = view.map().services().get(name);
         let known = known.filter(|one| one.is_hosted() && one.restore != Some(request.id));
         if known.is_some() && !node.rollouts().has_leases() {
             let detail = format!("{name} cannot be replaced safely until every member is upgraded");
-            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+            return Err(Problem::conflict(detail).hint(format!(
                 "nothing was changed; finish the upgrade to feature level 3, or delete the service \
                  first with `host service remove {name} --purge --yes`"
             )));
         }
         if !request.replace && known.is_some_and(|one| one.restore.is_none()) {
             let detail = format!("the cluster already has a service named {name}");
-            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+            return Err(Problem::conflict(detail).hint(
                 "nothing was changed; add --yes to replace the existing service and delete \
                        its rows",
             ));
@@ -140,8 +140,8 @@ pub(in crate::http) async fn load_rows(
 ) -> Result<Json<StepDone>, Problem> {
     let service = loading(&node, &name, query.restore)?;
     node.rollouts().note_lease_use(query.restore).await;
-    let body = rows_in(body)?;
-    let rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
+    let body = body?;
+    let rows = decode_rows(&body).map_err(invalid)?;
     backup::restore(node.runtime(), &service, &rows)
         .await
         .map_err(not_stored)?;
@@ -206,8 +206,8 @@ pub(in crate::http) async fn import_rows(
         Some(_) => {}
         None => require_unleased(&node, &name, None).await?,
     }
-    let (service, body) = (services::find(&node, &name)?, rows_in(body)?);
-    let mut rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
+    let (service, body) = (services::find(&node, &name)?, body?);
+    let mut rows = decode_rows(&body).map_err(invalid)?;
     for change in &mut rows {
         change.row.hash = service.placement.hash_of(change.row.key);
         check_imported(&service, change).map_err(|why| {
@@ -239,11 +239,10 @@ async fn check_not_swapped(node: &Shared, service: &Service) -> Result<(), Probl
     let page = page.map_err(unavailable)?;
     match Changes::new(&page.rows).any(|change| is_database_order(change.row.key)) {
         false => Ok(()),
-        true => Err(Problem::new(
-            StatusCode::CONFLICT,
-            "the service's databases have been swapped",
-        )
-        .hint("swap them back with SWAPDB, or import into a new service")),
+        true => Err(
+            Problem::conflict("the service's databases have been swapped")
+                .hint("swap them back with SWAPDB, or import into a new service"),
+        ),
     }
 }
 
@@ -277,10 +276,6 @@ fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> 
         }
     }
     Ok(())
-}
-
-fn rows_in(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
-    body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))
 }
 
 fn not_stored(failure: Failure) -> Problem {

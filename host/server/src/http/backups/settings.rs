@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use vnode_api::backup::{RestoreQuery, ServiceDefinition};
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest, Switched};
 use vnode_ring::ClusterMap;
@@ -188,7 +187,7 @@ impl Plan<'_> {
             settings.web.mount.clone_from(&present.web.mount);
         }
         if let Some(clash) = self.clash(name, &settings.web.mount) {
-            return Err(Problem::new(StatusCode::CONFLICT, clash).hint(
+            return Err(Problem::conflict(clash).hint(
                 "nothing was changed; move the other service with `host service set --mount`",
             ));
         }

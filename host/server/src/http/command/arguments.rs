@@ -1,6 +1,5 @@
 //! Decodes the `args` of a command and checks them against the limits.
 
-use axum::http::StatusCode;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use vnode::args::CommandArgs;
@@ -37,17 +36,19 @@ pub(super) fn into_command_args(
 }
 
 fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
-    let invalid = |detail: String| Problem::new(StatusCode::BAD_REQUEST, detail);
     match argument {
         Argument::Text(text) => Ok(text.into_bytes()),
         Argument::Binary(Binary { base64 }) => BASE64_STANDARD.decode(base64).map_err(|error| {
-            invalid(format!("an argument is not base64: {error}"))
+            Problem::bad_request(format!("an argument is not base64: {error}"))
                 .hint("send text as a JSON string, and binary data as padded standard base64")
         }),
         Argument::Inexact(number) => {
             let hint = "send a number as a string if it has a decimal point or an exponent, or exceeds 64 \
                  bits";
-            Err(invalid(format!("the number {number:?} may have lost precision")).hint(hint))
+            Err(
+                Problem::bad_request(format!("the number {number:?} may have lost precision"))
+                    .hint(hint),
+            )
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -105,11 +104,10 @@ fn require_closed_tags(service: &Service) -> Result<(), Problem> {
     let is_server = service.base_version().guest.server().is_some();
     match is_server && service.placement.hash == HashId::Single {
         false => Ok(()),
-        true => Err(Problem::new(
-            StatusCode::CONFLICT,
-            "a key of this service can own rows of other tags",
-        )
-        .hint("nothing was changed; use `host history restore-service`, and copy the key")),
+        true => Err(
+            Problem::conflict("a key of this service can own rows of other tags")
+                .hint("nothing was changed; use `host history restore-service`, and copy the key"),
+        ),
     }
 }
 
@@ -204,9 +202,7 @@ pub(in crate::http) async fn restore_entity(
     let history = History::of(node.runtime(), &service)?;
     require_closed_tags(&service)?;
     let to_ms = time::parse_past(&request.to, node.runtime().clock.now_ms());
-    let to_ms = to_ms.map_err(|why| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed")
-    })?;
+    let to_ms = to_ms.map_err(|why| Problem::invalid(why).hint("nothing was changed"))?;
     let (to, hash) = (
         time::format(to_ms),
         service.placement.hash_of(request.tag.as_bytes()),
@@ -317,7 +313,7 @@ async fn require_erasable(
     tag: &str,
     force: bool,
 ) -> Result<(), Problem> {
-    let conflict = |why: &str, hint: &str| Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
+    let conflict = |why: &str, hint: &str| Err(Problem::conflict(why).hint(hint));
     if !service.is_strong() {
         let hint = "delete the keys with the guest's own commands";
         return conflict("only an entity of a strong service can be erased", hint);

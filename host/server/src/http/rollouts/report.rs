@@ -172,11 +172,6 @@ pub(super) fn writes(writes: Writes) -> api::Writes {
     all
 }
 
-/// The short form of a digest, for display.
-fn digest_start(digest: &str) -> String {
-    digest.chars().take(12).collect()
-}
-
 /// Describes the guest versions of a service; `None` until the cluster map records them.
 pub(in crate::http) fn versions(view: &View, service: &Service) -> Option<service::Versions> {
     let versions = view.map().versions().get(service.name())?;
@@ -189,7 +184,7 @@ pub(in crate::http) fn versions(view: &View, service: &Service) -> Option<servic
         // Two guests may declare the same version; add the digest to distinguish them.
         let name = match alike.count() {
             1 => release.version.clone(),
-            _ => format!("{} {}", release.version, digest_start(&release.digest)),
+            _ => format!("{} {:.12}", release.version, release.digest),
         };
         *running.entry(name.clone()).or_default() += 1;
         partitions.push(name);
