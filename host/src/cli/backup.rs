@@ -224,10 +224,7 @@ fn list(session: &mut Session<'_>, at: &Destination) -> anyhow::Result<Exit> {
             ..Summary::default()
         });
     }
-    if session.wants_json() {
-        session.print_json(&serde_json::json!({ "backups": backups }))?;
-        return Ok(Exit::Ok);
-    }
+
     let mut table = Table::new(&["ID", "STATE", "SERVICES", "ROWS", "SIZE", "NEW"]);
     for one in &backups {
         let names = Vec::from_iter(one.services.iter().map(|service| service.name.as_str()));
@@ -240,11 +237,8 @@ fn list(session: &mut Session<'_>, at: &Destination) -> anyhow::Result<Exit> {
             optional(one.written_bytes.map(size)),
         ]);
     }
-    match backups.is_empty() {
-        true => session.print("no backups\n"),
-        false => session.print(&table.to_string()),
-    }?;
-    Ok(Exit::Ok)
+    let body = serde_json::json!({ "backups": backups });
+    session.print_either(&body, &table.or("no backups"))
 }
 
 impl Destination {

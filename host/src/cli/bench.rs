@@ -4,13 +4,12 @@ mod reports;
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use reports::Folder;
 use serde_json::Value;
+use tokio::signal::unix::SignalKind;
 use vnode_api::cluster::{Member, MemberStatus};
 use vnode_api::routes;
 use vnode_api::text::count;
@@ -20,6 +19,7 @@ use vnode_bench::{Fault, Progress, Settings, Window, Workload};
 
 use super::args::{Bench, BenchRun};
 use super::client::{Client, ClientError};
+use super::interrupt::Interrupt;
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
@@ -67,11 +67,11 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
             .clone()
             .unwrap_or_else(|| default_report_dir(started)),
     )?;
-    let stop = Arc::new(AtomicBool::new(false));
-    stop_on_interrupt(&stop).context("cannot listen for Ctrl-C")?;
+    let stop =
+        Interrupt::on(&[SignalKind::interrupt()], 130).context("cannot listen for Ctrl-C")?;
     let bar = Bar::new(session, "starting the run");
     let mut printed = Ok(());
-    let outcome = vnode_bench::run(&settings, &stop, |progress| {
+    let outcome = vnode_bench::run(&settings, stop.flag(), |progress| {
         // Keep running if stdout is closed, so that the report is still written.
         if printed.is_ok() && !session.wants_json() {
             printed = show(session, &bar, settings.duration, &progress);
@@ -87,11 +87,7 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
         summary(session, &report, &folder)?;
     }
     printed?;
-    Ok(if report.lies() > 0 || report.successful == 0 {
-        Exit::Failed
-    } else {
-        Exit::Ok
-    })
+    Ok(Exit::Failed.unless(report.lies() == 0 && report.successful > 0))
 }
 
 fn workload(args: &BenchRun) -> anyhow::Result<Workload> {
@@ -115,9 +111,7 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
         let failure = Failure::usage(format!(
             "the fault {label:?} is scheduled after the end of the run, which is at {end}"
         ));
-        return Err(failure
-            .next("schedule the fault earlier, or raise --duration")
-            .into());
+        bail!(failure.next("schedule the fault earlier, or raise --duration"));
     }
     Ok(args.during.clone())
 }
@@ -148,9 +142,10 @@ fn targets(
         .map(|member| address(&member.addresses.resp))
         .collect::<anyhow::Result<_>>()?;
     if nodes.is_empty() {
-        return Err(Failure::new("no cluster member is up")
-            .next("check `host cluster status`, or name a node with --node ADDR")
-            .into());
+        bail!(
+            Failure::new("no cluster member is up")
+                .next("check `host cluster status`, or name a node with --node ADDR")
+        );
     }
     Ok((Some(view), nodes))
 }
@@ -185,28 +180,6 @@ fn address(text: &str) -> anyhow::Result<SocketAddr> {
 fn default_report_dir(time: SystemTime) -> PathBuf {
     let text = humantime::format_rfc3339_seconds(time).to_string();
     PathBuf::from(format!("bench-{}", text.replace(['-', ':'], "")))
-}
-
-/// Installs a Ctrl-C handler. The first Ctrl-C stops the benchmark, which still writes its report.
-/// The second Ctrl-C exits the program.
-fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let stop = Arc::clone(stop);
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            let mut before = false;
-            while tokio::signal::ctrl_c().await.is_ok() {
-                if before {
-                    std::process::exit(130);
-                }
-                before = true;
-                stop.store(true, Ordering::Relaxed);
-            }
-        });
-    });
-    Ok(())
 }
 
 /// Shows a benchmark progress event. Statistics of a sampling window go on the progress bar, or are
@@ -265,35 +238,17 @@ fn window_line(window: &Window, duration: Duration) -> String {
 
 /// Prints the results table and the failures at the end of a run.
 fn summary(session: &mut Session<'_>, report: &Report, folder: &Path) -> anyhow::Result<()> {
-    let mut table = Table::new(&[
-        "OPERATION",
-        ">PER SECOND",
-        ">FAILED",
-        ">MEAN",
-        ">P50",
-        ">P95",
-        ">P99",
-        ">P99.9",
-        ">MAX",
-    ]);
-    for operation in &report.operations {
-        let times = operation.latency_microseconds;
-        let [p50, p95, p99, p99_9, max] =
-            [times.median, times.p95, times.p99, times.p99_9, times.max]
-                .map(|micros| latency(micros as f64));
-        let (per_second, failed) = (rate(operation.rate_per_second), grouped(operation.failed));
-        table.row([
-            operation.name.clone(),
-            per_second,
-            failed,
-            latency(times.mean),
-            p50,
-            p95,
-            p99,
-            p99_9,
-            max,
-        ]);
-    }
+    let time = |micros: u64| latency(micros as f64);
+    let table = Table::of(&report.operations)
+        .column("OPERATION", |one| &one.name)
+        .column(">PER SECOND", |one| rate(one.rate_per_second))
+        .column(">FAILED", |one| grouped(one.failed))
+        .column(">MEAN", |one| latency(one.latency_microseconds.mean))
+        .column(">P50", |one| time(one.latency_microseconds.median))
+        .column(">P95", |one| time(one.latency_microseconds.p95))
+        .column(">P99", |one| time(one.latency_microseconds.p99))
+        .column(">P99.9", |one| time(one.latency_microseconds.p99_9))
+        .column(">MAX", |one| time(one.latency_microseconds.max));
     session.print(&format!("{}\n{table}", session.strong(&report.title())))?;
     if report.interrupted {
         session.print(&format!(

@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -89,21 +89,20 @@ fn require_target() -> anyhow::Result<()> {
     let output = match output {
         Ok(output) => output,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(Failure::new("there is no Rust compiler on the PATH")
-                .next(format!(
+            bail!(
+                Failure::new("there is no Rust compiler on the PATH").next(format!(
                     "install Rust (https://rustup.rs), then `rustup target add {TARGET}`"
                 ))
-                .into());
+            );
         }
         Err(error) => return Err(error).context("cannot run rustc"),
     };
     let library = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim());
     if !output.status.success() || !library.is_dir() {
-        return Err(
+        bail!(
             Failure::new(format!("the Rust target {TARGET} is not installed"))
                 .place(library.display())
                 .next(format!("rustup target add {TARGET}"))
-                .into(),
         );
     }
     Ok(())
@@ -131,10 +130,11 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
         .wait()
         .context("failed to wait for the cargo process to exit")?;
     if !status.success() {
-        return Err(Failure::new("cargo could not build the guest")
-            .place(manifest.display())
-            .next("fix the compiler errors shown above")
-            .into());
+        bail!(
+            Failure::new("cargo could not build the guest")
+                .place(manifest.display())
+                .next("fix the compiler errors shown above")
+        );
     }
     found.ok_or_else(|| {
         Failure::new("the build produced no component")

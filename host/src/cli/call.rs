@@ -1,6 +1,5 @@
 //! `host call`: runs one guest command over HTTP, without a Redis client.
 
-use std::ffi::OsString;
 use std::io::IsTerminal;
 
 use vnode_api::command::{Arguments, CommandReply, CommandRequest, TraceStep};
@@ -11,7 +10,7 @@ use super::args::Call;
 use super::output::Session;
 use super::reply;
 use super::report::{Exit, Failure};
-use super::table::Table;
+use super::table::{Table, optional};
 
 /// Runs a guest command on the service that defines it, and prints the reply.
 pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exit> {
@@ -24,7 +23,11 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
     let body = client.fetch(routes::list_services())?;
     let (service, command) = find(&body.services, &name)?;
     let request = CommandRequest {
-        args: Arguments(words.map(|word| reply::encode(&bytes(word))).collect()),
+        args: Arguments(
+            words
+                .map(|word| reply::encode(word.as_encoded_bytes()))
+                .collect(),
+        ),
         trace: args.trace,
         ..CommandRequest::default()
     };
@@ -40,47 +43,19 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
     if args.trace && !session.wants_json() {
         session.print(&trace(replicas.as_deref().unwrap_or_default()))?;
     }
-    Ok(if reply::is_error(&value) {
-        Exit::Failed
-    } else {
-        Exit::Ok
-    })
+    Ok(Exit::Failed.unless(!reply::is_error(&value)))
 }
 
 /// Formats a trace, with one line per vnode that took part in the command.
 fn trace(steps: &[TraceStep]) -> String {
-    let mut table = Table::new(&[
-        "NODE",
-        "PARTITION",
-        "KIND",
-        "OUTCOME",
-        "MICROSECONDS",
-        "VERSION",
-    ]);
-    for step in steps {
-        table.row([
-            step.node.clone(),
-            step.partition.to_string(),
-            step.kind.to_string(),
-            step.outcome.clone(),
-            step.microseconds.to_string(),
-            step.version.clone().unwrap_or_else(|| "-".into()),
-        ]);
-    }
-    table.to_string()
-}
-
-/// The raw bytes of a command-line argument.
-#[cfg(unix)]
-fn bytes(word: &OsString) -> Vec<u8> {
-    use std::os::unix::ffi::OsStrExt;
-    word.as_bytes().to_vec()
-}
-
-/// The UTF-8 bytes of a command-line argument, since arguments are text on non-Unix systems.
-#[cfg(not(unix))]
-fn bytes(word: &OsString) -> Vec<u8> {
-    word.to_string_lossy().into_owned().into_bytes()
+    Table::of(steps)
+        .column("NODE", |one| &one.node)
+        .column("PARTITION", |one| one.partition)
+        .column("KIND", |one| &one.kind)
+        .column("OUTCOME", |one| &one.outcome)
+        .column("MICROSECONDS", |one| one.microseconds)
+        .column("VERSION", |one| optional(one.version.as_ref()))
+        .to_string()
 }
 
 /// Finds the service and command for `name`. `name` is either `SERVICE.COMMAND`, or a bare command

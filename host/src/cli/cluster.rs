@@ -27,13 +27,8 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow:
         args::Cluster::Commit(commit) => plan::commit(session, commit),
         args::Cluster::Clear => changes::clear(session),
         args::Cluster::Wait { goal } => wait::wait(session, *goal),
-        _ => status(session),
+        _ => session.show(routes::cluster(), |_, view| text(&view)),
     }
-}
-
-/// Prints the members with their share of the ring.
-fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    session.show(routes::cluster(), |_, view| text(&view))
 }
 
 fn text(view: &Cluster) -> String {

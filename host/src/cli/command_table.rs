@@ -6,28 +6,19 @@ use super::table::{Table, optional};
 
 /// Builds a table with one row per command. The N, R and W columns show `-` if the command does not
 /// set that value.
-pub(super) fn commands(commands: &[Command]) -> Table {
-    let mut table = Table::new(&[
-        "COMMAND", ">ARITY", "KIND", "KEY", ">N", ">R", ">W", "SUMMARY",
-    ]);
-    for command in commands {
-        let syntax = if command.syntax.is_empty() {
-            String::new()
-        } else {
-            format!(" [{}]", command.syntax)
-        };
-        table.row([
-            command.name.clone(),
-            command.arity.to_string(),
-            command.kind.to_string(),
-            command.keys.as_ref().map(keys_text).unwrap_or_default(),
-            optional(command.n),
-            optional(command.r),
-            optional(command.w),
-            format!("{}{syntax}", command.summary),
-        ]);
-    }
-    table
+pub(super) fn commands(commands: &[Command]) -> Table<&Command> {
+    Table::of(commands)
+        .column("COMMAND", |one| &one.name)
+        .column(">ARITY", |one| one.arity)
+        .column("KIND", |one| &one.kind)
+        .column("KEY", |one| optional(one.keys.as_ref().map(keys_text)))
+        .column(">N", |one| optional(one.n))
+        .column(">R", |one| optional(one.r))
+        .column(">W", |one| optional(one.w))
+        .column("SUMMARY", |one| match one.syntax.as_str() {
+            "" => one.summary.clone(),
+            syntax => format!("{} [{syntax}]", one.summary),
+        })
 }
 
 /// Formats which arguments of a command are keys: `1` for the first, `1..-1` for all, or `1..-1/2`

@@ -42,8 +42,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     session.print_either(
         &json!({ "retried": retry, "deleted": delete }),
         &format!("{} retried, {} deleted\n", retry.len(), delete.len()),
-    )?;
-    Ok(Exit::Ok)
+    )
 }
 
 /// Returns the ids of the dead letters that `--retry` or `--delete` selects, in their original send
@@ -69,18 +68,11 @@ fn list(client: &Client, service: &str) -> anyhow::Result<Vec<DeadLetter>> {
 }
 
 fn show(session: &mut Session<'_>, dead_letters: Vec<DeadLetter>) -> anyhow::Result<Exit> {
-    if session.wants_json() {
-        session.print_json(&json!({ "dead_letters": dead_letters }))?;
-    } else if dead_letters.is_empty() {
-        session.print("no dead letters\n")?;
-    } else {
-        let mut table = Table::new(&["ID", ">ATTEMPTS", "ACTION", "ERROR"]);
-        for one in dead_letters {
-            let action = one.action.chars().take(ACTION_CHARS_MAX).collect();
-            let error = one.error.replace(char::is_control, " ");
-            table.row([one.id, one.attempts.to_string(), action, error]);
-        }
-        session.print(&table.to_string())?;
-    }
-    Ok(Exit::Ok)
+    let table = Table::of(&dead_letters)
+        .column("ID", |one| &one.id)
+        .column(">ATTEMPTS", |one| one.attempts)
+        .column("ACTION", |one| format!("{:.ACTION_CHARS_MAX$}", one.action))
+        .column("ERROR", |one| one.error.replace(char::is_control, " "));
+    let body = json!({ "dead_letters": dead_letters });
+    session.print_either(&body, &table.or("no dead letters"))
 }

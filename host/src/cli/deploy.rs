@@ -1,5 +1,6 @@
 //! `host service`: deploys, lists, changes and removes the services of a cluster.
 
+use anyhow::bail;
 use serde_json::{Value, json};
 use vnode_api::routes;
 use vnode_api::service::{Consistency, DeployQuery, RemoveQuery, Removed, Service, ServiceChange};
@@ -35,43 +36,28 @@ pub(super) fn deploy(session: &mut Session<'_>, args: &Deploy) -> anyhow::Result
         services::settings_text(&service),
         web::text_of(&client, name)
     );
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let (all, body) = client.call(routes::list_services())?;
-    let mut table = Table::new(&[
-        "SERVICE",
-        "STATE",
-        "VERSION",
-        "SHA256",
-        "CONSISTENCY",
-        ">N",
-        ">R",
-        ">W",
-        ">COMMANDS",
-    ]);
-    for (state, services) in [("serving", all.services), ("removed", all.removed)] {
-        for service in services {
-            let is_strong = service.consistency == Consistency::Strong;
-            let quorum = |count: u32| optional((!is_strong).then_some(count));
-            table.row([
-                service.name,
-                state.to_owned(),
-                service.version,
-                format!("{:.12}", service.digest),
-                service.consistency.to_string(),
-                service.n.to_string(),
-                quorum(service.r),
-                quorum(service.w),
-                service.commands.len().to_string(),
-            ]);
-        }
-    }
-    session.print_either(&body, &table.to_string())?;
-    Ok(Exit::Ok)
+    session.show(routes::list_services(), |_, all| {
+        let serving = all.services.iter().map(|one| (one, "serving"));
+        let removed = all.removed.iter().map(|one| (one, "removed"));
+        let quorum = |one: &Service, count: u32| {
+            optional((one.consistency != Consistency::Strong).then_some(count))
+        };
+        Table::of(serving.chain(removed))
+            .column("SERVICE", |(one, _)| &one.name)
+            .column("STATE", |(_, state)| state)
+            .column("VERSION", |(one, _)| &one.version)
+            .column("SHA256", |(one, _)| format!("{:.12}", one.digest))
+            .column("CONSISTENCY", |(one, _)| &one.consistency)
+            .column(">N", |(one, _)| one.n)
+            .column(">R", |(one, _)| quorum(one, one.r))
+            .column(">W", |(one, _)| quorum(one, one.w))
+            .column(">COMMANDS", |(one, _)| one.commands.len())
+            .to_string()
+    })
 }
 
 pub(super) fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
@@ -79,8 +65,7 @@ pub(super) fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit
     let (service, body) = client.call(routes::show_service(name))?;
     let text = services::full_text(session, &client, &service)?;
     let text = text + &history::text_of(&client, name) + &web::text_of(&client, name);
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Result<Exit> {
@@ -89,9 +74,9 @@ pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Resul
     let (has_settings, history) = (*change != ServiceChange::default(), args.history.change());
     if !has_settings && web.is_none() && history.is_none() {
         let failure = Failure::usage("no setting was specified, so there is nothing to change");
-        return Err(failure
-            .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
-            .into());
+        bail!(failure.next(
+            "specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings"
+        ));
     }
     let client = session.long_timeout_client()?;
     let (mut body, mut text) = (Value::Null, String::new());
@@ -111,8 +96,7 @@ pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Resul
             body = json;
         }
     }
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 /// Counts the unfinished workflows of a service for a warning, if it has any.
@@ -138,9 +122,7 @@ fn preview_removal(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow
     let mut known = all.services.iter().chain(&all.removed);
     let Some(Service { name, .. }) = known.find(|one| one.name.eq_ignore_ascii_case(name)) else {
         let failure = Failure::new(format!("there is no service {name}"));
-        return Err(failure
-            .next("`host service list` lists the services")
-            .into());
+        bail!(failure.next("`host service list` lists the services"));
     };
     let mut data = vec!["its rows".to_owned()];
     data.extend(unfinished_workflows(&client, name));
@@ -150,8 +132,7 @@ fn preview_removal(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow
         "removing {name} would {fate} {}\nnothing was changed\n",
         data.join(", ")
     );
-    session.print_either(&json!({ "name": name, "dry_run": true, fate: data }), &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&json!({ "name": name, "dry_run": true, fate: data }), &text)
 }
 
 pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow::Result<Exit> {
@@ -166,9 +147,7 @@ pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow:
             "--purge permanently deletes every row of {name}{}",
             pending.unwrap_or_default()
         ));
-        return Err(failure
-            .next("add --yes to confirm, or omit --purge to keep the rows")
-            .into());
+        bail!(failure.next("add --yes to confirm, or omit --purge to keep the rows"));
     }
     let client = session.long_timeout_client()?;
     let pending = effects::pending(&client, name);
@@ -199,6 +178,5 @@ pub(super) fn remove(session: &mut Session<'_>, args: &RemoveService) -> anyhow:
              unqualified command names of the removed service\n"
         ),
     };
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }

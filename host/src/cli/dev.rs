@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use vnode_api::routes;
 use vnode_wasm::digest_of;
 
@@ -28,6 +28,7 @@ use self::watch::Watch;
 use super::args::{Dev, Global, Goal, Terms};
 use super::client::Client;
 use super::guest::{self, Inspection};
+use super::interrupt::on_signals;
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::report::{Exit, Failure, exit_of, explain, render};
 use super::{build, rollout, wait};
@@ -103,25 +104,12 @@ fn listen(session: &mut Session<'_>, inbox: &Receiver<Notice>) -> anyhow::Result
 }
 
 fn stop_on_signals(notices: Sender<Notice>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_io()
-        .build()?;
-    let inside = runtime.enter();
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    drop(inside);
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
-            }
-        });
-        drop(notices.send(Notice::Interrupted));
-    });
-    Ok(())
+    let kinds = [
+        SignalKind::interrupt(),
+        SignalKind::terminate(),
+        SignalKind::hangup(),
+    ];
+    on_signals(&kinds, move || drop(notices.send(Notice::Interrupted)))
 }
 
 /// Returns the base port of each node.

@@ -19,37 +19,22 @@ pub(super) fn act(
     let client = session.long_timeout_client()?;
     let (effects, body) = client.call(request)?;
     warn_of_stranded(&effects);
-    session.print_either(&body, &format!("{}\n", summary(&effects)))?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &format!("{}\n", summary(&effects)))
 }
 
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let (all, body) = client.call(routes::list_effects())?;
-    let mut table = Table::new(&[
-        "SERVICE",
-        "STATE",
-        ">TIMERS",
-        ">MESSAGES",
-        ">REQUESTS",
-        ">DEAD",
-    ]);
-    for one in &all.services {
-        let count = |count: u64| format!("{count}{}", if one.complete { "" } else { "+" });
-        table.row([
-            one.service.clone(),
-            state(one).to_owned(),
-            count(one.timers),
-            count(one.messages),
-            count(one.requests),
-            count(one.dead_letters),
-        ]);
-    }
-    match (session.wants_json(), all.services.is_empty()) {
-        (true, _) => session.print_json(&body)?,
-        (false, true) => session.print("no service uses timers, messages or requests\n")?,
-        (false, false) => session.print(&table.to_string())?,
-    }
+    let count = |one: &Effects, n: u64| format!("{n}{}", if one.complete { "" } else { "+" });
+    let table = Table::of(&all.services)
+        .column("SERVICE", |one| &one.service)
+        .column("STATE", state)
+        .column(">TIMERS", |one| count(one, one.timers))
+        .column(">MESSAGES", |one| count(one, one.messages))
+        .column(">REQUESTS", |one| count(one, one.requests))
+        .column(">DEAD", |one| count(one, one.dead_letters));
+    let text = table.or("no service uses timers, messages or requests");
+    session.print_either(&body, &text)?;
     all.services.iter().for_each(warn_of_stranded);
     Ok(Exit::Ok)
 }

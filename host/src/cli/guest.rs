@@ -5,7 +5,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::bail;
 use serde::Serialize;
+use vnode_api::service::MergePolicy;
 use vnode_config::{Config, GuestSource};
 use vnode_protocol::descriptor::Descriptor;
 use vnode_server::node;
@@ -101,8 +103,7 @@ struct Report<'a> {
 /// Prints the description of a component.
 pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let inspection = Inspection::with_spinner(session, file)?;
-    session.print_either(&inspection, &text(session, &inspection))?;
-    Ok(Exit::Ok)
+    session.print_either(&inspection, &text(session, &inspection))
 }
 
 /// Runs the conformance checks and prints the result of each.
@@ -111,14 +112,13 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
     let findings = spin_while(session, "running the checks", || conformance::check(&guest));
     if findings.is_empty() {
         // Fail if no check ran, because a report of "0 failed" would look like success.
-        return Err(
+        bail!(
             Failure::new("nothing was checked; this build has no conformance checks")
                 .place(file.display())
                 .next(
                     "use a host build that includes the conformance checks, or describe the \
                      component with `host inspect`",
                 )
-                .into(),
         );
     }
     let count = |outcome| {
@@ -135,11 +135,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         warnings: &conformance::warnings(&guest),
     };
     session.print_either(&report, &findings_text(session, &report))?;
-    Ok(if report.failed == 0 {
-        Exit::Ok
-    } else {
-        Exit::Failed
-    })
+    Ok(Exit::Failed.unless(report.failed == 0))
 }
 
 fn findings_text(session: &Session<'_>, report: &Report<'_>) -> String {
@@ -192,11 +188,7 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
         .iter()
         .filter_map(|(name, value)| value.map(|value| format!("   {name}={value}")))
         .collect();
-    let merge = serde_json::to_value(descriptor.merge).ok();
-    let merge = merge
-        .as_ref()
-        .and_then(serde_json::Value::as_str)
-        .unwrap_or("?");
+    let merge = MergePolicy::from(descriptor.merge);
     format!(
         "{title}   {}   {}   supported by this host\n\
          sha256     {}\n\

@@ -23,6 +23,7 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use vnode_api::routes;
 use vnode_api::service::{Consistency, Services};
 
@@ -103,7 +104,7 @@ fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
          existing service with `host import SERVICE URL`";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));
-        return Err(failure.place(client.endpoint()).next(deploy).into());
+        bail!(failure.place(client.endpoint()).next(deploy));
     };
     let has = |wanted: &str| {
         let mut commands = service.commands.iter();
@@ -111,12 +112,12 @@ fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     };
     if let Some(missing) = COMMANDS.iter().find(|command| !has(command)) {
         let what = format!("{name} is not a Redis service: it has no command {missing}");
-        return Err(Failure::new(what).next(deploy).into());
+        bail!(Failure::new(what).next(deploy));
     }
     if service.consistency != Consistency::Strong {
         let what = format!("{name} is not a strong service, so writes cannot be retried safely");
         let next = format!("run `host service set {name} --consistency strong` first");
-        return Err(Failure::refused(what).next(next).into());
+        bail!(Failure::refused(what).next(next));
     }
     Ok(())
 }

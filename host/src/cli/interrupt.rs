@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::report::Exit;
@@ -13,35 +14,46 @@ pub(super) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     pub(super) fn watch() -> std::io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .build()?;
-        let (mut int, mut term) = {
-            let _context = runtime.enter();
-            (
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-            )
-        };
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+        Self::on(&kinds, Exit::Failed as i32)
+    }
+
+    /// The first of these signals sets the flag, and the second exits the process with `code`.
+    pub(super) fn on(kinds: &[SignalKind], code: i32) -> std::io::Result<Self> {
         let flag = Self::default();
         let set = flag.clone();
-        std::thread::Builder::new().spawn(move || {
-            loop {
-                runtime.block_on(async {
-                    tokio::select! {
-                        _ = int.recv() => {}
-                        _ = term.recv() => {}
-                    }
-                });
-                if set.0.swap(true, Ordering::Relaxed) {
-                    std::process::exit(Exit::Failed as i32);
-                }
+        on_signals(kinds, move || {
+            if set.0.swap(true, Ordering::Relaxed) {
+                std::process::exit(code);
             }
         })?;
         Ok(flag)
     }
 
+    pub(super) fn flag(&self) -> &AtomicBool {
+        &self.0
+    }
+
     pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// Calls `handle` on another thread for each of these signals that arrives from now on.
+pub(super) fn on_signals(
+    kinds: &[SignalKind],
+    handle: impl Fn() + Clone + Send + 'static,
+) -> std::io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_io().build()?;
+    for kind in kinds {
+        let _context = runtime.enter();
+        let (mut signals, handle) = (signal(*kind)?, handle.clone());
+        runtime.spawn(async move {
+            while signals.recv().await.is_some() {
+                handle();
+            }
+        });
+    }
+    std::thread::Builder::new().spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(())
 }

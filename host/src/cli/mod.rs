@@ -70,6 +70,7 @@ mod writes;
 use std::ffi::OsString;
 use std::io::Write;
 
+use anyhow::bail;
 use vnode_config::Config;
 
 use self::args::CommandLine;
@@ -117,7 +118,7 @@ impl Invocation {
                 "specify a guest with `host --vnode kv` (built in) or `host --vnode FILE.wasm`, \
                  or use --join to run a cluster's guests; `host run --help` lists the settings",
             );
-            return Err(failure.into());
+            bail!(failure);
         }
         Ok(Some(Box::new(config)))
     }

@@ -13,72 +13,12 @@ use super::report::{Exit, Failure};
 use super::templates::{self, File, Template};
 
 /// Names that are reserved by Rust, Cargo, the SDK or the host.
-const RESERVED: &[&str] = &[
-    "as",
-    "async",
-    "await",
-    "break",
-    "const",
-    "continue",
-    "core",
-    "crate",
-    "dyn",
-    "else",
-    "enum",
-    "extern",
-    "false",
-    "fn",
-    "for",
-    "guest-sdk",
-    "guest_sdk",
-    "if",
-    "impl",
-    "in",
-    "let",
-    "loop",
-    "match",
-    "mod",
-    "move",
-    "mut",
-    "pub",
-    "ref",
-    "return",
-    "self",
-    "static",
-    "std",
-    "struct",
-    "super",
-    "test",
-    "trait",
-    "true",
-    "type",
-    "unsafe",
-    "use",
-    "where",
-    "while",
-    "alloc",
-    "proc-macro",
-    "proc_macro",
-    "abstract",
-    "become",
-    "box",
-    "do",
-    "final",
-    "gen",
-    "macro",
-    "override",
-    "priv",
-    "try",
-    "typeof",
-    "unsized",
-    "virtual",
-    "yield",
-    "build",
-    "deps",
-    "examples",
-    "incremental",
-    "vnode",
-];
+const RESERVED: &str = "\
+    as async await break const continue core crate dyn else enum extern false fn for guest-sdk \
+    guest_sdk if impl in let loop match mod move mut pub ref return self static std struct super \
+    test trait true type unsafe use where while alloc proc-macro proc_macro abstract become box \
+    do final gen macro override priv try typeof unsized virtual yield build deps examples \
+    incremental vnode";
 
 /// The Cargo dependency for the copy of the SDK inside the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
@@ -164,16 +104,11 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
     }
     let mut written: Vec<&str> = project.template.iter().map(|file| file.path).collect();
     written.extend(project.sdk_folders);
-    if session.wants_json() {
-        session.print_json(&json!({ "directory": name, "files": written, "sdk": sdk }))?;
-        return Ok(Exit::Ok);
-    }
+    let body = json!({ "directory": name, "files": written, "sdk": sdk });
     let list = written.join("  ");
     let next = fill(&project.next.join("\n  "), name, sdk);
-    session.print(&format!(
-        "made {name}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {name}\n  {next}\n"
-    ))?;
-    Ok(Exit::Ok)
+    let text = format!("made {name}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {name}\n  {next}\n");
+    session.print_either(&body, &text)
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -195,7 +130,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
                 .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"),
         );
     }
-    if RESERVED.contains(&name) {
+    if RESERVED.split(' ').any(|word| word == name) {
         return Err(Failure::usage(format!(
             "{name:?} is a reserved name in Rust, Cargo or the host"
         ))

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use vnode_api::observe::{
-    ExplainedCommand, LimitQuery, LogEntry, LogLevel, LogsQuery, SetLogLevel, StageTimes,
-};
+use anyhow::bail;
+use vnode_api::observe::{LimitQuery, LogEntry, LogLevel, LogsQuery, SetLogLevel, StageTimes};
 use vnode_api::routes;
 
 use super::args::{LOG_PAGE_MAX, Limit, LogsArgs};
@@ -29,9 +28,7 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if args.service.is_empty() || !args.service.chars().all(is_plain) {
         let failure = Failure::usage(format!("{:?} is not the name of a service", args.service));
-        return Err(failure
-            .next("`host service list` shows the services")
-            .into());
+        bail!(failure.next("`host service list` shows the services"));
     }
     let client = session.client()?;
     let mut query = LogsQuery {
@@ -107,52 +104,33 @@ pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
     let client = session.client()?;
     let (hot, body) = client.call(routes::hot_keys(&limit.query()))?;
     warn_of_unresponsive(&hot.silent);
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else if hot.keys.is_empty() {
-        session.print("no hot keys\n")?;
-    } else {
-        let mut table = Table::new(&[">PER SECOND", "SERVICE", "KEY"]);
-        for one in hot.keys {
-            let rate = format!("{:.0}", one.per_second);
-            table.row([rate, one.service, text::one_line(&one.key)]);
-        }
-        session.print(&table.to_string())?;
-    }
-    Ok(Exit::Ok)
+    let table = Table::of(&hot.keys)
+        .column(">PER SECOND", |one| format!("{:.0}", one.per_second))
+        .column("SERVICE", |one| &one.service)
+        .column("KEY", |one| text::one_line(&one.key));
+    session.print_either(&body, &table.or("no hot keys"))
 }
 
 pub(super) fn slow_log(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
-    let client = session.client()?;
-    let (log, body) = client.call(routes::slow_log(&limit.query()))?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-    } else if log.entries.is_empty() {
-        session.print("no slow commands\n")?;
-    } else {
-        let mut table = Table::new(&[">ID", "TIME", ">DURATION", "CLIENT", "COMMAND", "STAGES"]);
-        for ExplainedCommand {
-            command: one,
-            stages,
-        } in log.entries
-        {
-            let took = milliseconds_text(one.duration_us);
-            let mut command = text::one_line(&one.arguments.join(" "));
-            if let Some((end, _)) = command.char_indices().nth(COMMAND_CHARS_MAX) {
-                command.replace_range(end.., "…");
-            }
-            table.row([
-                one.id.to_string(),
-                one.time,
-                took,
-                one.client,
-                command,
-                stages_text(stages),
-            ]);
+    let shortened = |words: &[String]| {
+        let mut command = text::one_line(&words.join(" "));
+        if let Some((end, _)) = command.char_indices().nth(COMMAND_CHARS_MAX) {
+            command.replace_range(end.., "…");
         }
-        session.print(&table.to_string())?;
-    }
-    Ok(Exit::Ok)
+        command
+    };
+    session.show(routes::slow_log(&limit.query()), |_, log| {
+        Table::of(&log.entries)
+            .column(">ID", |one| one.command.id)
+            .column("TIME", |one| &one.command.time)
+            .column(">DURATION", |one| {
+                milliseconds_text(one.command.duration_us)
+            })
+            .column("CLIENT", |one| &one.command.client)
+            .column("COMMAND", |one| shortened(&one.command.arguments))
+            .column("STAGES", |one| stages_text(one.stages))
+            .or("no slow commands")
+    })
 }
 
 fn milliseconds_text(us: u64) -> String {

@@ -119,11 +119,12 @@ impl<'a> Session<'a> {
         &mut self,
         value: &impl Serialize,
         text: &str,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Exit> {
         match self.wants_json() {
-            true => self.print_json(value),
-            false => self.print(text),
+            true => self.print_json(value)?,
+            false => self.print(text)?,
         }
+        Ok(Exit::Ok)
     }
 
     /// Sends a request, and prints its reply: as JSON, or as the result of `text`.

@@ -8,7 +8,7 @@ use vnode_api::routes;
 use super::args::{Commit, Goal};
 use super::output::Session;
 use super::report::Exit;
-use super::table::{Table, percent, size};
+use super::table::{Table, listed, percent, size};
 use super::{changes, safety, wait};
 
 /// A special plan id, which a node resolves to the plan that it showed most recently.
@@ -68,26 +68,20 @@ fn text(session: &Session<'_>, plan: &Plan) -> String {
     text
 }
 
-fn members(members: &[PlannedMember]) -> Table {
+fn members(members: &[PlannedMember]) -> Table<&PlannedMember> {
     let most = members.iter().map(|member| member.partitions).max();
     let width = most.unwrap_or_default().to_string().len();
-    let mut table = Table::new(&["NODE", ">NOW", ">AFTER", "PARTITIONS", "STATUS"]).indented(2);
-    for member in members {
-        table.row([
-            member.name.clone(),
-            format!("{}%", percent(member.ring_share)),
-            format!("{}%", percent(member.next_share)),
-            format!(
-                "{:>width$} -> {}",
-                member.partitions, member.next_partitions
-            ),
-            member
-                .status
-                .clone()
-                .map_or_else(|| "gone".into(), String::from),
-        ]);
-    }
-    table
+    Table::of(members)
+        .column("NODE", |one| &one.name)
+        .column(">NOW", |one| format!("{}%", percent(one.ring_share)))
+        .column(">AFTER", |one| format!("{}%", percent(one.next_share)))
+        .column("PARTITIONS", |one| {
+            format!("{:>width$} -> {}", one.partitions, one.next_partitions)
+        })
+        .column("STATUS", |one| {
+            one.status.as_ref().map_or("gone", |status| status.as_str())
+        })
+        .indented(2)
 }
 
 /// Formats a transfer, such as `a -> b 21 (1.2 MiB)`. Omits a size that is zero or unknown.
@@ -141,10 +135,7 @@ fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
     let total: usize = copied.iter().map(|pair| pair.partitions).sum();
     let lines: Vec<String> = copied
         .chunks(PAIRS_PER_LINE)
-        .map(|line| {
-            let line: Vec<String> = line.iter().map(|pair| pair_text(pair)).collect();
-            line.join(", ")
-        })
+        .map(|line| listed(line.iter().copied().map(pair_text)))
         .collect();
     let text = format!("  Transfers: {total}   {}", lines.join(",\n             "));
     let mut text = format!("{}\n", text.trim_end());

@@ -30,8 +30,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
             (body, vec![quota])
         }
     };
-    session.print_either(&body, &table(&services).to_string())?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &table(&services).to_string())
 }
 
 fn table(quotas: &[ServiceQuota]) -> Table {

@@ -1,6 +1,7 @@
 //! `host recover`: makes a stopped node usable again. Use it after a majority of Raft voters is
 //! permanently lost, or after the cluster that the node was joining is lost.
 
+use anyhow::bail;
 use serde_json::json;
 use vnode_cluster::recovery::{Recovered, recover};
 use vnode_ring::NodeName;
@@ -24,24 +25,22 @@ recovery makes this node the only voter, with the cluster map that it last saw.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
     let path = &args.data;
     let Some(name) = DataDir::name_of(path)? else {
-        return Err(
+        bail!(
             Failure::new(format!("{} is not a node's data directory", path.display()))
                 .next("use the same --data directory that the node is started with")
-                .into(),
         );
     };
     if args.dry_run {
         let preview = json!({ "node": name, "dry_run": true, "warning": WARNING });
-        session.print_either(&preview, &format!("{WARNING}\nnothing was changed\n"))?;
-        return Ok(Exit::Ok);
+        return session.print_either(&preview, &format!("{WARNING}\nnothing was changed\n"));
     }
     if !args.force {
-        return Err(Failure::refused(format!("nothing was changed: {WARNING}"))
-            .next(
+        bail!(
+            Failure::refused(format!("nothing was changed: {WARNING}")).next(
                 "if a majority of the Raft voters is permanently lost, repeat the command with \
                  --yes",
             )
-            .into());
+        );
     }
     // `DataDir::open` locks the directory, so it fails if the node is running.
     let directory = DataDir::open(path, &name)?;
@@ -56,8 +55,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         recovered.epoch
     );
     let body = json!({ "node": name, "epoch": recovered.epoch, "uncertain": recovered.uncertain });
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 /// Reports that the node has abandoned its uncommitted join, and will restart as a single-node
@@ -68,6 +66,5 @@ fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
          data\nnext: if the other cluster still lists the node as joining, run `host cluster leave \
          {name}` on that cluster\n"
     );
-    session.print_either(&json!({ "node": name, "alone": true }), &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&json!({ "node": name, "alone": true }), &text)
 }

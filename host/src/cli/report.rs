@@ -24,6 +24,13 @@ pub enum Exit {
     Refused = 5,
 }
 
+impl Exit {
+    /// Returns `Ok` if the command has succeeded, and otherwise this code.
+    pub(super) fn unless(self, has_succeeded: bool) -> Exit {
+        if has_succeeded { Exit::Ok } else { self }
+    }
+}
+
 impl From<Exit> for std::process::ExitCode {
     fn from(exit: Exit) -> Self {
         Self::from(exit as u8)
@@ -150,16 +157,9 @@ pub(super) fn explain(error: &anyhow::Error) -> Explanation {
 /// Formats an error as its message with all causes, followed by the `in:` and `next:` lines.
 pub fn render(error: &anyhow::Error) -> String {
     let Explanation { what, place, next } = explain(error);
-    let exit = exit_of(error);
-    format!(
-        "error: {}",
-        Failure {
-            exit,
-            what,
-            place,
-            next
-        }
-    )
+    let mut failure = Failure::new(what);
+    (failure.place, failure.next) = (place, next);
+    format!("error: {failure}")
 }
 
 fn default_next(error: &anyhow::Error) -> Option<String> {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::bail;
 use serde_json::{Value, json};
 use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Ring};
 use vnode_api::routes;
@@ -37,11 +38,6 @@ pub(super) fn text(ring: &Ring) -> String {
     let width = letters.values().map(String::len).max().unwrap_or(1);
     for (owner, letter) in &letters {
         let count = ring.owners.iter().filter(|other| *other == owner).count();
-        // A ring has at most 4096 partitions, so converting the count to `f64` loses no precision.
-        #[allow(
-            clippy::cast_precision_loss,
-            reason = "a partition count is small enough to convert to f64 exactly"
-        )]
         let share = percent(count as f64 / f64::from(ring.size.max(1)));
         text.push_str(&format!(
             "Node {letter:<width$}: {count} ({share}%) {owner}\n"
@@ -107,9 +103,10 @@ pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyh
     let Some(key) = args.key.to_str() else {
         // Reject a binary key, because the API passes the key in a query string, which cannot carry
         // arbitrary bytes.
-        return Err(Failure::usage("the key is not UTF-8")
-            .next("use VNODE.PREFLIST in a Redis client for binary keys")
-            .into());
+        bail!(
+            Failure::usage("the key is not UTF-8")
+                .next("use VNODE.PREFLIST in a Redis client for binary keys")
+        );
     };
     let query = PreflistQuery {
         key: key.to_owned(),
@@ -162,10 +159,9 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
     let at = id as usize;
     let Some(owner) = ring.owners.get(at) else {
         let last = ring.owners.len().saturating_sub(1);
-        return Err(Failure::usage(format!(
+        bail!(Failure::usage(format!(
             "there is no partition {id}; the ring's partitions are numbered 0 to {last}"
-        ))
-        .into());
+        )));
     };
     let vnodes: vnode::Body = client.view(&vnode::fetch(&client)?)?;
     let own: Vec<Value> = vnodes

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use serde_json::Value;
 use vnode_api::rollout::{
     ControlQuery, GateState, GuardState, Release, Rollout, RolloutAction, RolloutPlan,
@@ -37,14 +38,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) fn plan(session: &mut Session<'_>, version: &NewVersion) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let body = spin_while(session, UPLOADING, || send_file(&client, version, true))?;
-    if session.wants_json() {
-        session.print_json(&body)?;
-        return Ok(Exit::Ok);
-    }
-    let plan: RolloutPlan = client.view(&body)?;
-    let text = plan_text(session, &plan);
-    session.print(&text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &plan_text(session, &client.view(&body)?))
 }
 
 /// Runs `host guest upgrade`: uploads a component and starts its rollout.
@@ -58,7 +52,7 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
         effects::check(&client);
     }
     if !upgrade.wait {
-        return print(session, &rollout, &body);
+        return session.print_either(&body, &rollout_text(&rollout));
     }
     follow(session, &client, &rollout)
 }
@@ -71,7 +65,7 @@ pub(super) fn resume(session: &mut Session<'_>, of: &OfService) -> anyhow::Resul
     let (rollout, body) = client.call(routes::current_rollout(&service))?;
     let options = RollbackOptions::default();
     match rollout.state {
-        RolloutState::Running => print(session, &rollout, &body),
+        RolloutState::Running => session.print_either(&body, &rollout_text(&rollout)),
         _ => act(session, RolloutAction::Advance, Some(&service), options),
     }
 }
@@ -105,7 +99,7 @@ pub(super) fn act(
     let query = ControlQuery { restore, force };
     let (rollout, body) =
         client.call(routes::control_rollout(&service, action.as_str(), &query))?;
-    print(session, &rollout, &body)?;
+    session.print_either(&body, &rollout_text(&rollout))?;
     if action == RolloutAction::Rollback {
         effects::check(&client);
     }
@@ -203,11 +197,6 @@ pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String>
     }
 }
 
-fn print(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::Result<Exit> {
-    session.print_either(body, &rollout_text(rollout))?;
-    Ok(Exit::Ok)
-}
-
 /// Shows a rollout's progress until it is done or rolled back. Keeps waiting while the rollout is
 /// paused, because an operator may resume it.
 pub(super) fn follow(
@@ -233,11 +222,10 @@ pub(super) fn follow(
             Err(error) => return Err(error.into()),
         };
         if rollout.id != begun.id {
-            return Err(Failure::new(
-                "stopped waiting for the rollout, because another rollout has begun",
-            )
-            .next("`host guest show` shows the new rollout's progress")
-            .into());
+            bail!(
+                Failure::new("stopped waiting for the rollout, because another rollout has begun")
+                    .next("`host guest show` shows the new rollout's progress")
+            );
         }
         let line = progress(&rollout);
         bar.count(rollout.moved, rollout.partitions.into(), &rollout.stage);
@@ -276,9 +264,9 @@ pub(super) fn follow(
                 effects::check(client);
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout was rolled back: {why}");
-                return Err(Failure::new(what)
-                    .next("all partitions run the old version; `GET /v1/events` has the rollout's history")
-                    .into());
+                bail!(Failure::new(what).next(
+                    "all partitions run the old version; `GET /v1/events` has the rollout's history"
+                ));
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use serde_json::json;
 use vnode_api::routes;
 use vnode_api::scrub::{NodeScrub, ScrubState, Scrubs};
@@ -32,11 +33,7 @@ pub(super) fn run(session: &mut Session<'_>, options: &Scrub) -> anyhow::Result<
     let is_well = |one: &NodeScrub| {
         is_busy(one) || matches!(one.state, ScrubState::Clean | ScrubState::Repaired)
     };
-    Ok(if scrubs.nodes.iter().all(is_well) {
-        Exit::Ok
-    } else {
-        Exit::Unhealthy
-    })
+    Ok(Exit::Unhealthy.unless(scrubs.nodes.iter().all(is_well)))
 }
 
 fn is_busy(scrub: &NodeScrub) -> bool {
@@ -55,7 +52,7 @@ fn await_results(
     while let Some(busy) = scrubs.nodes.iter().find(|one| is_busy(one)) {
         if heard.elapsed() > SILENCE_MAX || within.is_some_and(|within| begun.elapsed() > within) {
             let failure = Failure::ran_out(format!("the scrub of {} has not finished", busy.node));
-            return Err(failure.next("`host status` shows what it finds").into());
+            bail!(failure.next("`host status` shows what it finds"));
         }
         std::thread::sleep(POLL);
         let latest = match client.fetch(routes::show_scrub()) {
@@ -113,6 +110,5 @@ fn accept_loss(session: &mut Session<'_>, path: &Path) -> anyhow::Result<Exit> {
         "at its next start, {name} gives up the rows that it cannot read\nnext: start the node; \
          `host status` then names the ranges that have lost rows\n"
     );
-    session.print_either(&json!({ "node": name }), &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&json!({ "node": name }), &text)
 }

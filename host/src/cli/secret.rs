@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Read};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use vnode_api::routes;
 use vnode_api::web::Secrets;
 use vnode_ring::map::web::SECRET_BYTES_MAX;
@@ -27,8 +27,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Secret) -> anyhow::
             (body, names.into_iter().map(|name| name + "\n").collect())
         }
     };
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 fn read_value() -> anyhow::Result<Vec<u8>> {
@@ -36,7 +35,7 @@ fn read_value() -> anyhow::Result<Vec<u8>> {
     if input.is_terminal() {
         let failure = Failure::usage("cannot read a secret from a terminal, which would show it");
         let next = r#"use a pipe or a file: read -rs VALUE; echo "$VALUE" | host secret set …"#;
-        return Err(failure.next(next).into());
+        bail!(failure.next(next));
     }
     // Reading past the limit makes the node refuse a long value, instead of storing its beginning.
     let read = input

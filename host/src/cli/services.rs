@@ -9,7 +9,7 @@ use super::command_table::commands;
 use super::output::Session;
 use super::report::Exit;
 use super::rollout::rollout_text;
-use super::table::size;
+use super::table::{listed, size};
 
 /// Prints all services of the node.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
@@ -59,17 +59,11 @@ pub(super) fn full_text(
 /// Formats the running and past versions of a service, and its last rollout.
 fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow::Result<String> {
     let running = versions.running.iter();
-    let running: Vec<String> = running
-        .map(|(version, partitions)| format!("{version} on {}", count(partitions, "partition")))
-        .collect();
-    let mut text = format!("runs       {}\n", running.join(", "));
-    let past: Vec<&str> = versions
-        .past
-        .iter()
-        .map(|one| one.version.as_str())
-        .collect();
-    if !past.is_empty() {
-        text.push_str(&format!("before     {}\n", past.join(", ")));
+    let running = running.map(|(version, n)| format!("{version} on {}", count(n, "partition")));
+    let mut text = format!("runs       {}\n", listed(running));
+    let past = listed(versions.past.iter().map(|one| &one.version));
+    if !versions.past.is_empty() {
+        text.push_str(&format!("before     {past}\n"));
     }
     if versions.rollout.is_some() {
         let rollout = client.fetch(routes::current_rollout(service))?;

@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::bail;
 use serde_json::Value;
 use vnode_api::routes;
 use vnode_api::shadow::{
-    ComparedCommand, Difference, PeakMemory, ShadowQuery, ShadowReport, ShadowState, Tally, Timings,
+    ComparedCommand, Difference, PeakMemory, ShadowQuery, ShadowReport, ShadowState, Tally,
 };
 
 use super::args::{self, milliseconds};
@@ -16,7 +17,7 @@ use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::rollout::{UPLOADING, component, service_of};
-use super::table::{Table, size};
+use super::table::{Table, listed, size};
 use crate::text::entry;
 
 /// How often the shadow report is polled.
@@ -99,29 +100,25 @@ fn shadowed_service(client: &Client) -> anyhow::Result<String> {
 /// different result, trapped or exceeded its time limit. A finished run that compared no commands
 /// also fails.
 fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
-    let Tally {
-        compared,
-        differ,
-        traps,
-        overruns,
-        ..
-    } = report.total;
-    if differ + traps + overruns > 0 {
+    let total = &report.total;
+    if total.differ + total.traps + total.overruns > 0 {
         return Ok(Exit::Failed);
     }
-    if compared == 0 && is_over {
+    if total.compared == 0 && is_over {
         // Fail if no command was compared, because a report of "0 differ" would look like success.
-        return Err(Failure::new("no command was compared during the shadow run")
-            .next("choose partitions that receive commands (--partitions, --share), or a longer time (--for)")
-            .into());
+        bail!(
+            Failure::new("no command was compared during the shadow run").next(
+                "choose partitions that receive commands (--partitions, --share), \
+                 or a longer time (--for)"
+            )
+        );
     }
     Ok(Exit::Ok)
 }
 
 fn head(report: &ShadowReport) -> String {
-    let listed: Vec<String> = report.partitions.iter().map(u16::to_string).collect();
-    let partitions = match listed.len() {
-        0..=8 => format!("partitions {}", listed.join(", ")),
+    let partitions = match report.partitions.len() {
+        0..=8 => format!("partitions {}", listed(&report.partitions)),
         many => format!("{many} partitions"),
     };
     let (running, shadow) = (&report.running.version, &report.shadow.version);
@@ -191,42 +188,20 @@ fn text(session: &Session<'_>, report: &ShadowReport) -> String {
     text
 }
 
-fn commands(commands: &[ComparedCommand]) -> Table {
-    let mut table = Table::new(&[
-        "COMMAND",
-        ">COMPARED",
-        ">REPLIES",
-        ">EFFECTS",
-        ">REFUSED",
-        ">TRAPS",
-        ">SLOW",
-        ">P50",
-        ">BESIDE",
-        ">P99",
-        ">BESIDE",
-    ]);
+fn commands(commands: &[ComparedCommand]) -> Table<&ComparedCommand> {
     let us = |value: Option<f64>| value.map_or_else(String::new, |us| format!("{us:.1}us"));
-    for ComparedCommand {
-        command,
-        tally,
-        microseconds: Timings { running, shadow },
-    } in commands
-    {
-        table.row([
-            command.clone(),
-            tally.compared.to_string(),
-            tally.replies_differ.to_string(),
-            tally.effects_differ.to_string(),
-            tally.errors.to_string(),
-            tally.traps.to_string(),
-            tally.overruns.to_string(),
-            us(running.p50),
-            us(shadow.p50),
-            us(running.p99),
-            us(shadow.p99),
-        ]);
-    }
-    table
+    Table::of(commands)
+        .column("COMMAND", |one| &one.command)
+        .column(">COMPARED", |one| one.tally.compared)
+        .column(">REPLIES", |one| one.tally.replies_differ)
+        .column(">EFFECTS", |one| one.tally.effects_differ)
+        .column(">REFUSED", |one| one.tally.errors)
+        .column(">TRAPS", |one| one.tally.traps)
+        .column(">SLOW", |one| one.tally.overruns)
+        .column(">P50", |one| us(one.microseconds.running.p50))
+        .column(">BESIDE", |one| us(one.microseconds.shadow.p50))
+        .column(">P99", |one| us(one.microseconds.running.p99))
+        .column(">BESIDE", |one| us(one.microseconds.shadow.p99))
 }
 
 #[cfg(test)]

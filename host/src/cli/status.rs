@@ -2,6 +2,7 @@
 
 use vnode_api::node::{Status, Verdict};
 use vnode_api::routes;
+use vnode_api::text::count;
 
 use super::output::Session;
 use super::report::Exit;
@@ -13,7 +14,7 @@ pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let (status, body) = client.call(routes::status())?;
     let healthy = status.verdict == Verdict::Ok;
     session.print_either(&body, &text(session, &status, healthy))?;
-    Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
+    Ok(Exit::Unhealthy.unless(healthy))
 }
 
 fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
@@ -26,10 +27,8 @@ fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
     let problems = match (status.problems.len(), &status.verdict) {
         (0, Verdict::Ok | Verdict::Degraded) => "serving, no problems".to_owned(),
         (0, _) => "not serving".to_owned(),
-        (1, Verdict::Down) => "not serving, 1 problem".to_owned(),
-        (count, Verdict::Down) => format!("not serving, {count} problems"),
-        (1, _) => "serving, 1 problem".to_owned(),
-        (count, _) => format!("serving, {count} problems"),
+        (some, Verdict::Down) => format!("not serving, {}", count(some, "problem")),
+        (some, _) => format!("serving, {}", count(some, "problem")),
     };
     let mut text = format!(
         "{verdict}  {problems}   as seen by {}, ring v{}\n",
@@ -58,6 +57,5 @@ pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body = session.client()?.send(routes::drain())?;
     let text = "draining: the node refuses new commands and finishes those in flight; it keeps its \
                 partitions\n";
-    session.print_either(&body, text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, text)
 }

@@ -11,29 +11,40 @@ use comfy_table::{CellAlignment, presets};
 use crate::text;
 
 /// A text table under construction.
-pub(super) struct Table {
-    table: comfy_table::Table,
-    columns: usize,
+pub(super) struct Table<T = ()> {
+    /// The item that each row describes, if the table is built by columns.
+    items: Vec<T>,
+    titles: Vec<String>,
+    rows: Vec<Vec<String>>,
     indent: usize,
 }
 
-impl Table {
-    /// Creates a table with the given column titles. A column is right-aligned if its title starts
-    /// with `>`.
-    pub(super) fn new(titles: &[&str]) -> Self {
-        let names = titles.iter().map(|title| title.trim_start_matches('>'));
-        let mut table = comfy_table::Table::new();
-        table.load_style(presets::NOTHING).set_header(names);
-        for (column, title) in table.column_iter_mut().zip(titles) {
-            column.set_padding((0, 2));
-            if title.starts_with('>') {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
+impl<T: Copy> Table<T> {
+    /// Starts a table with one row for each item, and no columns.
+    pub(super) fn of(items: impl IntoIterator<Item = T>) -> Self {
+        let items = Vec::from_iter(items);
         Self {
-            table,
-            columns: titles.len(),
+            rows: vec![Vec::new(); items.len()],
+            items,
+            titles: Vec::new(),
             indent: 0,
+        }
+    }
+
+    /// Adds a column. A title that starts with `>` aligns it to the right.
+    pub(super) fn column<C: ToString>(mut self, title: &str, cell: impl Fn(T) -> C) -> Self {
+        self.titles.push(title.into());
+        for (row, item) in self.rows.iter_mut().zip(&self.items) {
+            row.push(cell(*item).to_string());
+        }
+        self
+    }
+
+    /// Renders the table, or the line `none` if it has no rows.
+    pub(super) fn or(&self, none: &str) -> String {
+        match self.rows.is_empty() {
+            true => format!("{none}\n"),
+            false => self.to_string(),
         }
     }
 
@@ -41,32 +52,46 @@ impl Table {
     pub(super) fn indented(self, indent: usize) -> Self {
         Self { indent, ..self }
     }
+}
 
-    /// Adds a row. Extra cells are dropped, and missing cells are empty.
-    pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.cells(cells);
+impl Table {
+    /// Creates a table with the given column titles. A column is right-aligned if its title starts
+    /// with `>`.
+    pub(super) fn new(titles: &[&str]) -> Self {
+        let titles = titles.iter().map(ToString::to_string).collect();
+        Self {
+            titles,
+            ..Self::of([])
+        }
     }
 
-    /// Like [`row`](Self::row), for a table whose columns are known only at run time.
-    pub(super) fn cells(&mut self, cells: impl IntoIterator<Item = String>) {
-        // Replace line breaks in a cell, so that line-based tools such as awk see one line per row.
-        let tidy = |cell: String| {
-            if cell.is_empty() {
-                "-".into()
-            } else {
-                text::one_line(&cell.replace(['\n', '\r'], " "))
-            }
-        };
-        self.table
-            .add_row(cells.into_iter().take(self.columns).map(tidy));
+    /// Adds a row. Extra cells are dropped, and missing cells are empty.
+    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+        let cells = cells.into_iter().take(self.titles.len());
+        self.rows.push(cells.collect());
     }
 }
 
-impl fmt::Display for Table {
+impl<T> fmt::Display for Table<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Replace line breaks in a cell, so that line-based tools such as awk see one line per row.
+        let tidy = |cell: &String| match cell.is_empty() {
+            true => "-".into(),
+            false => text::one_line(&cell.replace(['\n', '\r'], " ")),
+        };
+        let names = self.titles.iter().map(|one| one.trim_start_matches('>'));
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).set_header(names);
+        table.add_rows(self.rows.iter().map(|row| row.iter().map(tidy)));
+        for (column, title) in table.column_iter_mut().zip(&self.titles) {
+            column.set_padding((0, 2));
+            if title.starts_with('>') {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
         let indent = " ".repeat(self.indent);
         // Skip the blank header line of a table whose columns have no titles.
-        for line in self.table.lines().skip_while(|line| line.trim().is_empty()) {
+        for line in table.lines().skip_while(|line| line.trim().is_empty()) {
             writeln!(f, "{indent}{}", line.trim_end())?;
         }
         Ok(())
@@ -98,6 +123,11 @@ pub(super) fn banner(title: &str, width: usize) -> String {
         "=".repeat(left),
         "=".repeat(sides - left)
     )
+}
+
+/// Joins items with commas.
+pub(super) fn listed(items: impl IntoIterator<Item: ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
 }
 
 #[cfg(test)]

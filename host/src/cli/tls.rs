@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
@@ -47,7 +47,7 @@ pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Ex
     let names = names.collect::<Result<Vec<NodeName>, _>>()?;
     let hosts = hosts(&args.hosts)?;
     if !(Duration::from_secs(1)..=CA_VALID).contains(&args.valid_for) {
-        return Err(Failure::usage("--valid-for must be from 1s to 3650d").into());
+        bail!(Failure::usage("--valid-for must be from 1s to 3650d"));
     }
     fs::create_dir_all(&args.dir)
         .with_context(|| format!("cannot create the directory {}", args.dir.display()))?;
@@ -179,7 +179,7 @@ impl Ca {
             );
             let next = "use another directory, or move the existing CA file out of this one; nothing was \
                  written";
-            return Err(Failure::new(what).next(next).into());
+            bail!(Failure::new(what).next(next));
         }
         let made = found.is_none();
         let (pem, key) = match found {

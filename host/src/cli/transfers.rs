@@ -124,48 +124,31 @@ fn text(list: &Transfers) -> String {
     if list.transfers.is_empty() {
         return format!("no transfers\n{silent}");
     }
-    let mut table = Table::new(&[
-        "KIND",
-        "SERVICE",
-        ">PARTITION",
-        "FROM -> TO",
-        "STATE",
-        ">DONE",
-        ">OBJECTS",
-        ">RATE",
-        ">ETA",
-        "SINCE",
-        "REASON",
-    ]);
-    for transfer in &list.transfers {
-        let state = match transfer.state {
-            TransferState::Running => transfer.phase.to_string(),
-            _ => transfer.state.to_string(),
-        };
-        let rate = Some(transfer.rate_bytes_per_second).filter(|rate| *rate >= 1.0);
-        let next_try = transfer.next_try.as_deref().map(time_of_day);
-        table.row([
-            transfer.kind.to_string(),
-            transfer.service.clone().unwrap_or_else(|| "all".into()),
-            optional(transfer.partition),
-            format!("{} -> {}", transfer.from, transfer.to),
-            state,
-            format!("{:.0}%", transfer.done_ratio * 100.0),
-            optional(transfer.objects),
-            rate.map(|rate| format!("{}/s", size(whole(rate))))
-                .unwrap_or_default(),
-            optional(transfer.eta_seconds.map(|eta| format!("{eta:.0}s"))),
-            transfer
-                .since
-                .as_deref()
-                .map(time_of_day)
-                .unwrap_or_default(),
-            match (&transfer.reason, next_try) {
-                (Some(reason), Some(next)) => format!("{reason}; next attempt at {next}"),
-                (reason, _) => reason.clone().unwrap_or_default(),
-            },
-        ]);
-    }
+    let table = Table::of(&list.transfers)
+        .column("KIND", |one| &one.kind)
+        .column("SERVICE", |one| one.service.as_deref().unwrap_or("all"))
+        .column(">PARTITION", |one| optional(one.partition))
+        .column("FROM -> TO", |one| format!("{} -> {}", one.from, one.to))
+        .column("STATE", |one| match one.state {
+            TransferState::Running => one.phase.as_str(),
+            _ => one.state.as_str(),
+        })
+        .column(">DONE", |one| format!("{:.0}%", one.done_ratio * 100.0))
+        .column(">OBJECTS", |one| optional(one.objects))
+        .column(">RATE", |one| match whole(one.rate_bytes_per_second) {
+            0 => String::new(),
+            bytes => format!("{}/s", size(bytes)),
+        })
+        .column(">ETA", |one| {
+            optional(one.eta_seconds.map(|eta| format!("{eta:.0}s")))
+        })
+        .column("SINCE", |one| {
+            optional(one.since.as_deref().map(time_of_day))
+        })
+        .column("REASON", |one| match (&one.reason, &one.next_try) {
+            (Some(why), Some(next)) => format!("{why}; next attempt at {}", time_of_day(next)),
+            (why, _) => optional(why.as_ref()),
+        });
     let mut head = vec![
         count(list.transfers.len(), "transfer"),
         format!("{} running", list.running),

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, IsTerminal, Read};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use serde_json::Value;
 use vnode_access::secret::PASSWORD_BYTES_MAX;
 use vnode_api::routes;
@@ -69,9 +69,9 @@ fn read_password() -> anyhow::Result<Secret> {
         let failure = Failure::usage(
             "cannot read the password from a terminal, which would show it as it is typed",
         );
-        return Err(failure
-            .next(r#"pass the password through a pipe: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
-            .into());
+        bail!(failure.next(
+            r#"pass the password through a pipe: read -rs PASSWORD; echo "$PASSWORD" | host user …"#
+        ));
     }
     // Read a few bytes past the limit. This leaves room for a line ending, and makes the node
     // reject an overlong password instead of storing a truncated one.
@@ -114,47 +114,23 @@ fn report(
 }
 
 fn list(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
-    let (api::Users { users }, answer) = client.call(routes::list_users())?;
-    if session.wants_json() {
-        session.print_json(&answer)?;
-    } else if users.is_empty() {
-        session.print("no users; access control is off\n")?;
-    } else {
-        let mut table = Table::new(&["NAME", "ROLE", "SERVICES", "KEYS", "CHANNELS", ">TOKENS"]);
-        users.into_iter().for_each(|user| table.row(row(user)));
-        session.print(&table.to_string())?;
-    }
-    Ok(Exit::Ok)
-}
-
-fn row(user: api::User) -> [String; 6] {
-    let shown = |entries: &[String], suffix, otherwise: &str| {
-        let entries = entries
-            .iter()
-            .map(|one| format!("{}{suffix}", one.escape_debug()));
-        let entries = entries.reduce(|all, one| format!("{all} {one}"));
-        entries.unwrap_or_else(|| otherwise.to_owned())
+    let shown = |entries: &[String], suffix: &str, otherwise: &str| {
+        let entry = |one: &String| format!("{}{suffix}", one.escape_debug());
+        match entries {
+            [] => otherwise.to_owned(),
+            _ => Vec::from_iter(entries.iter().map(entry)).join(" "),
+        }
     };
-    let without_limits = if user.services.is_empty() {
-        "*"
-    } else {
-        "none"
-    };
-    let channels = shown(
-        &user.channels,
-        "*",
-        &shown(&user.prefixes, "*", without_limits),
-    );
-    let (services, keys) = (
-        shown(&user.services, "", "*"),
-        shown(&user.prefixes, "*", "*"),
-    );
-    [
-        user.name,
-        user.role,
-        services,
-        keys,
-        channels,
-        user.tokens.to_string(),
-    ]
+    let (all, body) = client.call(routes::list_users())?;
+    let table = Table::of(&all.users)
+        .column("NAME", |one| &one.name)
+        .column("ROLE", |one| &one.role)
+        .column("SERVICES", |one| shown(&one.services, "", "*"))
+        .column("KEYS", |one| shown(&one.prefixes, "*", "*"))
+        .column("CHANNELS", |one| {
+            let unlimited = if one.services.is_empty() { "*" } else { "none" };
+            shown(&one.channels, "*", &shown(&one.prefixes, "*", unlimited))
+        })
+        .column(">TOKENS", |one| one.tokens);
+    session.print_either(&body, &table.or("no users; access control is off"))
 }

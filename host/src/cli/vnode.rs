@@ -1,5 +1,6 @@
 //! `host vnode`: lists and inspects the vnodes of a node.
 
+use anyhow::bail;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use vnode_api::routes;
@@ -8,7 +9,7 @@ use vnode_api::service::VnodesQuery;
 use super::client::{Client, ClientError};
 use super::output::Session;
 use super::report::{Exit, Failure};
-use super::table::{Table, size};
+use super::table::{Table, optional, size};
 
 /// Like [`vnode_api::service::Vnodes`], but keeps each vnode as untyped JSON, so that
 /// `host vnode show` can print every field that the node sent.
@@ -43,12 +44,10 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
         None => (None, id),
     };
     let Ok(partition) = number.parse::<u32>() else {
-        return Err(Failure::usage(format!("{id:?} is not a vnode"))
-            .next(
-                "specify SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode \
+        bail!(Failure::usage(format!("{id:?} is not a vnode")).next(
+            "specify SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode \
                  list` shows all vnodes",
-            )
-            .into());
+        ));
     };
     let client = session.client()?;
     let body: Body = client.view(&fetch(&client)?)?;
@@ -62,12 +61,10 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     };
     let found: Vec<Value> = body.vnodes.into_iter().filter(wanted).collect();
     if found.is_empty() {
-        return Err(Failure::new(format!("this node has no vnode {id}"))
-            .next(
-                "`host vnode list` shows the node's vnodes; `host ring partition ID` shows a partition's \
-                 owner",
-            )
-            .into());
+        bail!(Failure::new(format!("this node has no vnode {id}")).next(
+            "`host vnode list` shows the node's vnodes; `host ring partition ID` shows a \
+                 partition's owner",
+        ));
     }
     if session.wants_json() {
         session.print_json(&json!({ "vnodes": found }))?;
@@ -85,35 +82,18 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
 }
 
 /// Builds a table with one row for each vnode.
-pub(super) fn table(vnodes: &[Value]) -> Table {
-    let mut table = Table::new(&[
-        "SERVICE",
-        ">PARTITION",
-        "NODE",
-        "STATE",
-        ">MAILBOX",
-        ">OBJECTS",
-        ">SIZE",
-        "VERSION",
-        ">TRAPS",
-        ">RESTARTS",
-    ]);
-    for vnode in vnodes {
-        let cell = |key: &str| plain(&vnode[key]);
-        table.row([
-            cell("service"),
-            cell("partition"),
-            cell("node"),
-            cell("state"),
-            cell("mailbox"),
-            cell("objects"),
-            vnode["bytes"].as_u64().map(size).unwrap_or_default(),
-            cell("version"),
-            cell("traps"),
-            cell("restarts"),
-        ]);
-    }
-    table
+pub(super) fn table(vnodes: &[Value]) -> Table<&Value> {
+    Table::of(vnodes)
+        .column("SERVICE", |one| plain(&one["service"]))
+        .column(">PARTITION", |one| plain(&one["partition"]))
+        .column("NODE", |one| plain(&one["node"]))
+        .column("STATE", |one| plain(&one["state"]))
+        .column(">MAILBOX", |one| plain(&one["mailbox"]))
+        .column(">OBJECTS", |one| plain(&one["objects"]))
+        .column(">SIZE", |one| optional(one["bytes"].as_u64().map(size)))
+        .column("VERSION", |one| plain(&one["version"]))
+        .column(">TRAPS", |one| plain(&one["traps"]))
+        .column(">RESTARTS", |one| plain(&one["restarts"]))
 }
 
 /// Formats a JSON value for a table cell.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use serde_json::{Value, json};
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
 use vnode_api::routes;
@@ -15,6 +16,7 @@ use super::client::{Client, ClientError};
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
+use super::table::listed;
 
 /// How often the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,8 +47,7 @@ pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit
     let limit = session.timeout().unwrap_or(DEFAULT_WAIT);
     let client = session.client_within(limit.clamp(REQUEST_TIMEOUT_MIN, DEFAULT_TIMEOUT))?;
     let body = until(session, client, goal, limit)?;
-    session.print_either(&body, &format!("{}\n", goal.word()))?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &format!("{}\n", goal.word()))
 }
 
 /// Polls the node until the condition `goal` is met. Shows progress unless the output is JSON.
@@ -59,8 +60,12 @@ pub(super) fn until(
     let begin = Instant::now();
     let mut progress = Progress::new(session);
     let mut others = Vec::new();
+    let check = match goal {
+        Goal::Ready => ready,
+        Goal::Settled => settled,
+    };
     loop {
-        let (why, moving) = match check(&client, goal) {
+        let (why, moving) = match check(&client) {
             Ok(Check::Done(body)) => return Ok(body),
             Ok(Check::Open {
                 why,
@@ -89,10 +94,9 @@ pub(super) fn until(
         let left = limit.saturating_sub(begin.elapsed());
         if left.is_zero() {
             let limit = humantime::format_duration(limit);
-            return Err(
+            bail!(
                 Failure::ran_out(format!("not {} within {limit}: {why}", goal.word()))
                     .next(goal.next())
-                    .into(),
             );
         }
         std::thread::sleep(POLL_INTERVAL.min(left));
@@ -121,7 +125,7 @@ pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow:
             let what =
                 format!("only {found} of {count} nodes are cluster members after waiting {limit}");
             let next = "`host cluster status` and `host cluster plan` show the staged changes";
-            return Err(Failure::ran_out(what).next(next).into());
+            bail!(Failure::ran_out(what).next(next));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -143,13 +147,6 @@ impl Goal {
                  to keep waiting"
             }
         }
-    }
-}
-
-fn check(client: &Client, goal: Goal) -> Result<Check, ClientError> {
-    match goal {
-        Goal::Ready => ready(client),
-        Goal::Settled => settled(client),
     }
 }
 
@@ -316,11 +313,8 @@ fn pairs(moves: &[&Transfer]) -> String {
     for transfer in moves {
         *pairs.entry((&transfer.from, &transfer.to)).or_default() += 1;
     }
-    let pairs: Vec<String> = pairs
-        .iter()
-        .map(|((from, to), count)| format!("{from} -> {to} {count}"))
-        .collect();
-    pairs.join(", ")
+    let text = |((from, to), count)| format!("{from} -> {to} {count}");
+    listed(pairs.into_iter().map(text))
 }
 
 /// Returns only the first line of an error. Its `in:` and `next:` lines are dropped, because the

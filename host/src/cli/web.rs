@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use vnode_api::routes;
 use vnode_api::web::{Web, WebService, WebServiceChange};
 use vnode_protocol::app::files;
@@ -80,10 +80,11 @@ pub(super) fn with_files(mut component: Vec<u8>, options: &StaticFiles) -> anyho
         append_directory(&mut component, directory, "")?;
         if component.len() == size {
             let failure = Failure::usage("the --static directory has no file to serve");
-            return Err(failure
-                .place(directory.display())
-                .next("build the site first")
-                .into());
+            bail!(
+                failure
+                    .place(directory.display())
+                    .next("build the site first")
+            );
         }
     }
     Ok(component)
@@ -114,10 +115,11 @@ fn append_directory(component: &mut Vec<u8>, directory: &Path, prefix: &str) -> 
             ));
         } else if component.len() as u64 + metadata.len() > FILES_BYTES_MAX {
             let failure = Failure::usage("the --static files are larger than 1 GiB");
-            return Err(failure
-                .place(path.display())
-                .next("serve large files from elsewhere")
-                .into());
+            bail!(
+                failure
+                    .place(path.display())
+                    .next("serve large files from elsewhere")
+            );
         } else {
             files::append(
                 component,

@@ -33,8 +33,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Workflow) -> anyhow
                 within_ms: None,
             };
             let (all, body) = client.call(routes::list_workflows(service, &query))?;
-            session.print_either(&body, &listing(all))?;
-            return Ok(Exit::Ok);
+            return session.print_either(&body, &listing(all));
         }
         args::Workflow::Show(one) => client.call(routes::show_workflow(&one.service, &one.id))?,
         args::Workflow::Signal {
@@ -64,8 +63,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Workflow) -> anyhow
         }
         args::Workflow::Retry(one) => client.call(routes::retry_workflow(&one.service, &one.id))?,
     };
-    session.print_either(&body, &details(&workflow))?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &details(&workflow))
 }
 
 fn listing(
@@ -81,21 +79,13 @@ fn listing(
     if workflows.is_empty() {
         return format!("none of the workflows match; in all: {counts}\n");
     }
-    let mut table = Table::new(&["ID", "NAME", "STATE", "STARTED", ">STEPS", "ERROR"]);
-    for one in workflows {
-        let (error, steps) = (
-            cell(&one.error.unwrap_or_default()),
-            one.step_count.to_string(),
-        );
-        table.row([
-            cell(&one.id),
-            one.name,
-            one.state,
-            time(one.started_at_ms),
-            steps,
-            error,
-        ]);
-    }
+    let table = Table::of(&workflows)
+        .column("ID", |one| cell(&one.id))
+        .column("NAME", |one| &one.name)
+        .column("STATE", |one| &one.state)
+        .column("STARTED", |one| time(one.started_at_ms))
+        .column(">STEPS", |one| one.step_count)
+        .column("ERROR", |one| cell(one.error.as_deref().unwrap_or("")));
     format!("{table}\nin all: {counts}\n")
 }
 
@@ -132,22 +122,13 @@ fn details(details: &WorkflowDetails) -> String {
     if details.steps.is_empty() {
         return facts;
     }
-    let mut table = Table::new(&["STEP", "DOES", "STATE", ">ATTEMPTS", "BEGUN", "OUTCOME"]);
-    for step in &details.steps {
-        let (does, attempts) = (
-            format!("{} {}", step.kind, step.target),
-            step.attempts.to_string(),
-        );
-        let (state, begun) = (step.state.clone(), time(step.begun_at_ms));
-        table.row([
-            cell(&step.name),
-            cell(&does),
-            state,
-            attempts,
-            begun,
-            cell(&outcome(step)),
-        ]);
-    }
+    let table = Table::of(&details.steps)
+        .column("STEP", |one| cell(&one.name))
+        .column("DOES", |one| cell(&format!("{} {}", one.kind, one.target)))
+        .column("STATE", |one| &one.state)
+        .column(">ATTEMPTS", |one| one.attempts)
+        .column("BEGUN", |one| time(one.begun_at_ms))
+        .column("OUTCOME", |one| cell(&outcome(one)));
     format!("{facts}\n{table}")
 }
 

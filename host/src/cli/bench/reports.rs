@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::bail;
 use vnode_bench::compare::Comparison;
 use vnode_bench::figures::{latency, rate};
 use vnode_bench::graphs;
@@ -30,14 +31,10 @@ impl Folder {
         if path.join(REPORT).exists() {
             let failure =
                 Failure::refused("the output folder already has a report").place(path.display());
-            return Err(failure
-                .next("choose another folder with --out, or remove the existing folder")
-                .into());
+            bail!(failure.next("choose another folder with --out, or remove the existing folder"));
         }
         let made = !path.exists();
-        std::fs::create_dir_all(&path).map_err(|error| {
-            Failure::new(format!("cannot create the folder: {error}")).place(path.display())
-        })?;
+        create_folder(&path)?;
         Ok(Self { path, made })
     }
 
@@ -60,11 +57,8 @@ impl Drop for Folder {
 
 /// Writes a report's JSON, Markdown, CSV and graph files.
 pub(super) fn write_all(folder: &Path, report: &Report) -> anyhow::Result<()> {
-    write(
-        folder,
-        REPORT,
-        &format!("{}\n", serde_json::to_string_pretty(report)?),
-    )?;
+    let json = serde_json::to_string_pretty(report)?;
+    write(folder, REPORT, &format!("{json}\n"))?;
     write(folder, "report.md", &vnode_bench::markdown(report))?;
     write(folder, "summary.csv", &vnode_bench::csv::summary(report))?;
     for operation in &report.operations {
@@ -98,14 +92,10 @@ pub(super) fn compare(session: &mut Session<'_>, a: &Path, b: &Path) -> anyhow::
         return Ok(Exit::Ok);
     }
     if !comparison.differences.is_empty() {
-        let mut table = Table::new(&["DIFFERENT", "A", "B"]);
-        for difference in &comparison.differences {
-            table.row([
-                difference.what.clone(),
-                difference.a.clone(),
-                difference.b.clone(),
-            ]);
-        }
+        let table = Table::of(&comparison.differences)
+            .column("DIFFERENT", |one| &one.what)
+            .column("A", |one| &one.a)
+            .column("B", |one| &one.b);
         session.print(&format!("{table}\n"))?;
     }
     let mut table = Table::new(&["OPERATION", "FIGURE", ">A", ">B", ">B / A"]);
@@ -145,11 +135,7 @@ pub(super) fn plot(
     file: &Path,
     out: Option<&Path>,
 ) -> anyhow::Result<Exit> {
-    let file = if file.is_dir() {
-        file.join(REPORT)
-    } else {
-        file.to_owned()
-    };
+    let file = report_file(file);
     let folder = out.or(file.parent()).unwrap_or(Path::new("."));
     let folder = if folder.as_os_str().is_empty() {
         Path::new(".")
@@ -167,9 +153,7 @@ pub(super) fn plot(
     } else {
         (String::new(), graphs::of_report(&read(&file)?))
     };
-    std::fs::create_dir_all(folder).map_err(|error| {
-        Failure::new(format!("cannot create the folder: {error}")).place(folder.display())
-    })?;
+    create_folder(folder)?;
     for (name, picture) in pictures {
         let name = format!("{prefix}{name}");
         write(folder, &name, &picture)?;
@@ -180,11 +164,7 @@ pub(super) fn plot(
 
 /// Reads a report, given its file or its directory.
 fn read(path: &Path) -> anyhow::Result<Report> {
-    let file = if path.is_dir() {
-        path.join(REPORT)
-    } else {
-        path.to_owned()
-    };
+    let file = report_file(path);
     Report::parse(&text(&file)?)
         .map_err(|why| not_a_report(&file, &why, "report.json, or its folder").into())
 }
@@ -203,6 +183,19 @@ fn not_a_report(file: &Path, why: &str, wanted: &str) -> Failure {
     Failure::new(format!("this is not a benchmark report: {why}"))
         .place(file.display())
         .next(format!("specify {wanted}, as written by `host bench run`"))
+}
+
+/// The report in `path` if that is a folder, or else `path` itself.
+fn report_file(path: &Path) -> PathBuf {
+    match path.is_dir() {
+        true => path.join(REPORT),
+        false => path.to_owned(),
+    }
+}
+
+fn create_folder(path: &Path) -> Result<(), Failure> {
+    let failed = |error| Failure::new(format!("cannot create the folder: {error}"));
+    std::fs::create_dir_all(path).map_err(|error| failed(error).place(path.display()))
 }
 
 #[cfg(test)]

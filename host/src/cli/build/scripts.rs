@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use serde::Deserialize;
 
 use super::purpose::Purpose;
@@ -29,11 +29,10 @@ pub(super) fn python(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
         Ok(toml::from_str::<Pyproject>(text)?.project)
     })?;
     if !dir.join(PYTHON_SCRIPT).is_file() {
-        return Err(
+        bail!(
             Failure::usage(format!("the build script {PYTHON_SCRIPT} is missing"))
                 .place(dir.display())
                 .next("copy sdk/ from a project made with `host new NAME --lang python`")
-                .into(),
         );
     }
     let needs = "Python 3.11 or later, with venv";
@@ -104,10 +103,13 @@ fn run(
 fn output(dir: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let file = dir.join(format!("target/{name}.wasm"));
     if !file.is_file() {
-        return Err(Failure::new("the build produced no component")
-            .place(file.display())
-            .next("make sure that the project's build script writes the component to this path")
-            .into());
+        bail!(
+            Failure::new("the build produced no component")
+                .place(file.display())
+                .next(
+                    "make sure that the project's build script writes the component to this path"
+                )
+        );
     }
     Ok(file)
 }

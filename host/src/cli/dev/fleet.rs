@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 
 use anyhow::Context;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use super::super::report::Failure;
@@ -119,7 +119,7 @@ impl Fleet {
         join: Option<&str>,
         ready: Sender<Started>,
     ) -> anyhow::Result<String> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let data = state.data.as_ref().context("`host dev` is shutting down")?;
         let name = format!("node{}", state.nodes.len() + 1);
         let program =
@@ -184,7 +184,7 @@ impl Fleet {
     /// `gone` may name a node that has already exited. In that case, this method first forwards the
     /// rest of that node's log, and it returns that node's exit status.
     pub(super) fn end(&self, gone: Option<&str>) -> Option<ExitStatus> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut nodes = std::mem::take(&mut state.nodes);
         let gone = nodes
             .iter_mut()
@@ -200,10 +200,6 @@ impl Fleet {
         }
         drop(state.data.take());
         status
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

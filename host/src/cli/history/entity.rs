@@ -69,8 +69,7 @@ pub(in crate::cli) fn show(
 ) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let shown = entity.read(&client, limit)?;
-    session.print_either(&shown, &entity_text(&shown))?;
-    Ok(Exit::Ok)
+    session.print_either(&shown, &entity_text(&shown))
 }
 
 pub(in crate::cli) fn history(
@@ -88,8 +87,7 @@ pub(in crate::cli) fn history(
             history.since
         ),
     };
-    session.print_either(&history, &format!("{changes}{end}\n"))?;
-    Ok(Exit::Ok)
+    session.print_either(&history, &format!("{changes}{end}\n"))
 }
 
 pub(in crate::cli) fn restore(
@@ -106,7 +104,7 @@ pub(in crate::cli) fn restore(
     let done = client.fetch(routes::restore_entity(&entity.service, &request))?;
     session.print_either(&done, &restore_text(&done))?;
     let is_done = change.applies() || change.dry_run || done.changes == 0;
-    Ok(if is_done { Exit::Ok } else { Exit::Refused })
+    Ok(Exit::Refused.unless(is_done))
 }
 
 pub(in crate::cli) fn erase(
@@ -135,11 +133,7 @@ pub(in crate::cli) fn erase(
             entity_text(&shown)
         );
         session.print_either(&shown, &text)?;
-        return Ok(if change.dry_run {
-            Exit::Ok
-        } else {
-            Exit::Refused
-        });
+        return Ok(Exit::Refused.unless(change.dry_run));
     }
     let cluster = client.fetch(routes::cluster())?;
     let body = client.send(routes::erase_entity(&entity.service, &query, &erasure))?;
@@ -155,8 +149,7 @@ pub(in crate::cli) fn erase(
         true => text += "each node now rewrites its files; earlier backups still have it\n",
         false => warn("it stays in the nodes' files; erase it again once all are upgraded"),
     }
-    session.print_either(&body, &text)?;
-    Ok(Exit::Ok)
+    session.print_either(&body, &text)
 }
 
 fn entity_text(entity: &Entity) -> String {
@@ -178,16 +171,11 @@ fn entity_text(entity: &Entity) -> String {
         Some(table) => format!("table {}\n{}", cell(table), records_text(&rows)),
     }));
     if !entity.tasks.is_empty() {
-        let mut table = Table::new(&["PENDING", "DUE", ">ATTEMPTS", "ERROR"]);
-        for task in &entity.tasks {
-            let due = task.due.clone().unwrap_or("dead letter".into());
-            table.row([
-                cell(&task.action),
-                due,
-                task.attempts.to_string(),
-                cell(&task.error),
-            ]);
-        }
+        let table = Table::of(&entity.tasks)
+            .column("PENDING", |one| cell(&one.action))
+            .column("DUE", |one| one.due.as_deref().unwrap_or("dead letter"))
+            .column(">ATTEMPTS", |one| one.attempts)
+            .column("ERROR", |one| cell(&one.error));
         parts.push(table.to_string());
     }
     if !entity.workflows.is_empty() {
@@ -207,20 +195,13 @@ fn entity_text(entity: &Entity) -> String {
 }
 
 fn rows_text(rows: &[&EntityRow]) -> String {
-    let mut table = Table::new(&["KEY", "VALUE"]);
-    for EntityRow {
-        row,
-        value,
-        expires,
-    } in rows
-    {
-        let until = expires.as_ref().map(|at| format!(" (until {at})"));
-        table.row([
-            text::name(row),
-            cell(&plain(value)) + &until.unwrap_or_default(),
-        ]);
-    }
-    table.to_string()
+    Table::of(rows)
+        .column("KEY", |one| text::name(&one.row))
+        .column("VALUE", |one| match &one.expires {
+            Some(at) => format!("{} (until {at})", cell(&plain(&one.value))),
+            None => cell(&plain(&one.value)),
+        })
+        .to_string()
 }
 
 /// A table's records, with a column for each field.
@@ -239,7 +220,7 @@ fn records_text(rows: &[&EntityRow]) -> String {
     let mut table = Table::new(&Vec::from_iter(titles.iter().map(String::as_str)));
     for record in records {
         let shown = |field: &&String| record.get(*field).map(|value| cell(&plain(value)));
-        table.cells(fields.iter().map(|field| shown(field).unwrap_or_default()));
+        table.row(fields.iter().map(|field| shown(field).unwrap_or_default()));
     }
     table.to_string()
 }

@@ -44,6 +44,5 @@ pub(in crate::cli) fn run(session: &mut Session<'_>, options: &Changes) -> anyho
             break;
         }
     }
-    session.print_either(&all, &format!("to continue: --cursor {}\n", all.cursor))?;
-    Ok(Exit::Ok)
+    session.print_either(&all, &format!("to continue: --cursor {}\n", all.cursor))
 }

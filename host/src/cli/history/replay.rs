@@ -223,7 +223,7 @@ impl Report {
         let mut examples = String::new();
         for (command, tally) in commands {
             let counts = [tally.same, tally.different, tally.random, tally.skipped];
-            table.cells(std::iter::once(command.clone()).chain(counts.map(|one| one.to_string())));
+            table.row(std::iter::once(command.clone()).chain(counts.map(|one| one.to_string())));
             for Example {
                 time,
                 id,

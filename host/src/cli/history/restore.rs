@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::bail;
 use serde::Serialize;
 use vnode_api::backup::{LoadQuery, RestoreRequest, ServiceDefinition};
 use vnode_api::backup_settings::SwitchRequest;
@@ -104,9 +105,7 @@ fn request(
     };
     if find(&options.copy).is_some() {
         let failure = Failure::refused(format!("there already is a service {}", options.copy));
-        return Err(failure
-            .next("nothing was changed; give --as an unused name, or purge that service")
-            .into());
+        bail!(failure.next("nothing was changed; give --as an unused name, or purge that service"));
     }
     let origin = find(&options.service);
     let origin =
@@ -116,9 +115,7 @@ fn request(
             "{} cannot be copied now: {obstacle}",
             options.service
         ));
-        return Err(failure
-            .next("nothing was changed; try again afterwards")
-            .into());
+        bail!(failure.next("nothing was changed; try again afterwards"));
     }
     let mut copy = ServiceDefinition {
         name: options.copy.clone(),
@@ -285,9 +282,7 @@ impl Copy<'_> {
         self.later_records(|record| {
             if record.call.source == Source::Erase && record.time_ms >= self.past.outline.now_ms {
                 let failure = Failure::refused("an entity was erased while it was being copied");
-                return Err(failure
-                    .next("nothing was changed; run the command again")
-                    .into());
+                bail!(failure.next("nothing was changed; run the command again"));
             }
             record.changes().try_for_each(|(row, change)| {
                 let is_gone = self.was_delivered_elsewhere(&mut delivered, row, change);

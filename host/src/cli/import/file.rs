@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use vnode_api::backup::{CatalogEntry, ImportQuery};
 use vnode_api::routes;
 use vnode_api::text::count;
@@ -40,19 +40,16 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
         } else {
             "--node"
         };
-        return Err(Failure::usage(format!(
+        bail!(Failure::usage(format!(
             "{option} applies only to a Redis URL, not to a file"
-        ))
-        .into());
+        )));
     }
     let header = match Lines::open(path)?.next()? {
         Some(Line::Header(header)) => Some(header),
         Some(_) => None,
         None => {
             let failure = Failure::usage("the file is empty").place(path.display());
-            return Err(failure
-                .next("nothing was imported; export the service again")
-                .into());
+            bail!(failure.next("nothing was imported; export the service again"));
         }
     };
     let name = args
@@ -77,8 +74,7 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     session.print_either(
         &serde_json::json!({ "service": name, "rows": done }),
         &format!("imported {} into {name}\n", count(done, "row")),
-    )?;
-    Ok(Exit::Ok)
+    )
 }
 
 /// Row counts of an export file.

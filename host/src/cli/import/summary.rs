@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Instant;
 
 use serde::{Serialize, Serializer};
+use vnode_api::text;
 
 use super::plan::Kind;
 use super::wire::Info;
@@ -102,7 +103,7 @@ impl Keys {
 
     fn write(&self, f: &mut fmt::Formatter<'_>, verb: &str, why: &str) -> fmt::Result {
         if self.count > 0 {
-            writeln!(f, "{verb} {}: {why}", keys(self.count))?;
+            writeln!(f, "{verb} {}: {why}", text::count(self.count, "key"))?;
         }
         for Named { key, detail } in self.keys.iter().take(NAMES_IN_TEXT_MAX) {
             match key.get(..NAME_BYTES_IN_TEXT_MAX) {
@@ -213,7 +214,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (source, service) = (&self.source, &self.service);
         let (seconds, tenths) = (self.elapsed_ms / 1000, self.elapsed_ms / 100 % 10);
-        let copied = keys(self.copied);
+        let copied = text::count(self.copied, "key");
         writeln!(
             f,
             "copied {copied} from {source} to {service} in {seconds}.{tenths}s"
@@ -236,10 +237,10 @@ impl fmt::Display for Summary {
                 "stored in database {database}, which was not selected (append /{database} to the \
                  URL and pass --into-db {database} to import it)"
             );
-            writeln!(f, "skipped {}: {why}", keys(*count))?;
+            writeln!(f, "skipped {}: {why}", text::count(*count, "key"))?;
         }
         if self.hashes_with_field_ttls > 0 {
-            let hashes = keys(self.hashes_with_field_ttls);
+            let hashes = text::count(self.hashes_with_field_ttls, "key");
             writeln!(
                 f,
                 "skipped the TTLs of hash fields in {hashes}: the imported fields will never \
@@ -249,8 +250,4 @@ impl fmt::Display for Summary {
         let why = "do not use these keys; the next import deletes them and copies them again";
         self.incomplete.write(f, "half-copied", why)
     }
-}
-
-fn keys(count: usize) -> String {
-    format!("{count} key{}", if count == 1 { "" } else { "s" })
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use anyhow::bail;
 use redis::{Cmd, Value, cmd};
 use rustls::ClientConfig;
 use vnode_api::cluster::Member;
@@ -101,13 +102,11 @@ impl Target {
             interrupt,
         };
         if target.includes(source) {
-            return Err(
-                Failure::refused("the source is a node of the target cluster")
-                    .next(
-                        "give the URL of the Redis server to copy from, and select the target \
+            bail!(
+                Failure::refused("the source is a node of the target cluster").next(
+                    "give the URL of the Redis server to copy from, and select the target \
                          cluster with -e",
-                    )
-                    .into(),
+                )
             );
         }
         let connection = target.reconnect().map_err(|why| {
