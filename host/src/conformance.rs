@@ -52,47 +52,44 @@ pub enum Outcome {
 /// A check's outcome and detail, without its name.
 enum Verdict {
     Passed(String),
-    Failed(String),
     Skipped(String),
-}
-
-impl Verdict {
-    fn named(self, name: &str) -> Finding {
-        let (outcome, detail) = match self {
-            Verdict::Passed(detail) => (Outcome::Passed, detail),
-            Verdict::Failed(detail) => (Outcome::Failed, detail),
-            Verdict::Skipped(detail) => (Outcome::Skipped, detail),
-        };
-        Finding {
-            name: name.to_owned(),
-            outcome,
-            detail,
-        }
-    }
 }
 
 /// Runs every check.
 pub fn check(guest: &Arc<Guest>) -> Vec<Finding> {
-    let run = match checks::Run::new(guest) {
+    let mut run = match checks::Run::new(guest) {
         Ok(run) => run,
-        Err(verdict) => return vec![verdict.named("start")],
+        Err(why) => return vec![finding("start", Err(why))],
     };
     let mut findings = vec![
-        run.descriptor().named("descriptor"),
-        run.arguments().named("arguments"),
-        run.aggregates().named("aggregates"),
+        finding("descriptor", run.descriptor()),
+        finding("arguments", run.arguments()),
+        finding("aggregates", run.aggregates()),
     ];
-    if run.all_commands_broken() {
+    if run.commands().iter().next().is_none() {
         return findings;
     }
     findings.extend([
-        run.interfaces().named("both doors"),
-        run.determinism().named("determinism"),
-        run.restart().named("restart"),
-        run.handoff().named("handoff"),
-        run.reads().named("reads do not write"),
-        run.many_rows().named("many and large rows"),
-        merge::laws(guest, run.broken_commands()).named("merge laws"),
+        finding("both doors", run.interfaces()),
+        finding("determinism", run.determinism()),
+        finding("restart", run.restart()),
+        finding("handoff", run.handoff()),
+        finding("reads do not write", run.reads()),
+        finding("many and large rows", run.many_rows()),
+        finding("merge laws", merge::laws(guest, &run.commands())),
     ]);
     findings
+}
+
+fn finding(name: &str, checked: checks::Checked) -> Finding {
+    let (outcome, detail) = match checked {
+        Ok(Verdict::Passed(detail)) => (Outcome::Passed, detail),
+        Ok(Verdict::Skipped(why)) => (Outcome::Skipped, why),
+        Err(why) => (Outcome::Failed, why),
+    };
+    Finding {
+        name: name.to_owned(),
+        outcome,
+        detail,
+    }
 }

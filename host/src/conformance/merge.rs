@@ -1,7 +1,7 @@
 //! Checks that a guest's `merge` is commutative, associative and idempotent, using values that the
 //! guest wrote on different simulated nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vnode_protocol::descriptor::MergePolicy;
@@ -17,22 +17,19 @@ const VALUES_MAX: usize = 6;
 const WRITERS: u64 = 3;
 
 /// Checks that `merge` is commutative, associative and idempotent.
-pub(super) fn laws(guest: &Arc<Guest>, left_out: BTreeSet<u16>) -> Verdict {
+pub(super) fn laws(guest: &Arc<Guest>, commands: &Commands<'_>) -> Result<Verdict, String> {
     if guest.descriptor().merge != MergePolicy::Custom {
-        return Verdict::Skipped("the guest does not merge concurrent values itself".into());
+        let why = "the guest does not merge concurrent values itself";
+        return Ok(Verdict::Skipped(why.into()));
     }
-    match samples(guest, &left_out).and_then(|samples| check(guest, &samples)) {
-        Ok(verdict) => verdict,
-        Err(why) => Verdict::Failed(why),
-    }
+    check(guest, &samples(guest, commands)?)
 }
 
 /// Collects the values that independent nodes write under each key.
 fn samples(
     guest: &Arc<Guest>,
-    left_out: &BTreeSet<u16>,
+    commands: &Commands<'_>,
 ) -> Result<BTreeMap<Vec<u8>, Vec<Vec<u8>>>, String> {
-    let commands = Commands::new(guest, left_out);
     let mut samples: BTreeMap<Vec<u8>, Vec<Vec<u8>>> = BTreeMap::new();
     for writer in 0..WRITERS {
         let plan = Plan {

@@ -14,7 +14,7 @@ use vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
 use vnode::service::{CommandStats, Service};
 use vnode::{Call, Ran, Vnode, seed};
 use vnode_config::{Demands, Replication};
-use vnode_protocol::descriptor::{CommandKind, CommandSpec};
+use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::{HashId, ObjectRef, PartitionId, RingSize, Role};
 use vnode_store::{Batch, Engine, Liveness, RowKey, Store};
 use vnode_wasm::{Guest, Placement, Scope, TypedCommand, VnodeState};
@@ -60,6 +60,11 @@ impl Plan {
         restarts: false,
         writes_from: 0,
         hash_seed: 0,
+    };
+
+    pub(super) const TYPED: Plan = Plan {
+        typed: true,
+        ..Plan::USUAL
     };
 }
 
@@ -162,26 +167,25 @@ impl Rig {
 
     /// Runs one command call and returns its result.
     pub(super) fn play(&mut self, step: &Step) -> StepResult {
-        let heard = self.play_together(std::slice::from_ref(step));
-        heard.into_iter().next().unwrap_or_else(|| StepResult {
-            reply: Vec::new(),
-            trouble: Some("the command got no reply".into()),
-        })
+        let mut heard = self.play_together(std::slice::from_ref(step));
+        heard.pop().unwrap_or_else(no_reply)
+    }
+
+    /// Runs each step in a call of its own.
+    pub(super) fn play_each(&mut self, steps: &[Step]) -> Vec<StepResult> {
+        steps.iter().map(|step| self.play(step)).collect()
     }
 
     /// Runs several command calls. They are all queued first, so that the batch interface receives
     /// several commands in one guest call.
     pub(super) fn play_together(&mut self, steps: &[Step]) -> Vec<StepResult> {
-        let mut heard: Vec<Option<StepResult>> = steps.iter().map(|_| None).collect();
+        let mut heard: Vec<StepResult> = steps.iter().map(|_| no_reply()).collect();
         let mut waiting: BTreeMap<PartitionId, VecDeque<Box<Request>>> = BTreeMap::new();
         for (nth, step) in steps.iter().enumerate() {
             let Some(spec) = self.service.first().command(step.command).cloned() else {
                 continue;
             };
-            if matches!(
-                spec.kind,
-                CommandKind::Coverage | CommandKind::CoverageWrite
-            ) {
+            if spec.covers() {
                 self.drain(&mut waiting, &mut heard);
                 let covered = self.cover(&spec, step);
                 put(&mut heard, nth, covered);
@@ -194,14 +198,7 @@ impl Rig {
             }
         }
         self.drain(&mut waiting, &mut heard);
-        let missing = || StepResult {
-            reply: Vec::new(),
-            trouble: Some("the command got no reply".into()),
-        };
         heard
-            .into_iter()
-            .map(|heard| heard.unwrap_or_else(missing))
-            .collect()
     }
 
     /// Every value of every key.
@@ -230,23 +227,10 @@ impl Rig {
     /// Counts the commands that use the batch interface. Commands that the guest has deferred to
     /// the typed interface are not counted.
     pub(super) fn packed(&self) -> usize {
-        let commands = self
-            .service
-            .first()
-            .guest
-            .descriptor()
-            .commands
-            .iter()
-            .enumerate();
-        commands
-            .filter(|(_, spec)| {
-                !matches!(
-                    spec.kind,
-                    CommandKind::Coverage | CommandKind::CoverageWrite
-                )
-            })
-            .filter(|(position, _)| !self.service.first().is_typed(number(*position)))
-            .count()
+        let version = self.service.first();
+        let commands = (0..).zip(&version.guest.descriptor().commands);
+        let packed = commands.filter(|(at, spec)| !spec.covers() && !version.is_typed(*at));
+        packed.count()
     }
 
     fn start(&self, partition: PartitionId, rows: Rows) -> Result<Vnode, String> {
@@ -314,7 +298,7 @@ impl Rig {
     fn drain(
         &mut self,
         waiting: &mut BTreeMap<PartitionId, VecDeque<Box<Request>>>,
-        heard: &mut [Option<StepResult>],
+        heard: &mut [StepResult],
     ) {
         for (partition, mut mailbox) in std::mem::take(waiting) {
             if self.plan.restarts
@@ -441,22 +425,22 @@ impl Rig {
 }
 
 /// Drains `replies`, and stores each reply in `heard` at the index of the step that caused it.
-fn collect(replies: &mut Replies, heard: &mut [Option<StepResult>], failed: Option<&String>) {
+fn collect(replies: &mut Replies, heard: &mut [StepResult], failed: Option<&String>) {
     replies.drain(|reply, bytes| {
         let trouble = trouble(bytes).or_else(|| failed.cloned());
         answer(heard, &reply.to, bytes.to_vec(), trouble);
     });
 }
 
-fn answer(heard: &mut [Option<StepResult>], to: &ReplyTo, reply: Vec<u8>, trouble: Option<String>) {
+fn answer(heard: &mut [StepResult], to: &ReplyTo, reply: Vec<u8>, trouble: Option<String>) {
     if let ReplyTo::Connection { seq, .. } = to {
         put(heard, *seq as usize, StepResult { reply, trouble });
     }
 }
 
-fn put(heard: &mut [Option<StepResult>], nth: usize, new: StepResult) {
+fn put(heard: &mut [StepResult], nth: usize, new: StepResult) {
     if let Some(place) = heard.get_mut(nth) {
-        *place = Some(new);
+        *place = new;
     }
 }
 
@@ -476,4 +460,11 @@ fn text(error: impl std::fmt::Display) -> String {
 /// Converts a command's index in the descriptor to `u16`, which is large enough for any descriptor.
 pub(super) fn number(position: usize) -> u16 {
     u16::try_from(position).unwrap_or(u16::MAX)
+}
+
+fn no_reply() -> StepResult {
+    StepResult {
+        reply: Vec::new(),
+        trouble: Some("the command got no reply".into()),
+    }
 }

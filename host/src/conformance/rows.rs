@@ -4,7 +4,7 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
 
 /// Hash and key of a row, and its encoded object.
@@ -34,11 +34,7 @@ impl Rows {
 
     /// Makes the next write use sequence number `seq + 1`.
     pub(super) fn number_from(&self, seq: u64) {
-        self.lock().dot.seq = seq;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
+        self.inner.lock().dot.seq = seq;
     }
 
     /// Every row, tombstones included.
@@ -50,7 +46,7 @@ impl Rows {
             max_rows: usize::MAX,
             max_bytes: usize::MAX,
         };
-        let visited = self.lock().store.scan(&scan, &mut |row, object| {
+        let visited = self.inner.lock().store.scan(&scan, &mut |row, object| {
             // Skip the internal rows of timers and messages, because their keys differ from run to
             // run.
             if !vnode_replica::is_internal_key(row.key) {
@@ -78,21 +74,21 @@ impl Store for Rows {
     fn expect(&self, _hash: u64, _ahead: Ahead) {}
 
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
-        self.lock().store.apply(batch)
+        self.inner.lock().store.apply(batch)
     }
 
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
-        self.lock().store.scan(scan, visit)
+        self.inner.lock().store.scan(scan, visit)
     }
 
     fn next_dot(&mut self) -> Result<Dot, StoreError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.dot.seq += 1;
         Ok(inner.dot)
     }
 
     fn change_actor(&mut self) -> Result<u64, StoreError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.dot = Dot {
             actor: inner.dot.actor + 1,
             seq: 0,
@@ -101,10 +97,10 @@ impl Store for Rows {
     }
 
     fn stats(&self) -> Stats {
-        self.lock().store.stats()
+        self.inner.lock().store.stats()
     }
 
     fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
-        self.lock().store.drop_rows(max_rows)
+        self.inner.lock().store.drop_rows(max_rows)
     }
 }

@@ -45,14 +45,7 @@ const COMMON_KINDS: [ArgKind; 4] = [
     ArgKind::Binary,
     ArgKind::Tagged,
 ];
-const ALL_KINDS: [ArgKind; 6] = [
-    ArgKind::Text,
-    ArgKind::Integer,
-    ArgKind::Binary,
-    ArgKind::Tagged,
-    ArgKind::Empty,
-    ArgKind::Huge,
-];
+const EXTREME_KINDS: [ArgKind; 2] = [ArgKind::Empty, ArgKind::Huge];
 
 /// Generates test scripts that call a guest's commands. The generated arguments respect the guest's
 /// size limits.
@@ -92,7 +85,7 @@ impl<'a> Commands<'a> {
         let mut is_sampled = (0..every).cycle().map(|nth| nth == 0);
         let mut calls = Vec::new();
         for (command, spec) in self.iter() {
-            for words in ALL_KINDS {
+            for words in COMMON_KINDS.into_iter().chain(EXTREME_KINDS) {
                 for count in counts(spec) {
                     if words != ArgKind::Huge || is_sampled.next() == Some(true) {
                         calls.push((command, self.args(spec, count, words)));
@@ -308,7 +301,7 @@ impl<'a> Commands<'a> {
                 let mut args = start.clone();
                 args.push(word.into());
                 args.extend(value.map(|value| value.as_bytes().to_vec()));
-                if spec.takes(args.len() + 1) && is_one_call(spec, args.len() + 1) {
+                if spec.takes(args.len() + 1) && !spec.runs_per_key(args.len() + 1) {
                     calls.push(args);
                 }
             }
@@ -323,16 +316,7 @@ fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
     let least = spec.arity.unsigned_abs() as usize;
     let more: &[usize] = if spec.arity < 0 { &[0, 1, 2, 6] } else { &[0] };
     let counts = more.iter().map(move |more| least + more);
-    counts
-        .filter(|count| spec.takes(*count) && is_one_call(spec, *count))
-        .collect::<Vec<_>>()
-        .into_iter()
-}
-
-/// Whether a call with `count` arguments runs on a single vnode. Returns false for a multi-key
-/// command with aggregated replies, which the host splits by key.
-fn is_one_call(spec: &CommandSpec, count: usize) -> bool {
-    spec.aggregate == Aggregate::Single || spec.key_positions(count).nth(1).is_none()
+    counts.filter(|count| spec.takes(*count) && !spec.runs_per_key(*count))
 }
 
 fn numbered(calls: Vec<(u16, Vec<Vec<u8>>)>) -> Vec<Step> {
