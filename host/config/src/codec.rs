@@ -80,6 +80,25 @@ pub(super) struct Label;
 /// A keyword that names an enum variant.
 pub(super) struct Word<T>(PhantomData<T>);
 
+/// The codec of a text that is unset by default.
+pub(super) trait Text {
+    /// Returns `text` in its normal form. The error describes the valid values.
+    fn check(text: &str) -> Result<String, String>;
+}
+
+impl<T: Text> Codec for T {
+    type Value = Option<String>;
+    const KIND: Kind = Kind::Text;
+
+    fn parse(text: &str) -> Result<Option<String>, String> {
+        T::check(text).map(Some)
+    }
+
+    fn show(value: &Option<String>) -> String {
+        value.clone().unwrap_or_default()
+    }
+}
+
 /// An enum whose variants have names in settings.
 pub(super) trait Words: Copy + PartialEq + 'static {
     /// Each variant with its keyword.
@@ -283,34 +302,24 @@ impl Endpoint {
     }
 }
 
-impl Codec for Endpoint {
-    type Value = Option<String>;
-    const KIND: Kind = Kind::Text;
-
-    fn parse(text: &str) -> Result<Option<String>, String> {
+impl Text for Endpoint {
+    fn check(text: &str) -> Result<String, String> {
         let legal = text.rsplit_once(':').is_some_and(|(host, port)| {
             (Self::is_host_name(host) || text.parse::<SocketAddr>().is_ok())
                 && port.parse::<u16>().is_ok_and(|port| port > 0)
         });
         if legal {
-            Ok(Some(text.to_owned()))
+            Ok(text.to_owned())
         } else {
             Err(format!(
                 "{text:?} is not a host and a port, such as node1.example:7381"
             ))
         }
     }
-
-    fn show(value: &Option<String>) -> String {
-        value.clone().unwrap_or_default()
-    }
 }
 
-impl Codec for Contact {
-    type Value = Option<String>;
-    const KIND: Kind = Kind::Text;
-
-    fn parse(text: &str) -> Result<Option<String>, String> {
+impl Text for Contact {
+    fn check(text: &str) -> Result<String, String> {
         let mut endpoints = Vec::new();
         for item in text.trim_end_matches(',').split(',').map(str::trim) {
             let item = item
@@ -319,11 +328,7 @@ impl Codec for Contact {
             let item = item.trim_end_matches('/');
             endpoints.extend(Endpoint::parse(item)?);
         }
-        Ok(Some(endpoints.join(",")))
-    }
-
-    fn show(value: &Option<String>) -> String {
-        Endpoint::show(value)
+        Ok(endpoints.join(","))
     }
 }
 
@@ -344,28 +349,21 @@ impl Codec for Switch {
     }
 }
 
-impl Codec for NodeName {
-    type Value = Option<String>;
-    const KIND: Kind = Kind::Text;
-
-    fn parse(text: &str) -> Result<Option<String>, String> {
+impl Text for NodeName {
+    fn check(text: &str) -> Result<String, String> {
         let legal = |c: char| {
             c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@' | ':' | '[' | ']')
         };
         // The node name is also used as a directory name under ./data, so it must not start with a
         // dot.
         if (1..=128).contains(&text.len()) && !text.starts_with('.') && text.chars().all(legal) {
-            Ok(Some(text.to_owned()))
+            Ok(text.to_owned())
         } else {
             Err(format!(
                 "{text:?} is not a node name: use 1 to 128 letters, digits or any of .-_@:[], and \
                  do not start with a dot"
             ))
         }
-    }
-
-    fn show(value: &Option<String>) -> String {
-        value.clone().unwrap_or_default()
     }
 }
 
@@ -404,21 +402,14 @@ impl Codec for File {
     }
 }
 
-impl Codec for Label {
-    type Value = Option<String>;
-    const KIND: Kind = Kind::Text;
-
-    fn parse(text: &str) -> Result<Option<String>, String> {
+impl Text for Label {
+    fn check(text: &str) -> Result<String, String> {
         if text.is_empty() || text.len() > 128 || text.chars().any(char::is_control) {
             return Err(format!(
                 "{text:?} is not a location: use 1 to 128 printable characters"
             ));
         }
-        Ok(Some(text.to_owned()))
-    }
-
-    fn show(value: &Option<String>) -> String {
-        value.clone().unwrap_or_default()
+        Ok(text.to_owned())
     }
 }
 

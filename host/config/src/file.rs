@@ -38,9 +38,9 @@ type ServiceTimeout = Time<1, 3_600_000>;
 pub struct Contents {
     path: PathBuf,
     entries: BTreeMap<String, Entry>,
-    services: BTreeMap<String, ServiceSettings>,
-    consistency: BTreeMap<String, Consistency>,
-    placement: BTreeMap<String, Placement>,
+    pub(super) services: BTreeMap<String, ServiceSettings>,
+    pub(super) consistency: BTreeMap<String, Consistency>,
+    pub(super) placement: BTreeMap<String, Placement>,
 }
 
 #[derive(Clone, Debug)]
@@ -199,21 +199,6 @@ impl Contents {
             }
         }
         Ok(())
-    }
-
-    /// Returns the settings that the file overrides for each service, by service name.
-    pub(super) fn services(&self) -> BTreeMap<String, ServiceSettings> {
-        self.services.clone()
-    }
-
-    /// The consistency mode of each service that sets one.
-    pub(super) fn consistency(&self) -> BTreeMap<String, Consistency> {
-        self.consistency.clone()
-    }
-
-    /// The placement of each service that has one.
-    pub(super) fn placement(&self) -> BTreeMap<String, Placement> {
-        self.placement.clone()
     }
 
     /// Returns a setting's values and origin, if the file sets it.

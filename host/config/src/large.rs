@@ -19,32 +19,23 @@ impl Config {
     #[must_use]
     pub fn with_large_limits(&self) -> Config {
         let mut large = self.clone();
-        let raise = |key: &str, limit: &mut usize, to: usize| {
-            if self.origin(key) == Origin::Default {
-                *limit = to.max(*limit);
-            }
+        let raised = |key: &str, limit: usize, to: usize| match self.origin(key) {
+            Origin::Default => to.max(limit),
+            _ => limit,
         };
         let limits = &mut large.limits;
-        raise(
-            "memory_per_vnode",
-            &mut large.memory_per_vnode,
-            MEMORY_BYTES,
-        );
-        raise(
+        large.memory_per_vnode = raised("memory_per_vnode", large.memory_per_vnode, MEMORY_BYTES);
+        limits.reply_bytes_max = raised(
             "limits.reply_bytes_max",
-            &mut limits.reply_bytes_max,
+            limits.reply_bytes_max,
             REPLY_BYTES,
         );
-        raise("limits.args_max", &mut limits.args_max, ARGS);
-        raise(
-            "limits.host_calls_max",
-            &mut limits.host_calls_max,
-            HOST_CALLS,
-        );
+        limits.args_max = raised("limits.args_max", limits.args_max, ARGS);
+        limits.host_calls_max = raised("limits.host_calls_max", limits.host_calls_max, HOST_CALLS);
         let readable = (large.memory_per_vnode / VALUE_COPIES / 2).min(limits.reply_bytes_max / 2);
-        raise(
+        limits.value_bytes_max = raised(
             "limits.value_bytes_max",
-            &mut limits.value_bytes_max,
+            limits.value_bytes_max,
             VALUE_BYTES.min(readable),
         );
         if self.origin("command_budget") == Origin::Default {

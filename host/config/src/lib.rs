@@ -472,9 +472,9 @@ impl Config {
                 config.set(setting, values, origin)?;
             }
         }
-        config.services = layers.file.services();
-        config.consistency = layers.file.consistency();
-        config.placement = layers.file.placement();
+        config.services = layers.file.services.clone();
+        config.consistency = layers.file.consistency.clone();
+        config.placement = layers.file.placement.clone();
         // Clamp the default r and w to n, so that `--n 1` alone is valid.
         let n = config.replication.n;
         if config.origin("r") == Origin::Default {

@@ -179,13 +179,6 @@ impl Driver {
                 return None;
             }
             _ if !waits_for.is_empty() => (gate("waiting", format!("for {waits_for}")), false),
-            Verdict::Good => (
-                gate(
-                    "watching",
-                    "no rollout threshold has been exceeded so far".into(),
-                ),
-                watched >= soak,
-            ),
             Verdict::TooLittle { commands, wanted } if watched >= soak => {
                 let text = format!(
                     "only {commands} commands have run, but {wanted} are needed to \
@@ -196,13 +189,10 @@ impl Driver {
                 // results have been compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
-            Verdict::TooLittle { .. } => (
-                gate(
-                    "watching",
-                    "no rollout threshold has been exceeded so far".into(),
-                ),
-                false,
-            ),
+            Verdict::Good | Verdict::TooLittle { .. } => {
+                let text = "no rollout threshold has been exceeded so far";
+                (gate("watching", text.into()), watched >= soak)
+            }
         };
         let text = format!(
             "{service} {}: {} is over ({}, {} commands)",

@@ -38,6 +38,27 @@ vnode_runtime::rpc! {
 }
 
 impl RolloutManager {
+    /// Asks those of `nodes` that are up, and returns the answers that arrive. `here` gives
+    /// this node's.
+    async fn ask<C: rpc::Call>(
+        &self,
+        view: &View,
+        nodes: BTreeSet<&NodeName>,
+        request: &C,
+        here: impl Fn() -> C::Reply + Copy,
+    ) -> BTreeMap<NodeName, C::Reply> {
+        let up = nodes.into_iter().filter(|node| view.is_up(node));
+        let calls = up.map(|node| async move {
+            let answer = match node == view.me() {
+                true => here(),
+                false => rpc::call(&self.runtime, node, request).await.ok()?,
+            };
+            Some((node.clone(), answer))
+        });
+        let answers = join_all(calls.collect()).await;
+        answers.into_iter().flatten().collect()
+    }
+
     /// The comparison results of a rollout's canaries on this node, by command.
     pub fn compared_here(&self, service: &str, rollout: u64) -> BTreeMap<String, Compared> {
         self.shadows.compared_here(service, rollout)
@@ -68,21 +89,15 @@ impl RolloutManager {
     ) -> BTreeMap<String, Compared> {
         let owners = rollout.shadowed().iter();
         let owners = owners.map(|partition| view.ring().owner(*partition));
-        let owners: BTreeSet<&NodeName> = owners.filter(|node| view.is_up(node)).collect();
+
         let request = &GetCompared {
             service: service.to_owned(),
             rollout: rollout.id,
         };
-        let calls = owners.into_iter().map(|node| async move {
-            match node == view.me() {
-                true => self.compared_here(service, rollout.id),
-                false => rpc::call(&self.runtime, node, request)
-                    .await
-                    .unwrap_or_default(),
-            }
-        });
+        let here = || self.compared_here(service, rollout.id);
+        let answers = self.ask(view, owners.collect(), request, here).await;
         let mut all = BTreeMap::<String, Compared>::new();
-        for (command, seen) in join_all(calls.collect()).await.into_iter().flatten() {
+        for (command, seen) in answers.into_values().flatten() {
             let sum = all.entry(command).or_default();
             *sum = std::mem::take(sum).and(seen);
         }
@@ -140,17 +155,9 @@ impl RolloutManager {
             service: service.to_owned(),
             digests: digests.clone(),
         };
-        let members = view.map().members().keys();
-        let up = members.filter(|node| view.is_up(node));
-        let calls = up.map(|node| async move {
-            let response = match node == view.me() {
-                true => Some(self.samples_here(service, digests)),
-                false => rpc::call(&self.runtime, node, request).await.ok(),
-            };
-            response.map(|samples| (node.clone(), samples))
-        });
-        let responses = join_all(calls.collect()).await;
-        responses.into_iter().flatten().collect()
+        let members = view.map().members().keys().collect();
+        let here = || self.samples_here(service, digests);
+        self.ask(view, members, request, here).await
     }
 
     /// The counters of two versions of a service on this node.
@@ -202,24 +209,16 @@ impl RolloutManager {
         service: &str,
         rollout: u64,
     ) -> (Findings, bool) {
-        let up = view.nodes().iter().filter(|node| view.is_up(node));
+        let up = BTreeSet::from_iter(view.nodes().iter().filter(|node| view.is_up(node)));
         let request = &GetFindings {
             service: service.to_owned(),
             rollout,
         };
-        let calls = up.map(|node| async move {
-            match node == view.me() {
-                true => Some(self.findings_here(service, rollout)),
-                false => rpc::call(&self.runtime, node, request).await.ok(),
-            }
-        });
-        let answers = join_all(calls.collect()).await;
-        let complete = answers.iter().all(Option::is_some);
-        let all = answers
-            .into_iter()
-            .flatten()
-            .fold(Findings::default(), Findings::and);
-        (all, complete)
+        let here = || self.findings_here(service, rollout);
+        let answers = self.ask(view, up.clone(), request, here).await;
+        let complete = answers.len() == up.len();
+        let all = answers.into_values();
+        (all.fold(Findings::default(), Findings::and), complete)
     }
 
     /// The comparison results from all live nodes, by command. In these results, the `running`

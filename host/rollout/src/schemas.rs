@@ -50,13 +50,13 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
     worker::run(runtime.router.views(), async move || {
         let view = runtime.view();
         for service in runtime.services() {
-            let Some(guest_version) = final_version(&view, service) else {
+            let Some(version) = final_version(&view, service) else {
                 continue;
             };
-            if !runs_everywhere(&runtime, service, &guest_version) {
+            if !runs_everywhere(&runtime, service, &version) {
                 continue;
             }
-            let now = (Arc::clone(guest_version.digest()), view.map().epoch());
+            let now = (Arc::clone(version.digest()), view.map().epoch());
             if !view.map().transfers().is_empty() {
                 continue;
             }
@@ -67,10 +67,10 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
                 continue;
             }
             done.remove(&service.index);
-            match migrate_service(&runtime, service, &guest_version).await {
+            match migrate_service(&runtime, service, &version).await {
                 Ok(()) => drop(done.insert(service.index, now)),
                 Err(why) => {
-                    let (service, version) = (service.name(), &**guest_version.version());
+                    let (service, version) = (service.name(), &**version.version());
                     tracing::warn!(service, version, why, "schema migration failed; retrying");
                     worker::note(Stop::in_view(&view, format!("{service} {version}: {why}")));
                 }
@@ -89,8 +89,8 @@ fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
         return None;
     }
     service.schemas.set_ceiling(versions.ceiling());
-    let guest_version = service.guest_version(&versions.current().digest)?;
-    guest_version.guest.migrates().then_some(guest_version)
+    let version = service.guest_version(&versions.current().digest)?;
+    version.guest.migrates().then_some(version)
 }
 
 /// Whether every vnode runs only this version, without comparing it with the old one. A vnode that
@@ -113,34 +113,20 @@ pub(crate) async fn dry_run(
     runtime: &Runtime,
     service: &Arc<Service>,
     partition: PartitionId,
-    guest_version: &GuestVersion,
+    version: &GuestVersion,
 ) -> Result<(), Obstacle> {
-    let migrated = migrate(
-        runtime,
-        service,
-        partition,
-        guest_version,
-        MigrationMode::DryRun,
-    );
+    let migrated = migrate(runtime, service, partition, version, MigrationMode::DryRun);
     migrated.await.map(drop)
 }
 
 async fn migrate_service(
     runtime: &Runtime,
     service: &Arc<Service>,
-    guest_version: &GuestVersion,
+    version: &GuestVersion,
 ) -> Result<(), String> {
     let (mut migrated_pages, mut failed) = (0_u64, None);
     for partition in runtime.ring_size().partitions() {
-        match migrate(
-            runtime,
-            service,
-            partition,
-            guest_version,
-            MigrationMode::Merge,
-        )
-        .await
-        {
+        match migrate(runtime, service, partition, version, MigrationMode::Merge).await {
             Ok(pages) => migrated_pages += pages,
             // Continue, so that one unmigratable value does not block the other partitions.
             Err(why) => failed = failed.or(Some(format!("partition {partition}: {why}"))),
@@ -150,8 +136,8 @@ async fn migrate_service(
         return Err(why);
     }
     if migrated_pages > 0 {
-        let (name, version) = (service.name(), guest_version.version());
-        let schema = guest_version.guest.descriptor().schema_writes;
+        let schema = version.guest.descriptor().schema_writes;
+        let (name, version) = (service.name(), version.version());
         let text = format!(
             "{name} {version}: all values on this node have been migrated to schema {schema}"
         );
@@ -170,13 +156,10 @@ async fn migrate(
     runtime: &Runtime,
     service: &Arc<Service>,
     partition: PartitionId,
-    guest_version: &GuestVersion,
+    version: &GuestVersion,
     mode: MigrationMode,
 ) -> Result<u64, Obstacle> {
-    let mut values = Values::new(
-        Arc::clone(&guest_version.guest),
-        Arc::clone(&service.schemas),
-    );
+    let mut values = Values::new(Arc::clone(&version.guest), Arc::clone(&service.schemas));
     let (mut pages, mut count) = (RowPages::new(runtime, service, partition), 0);
     let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
     while let Some(rows) = pages.next().await.map_err(transient)? {

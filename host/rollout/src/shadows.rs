@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use vnode::Vnode;
 use vnode::comparison::{Comparison, Standing};
@@ -96,10 +96,6 @@ impl Shadows {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ShadowTable> {
-        self.table.lock()
-    }
-
     /// A receiver that is notified when an operator starts or stops a shadow.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
@@ -121,7 +117,7 @@ impl Shadows {
             within,
             ended: None,
         };
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if let Some(other) = table
             .requested
             .get(service.name())
@@ -138,14 +134,14 @@ impl Shadows {
     }
 
     pub(crate) fn end_shadow(&self, service: &Service) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.end(service.name(), "an operator stopped the shadow run");
         drop(table);
         self.changed.send_replace(());
     }
 
     pub(crate) fn shadow(&self, service: &Service) -> Option<ShadowRun> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         // End an expired shadow run now, so that callers do not have to wait for the background
         // loop to end it.
         let over = table.requested.get(service.name());
@@ -157,7 +153,7 @@ impl Shadows {
 
     /// The counts of all shadow runs since this node started, by service and command.
     pub(crate) fn totals(&self) -> BTreeMap<(String, String), Tally> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let past = table.past.clone();
         let requested = table.requested.iter();
         let requested = requested
@@ -174,15 +170,17 @@ impl Shadows {
     /// Starts and stops shadows on a service's vnodes to match the desired state. Returns whether
     /// the caller must keep polling the shadows.
     pub(crate) async fn follow(&self, view: &View, service: &Service) -> bool {
+        let scheduler = &self.runtime.scheduler;
         let desired: BTreeMap<_, _> = self.desired_shadows(view, service).into_iter().collect();
         let is_requested = self
+            .table
             .lock()
             .requested
             .get(service.name())
             .is_some_and(|one| one.ended.is_none());
-        let mut placed = self.lock().placed.clone();
+        let mut placed = self.table.lock().placed.clone();
         placed.retain(|number, _| {
-            self.runtime.scheduler.cells().service_of(*number) == usize::from(service.index)
+            scheduler.cells().service_of(*number) == usize::from(service.index)
         });
         let any = is_requested || !placed.is_empty();
         for (number, old) in placed {
@@ -191,13 +189,13 @@ impl Shadows {
                 let ended = self.with_held_vnode(number, Vnode::end_shadow).await;
                 // Also forget the shadow if its vnode has been removed, because removing a vnode
                 // ends its shadow.
-                if ended.is_ok() || self.runtime.scheduler.cells().is_vacant(number) {
-                    self.lock().placed.remove(&number);
+                if ended.is_ok() || scheduler.cells().is_vacant(number) {
+                    self.table.lock().placed.remove(&number);
                 }
             }
         }
         for (number, comparison) in desired {
-            let Some(partition) = self.runtime.scheduler.cells().partition_of(number) else {
+            let Some(partition) = scheduler.cells().partition_of(number) else {
                 continue;
             };
             if matches!(
@@ -206,7 +204,10 @@ impl Shadows {
             ) {
                 continue;
             }
-            self.lock().placed.insert(number, Arc::clone(&comparison));
+            self.table
+                .lock()
+                .placed
+                .insert(number, Arc::clone(&comparison));
             let started = move |vnode: &mut Vnode| vnode.start_shadow(&comparison);
             if let Err(why) = self.with_held_vnode(number, started).await {
                 tracing::debug!(%partition, %why, "cannot start the vnode's shadow guest instance; retrying");
@@ -218,11 +219,12 @@ impl Shadows {
     /// Lists the vnodes that should run a shadow guest version. Each entry has the vnode's cell
     /// number and the `Comparison` that collects the shadow's results.
     fn desired_shadows(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
+        let scheduler = &self.runtime.scheduler;
         let versions = view.map().versions().get(service.name());
         let rollout = versions.and_then(Versions::under_way);
         let samples = view.map().guarding(service.name()) == Guarding::Off;
         let canaries = rollout.filter(|rollout| samples && !rollout.shadowed().is_empty());
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let watched = table.canaries.get(service.name()).map(|(id, _)| *id);
         if watched != canaries.map(|rollout| rollout.id)
             && let Some((_, old)) = table.canaries.remove(service.name())
@@ -277,20 +279,14 @@ impl Shadows {
             _ => return Vec::new(),
         };
         drop(table);
-        let numbers = partitions.into_iter().map(|partition| {
-            self.runtime
-                .scheduler
-                .cell(usize::from(service.index), partition)
-        });
+        let numbers = partitions
+            .into_iter()
+            .map(|partition| scheduler.cell(usize::from(service.index), partition));
         let serving = numbers.filter(|number| {
-            self.runtime
-                .scheduler
-                .cells()
-                .lock(*number)
-                .is_some_and(|cell| {
-                    let figures = cell.figures();
-                    cell.is_owned() && !figures.withheld && *figures.digest == *runs
-                })
+            scheduler.cells().lock(*number).is_some_and(|cell| {
+                let figures = cell.figures();
+                cell.is_owned() && !figures.withheld && *figures.digest == *runs
+            })
         });
         serving
             .map(|number| (number, Arc::clone(&comparison)))
@@ -309,7 +305,7 @@ impl Shadows {
     }
 
     pub(crate) fn compared_here(&self, service: &str, rollout: u64) -> BTreeMap<String, Compared> {
-        let table = self.lock();
+        let table = self.table.lock();
         let canaries = table.canaries.get(service);
         let Some((_, comparison)) = canaries.filter(|(id, _)| *id == rollout) else {
             return BTreeMap::new();

@@ -27,6 +27,7 @@ use super::codec::Words;
 use super::facts::Facts;
 use super::session::{NodeRequest, Session};
 use super::value::Value;
+use super::wire::integer;
 use super::{Protocol, write};
 
 /// Maximum bytes of a client's arguments that an error message echoes, as in Redis.
@@ -379,9 +380,4 @@ fn unknown_subcommand(builtin: &Builtin, word: &[u8], out: &mut Vec<u8>) {
 /// Converts a client's argument to truncated text for an error message.
 fn lossy(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..ECHO_MAX).unwrap_or(word)).into_owned()
-}
-
-/// Parses an integer by Redis' rules.
-fn integer(word: &[u8]) -> Option<i64> {
-    super::wire::integer(word)
 }

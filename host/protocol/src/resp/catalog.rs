@@ -82,15 +82,6 @@ pub struct ServerFacts {
     pub value_bytes_max: Option<usize>,
 }
 
-/// A guest command paired with one of the names by which clients can call it.
-#[derive(Clone, Debug)]
-pub(super) struct Listed<'a> {
-    pub(super) name: String,
-    pub(super) service: &'a Descriptor,
-    pub(super) command: &'a CommandSpec,
-    pub(super) syntax: &'a Syntax,
-}
-
 impl Catalog {
     /// Builds the catalog of these services. If two services have a command with the same name, the
     /// unprefixed name refers to the earlier service's command.
@@ -135,7 +126,7 @@ impl Catalog {
                         _ if !offered(guest) => continue,
                         false => full_name(descriptor, spec),
                         true if builtin::is_http(spec.name.as_bytes()) => continue,
-                        true if may_shorten(descriptor, spec) => short_name(descriptor, spec),
+                        true if may_shorten(descriptor, spec) => spec.name.to_ascii_lowercase(),
                         true => continue,
                     };
                     catalog.claim(&name, Target::Guest(guest));
@@ -230,33 +221,22 @@ impl Catalog {
     }
 
     /// Lists the guest commands in order, with one entry for each name of a command.
-    pub(super) fn listed(&self) -> Vec<Listed<'_>> {
+    pub(super) fn listed(&self) -> Vec<String> {
         let mut listed = Vec::new();
         for (service, descriptor) in self.services.iter().enumerate() {
             for (command, spec) in descriptor.commands.iter().enumerate() {
                 let guest = GuestCommand { service, command };
-                let names = [full_name(descriptor, spec), short_name(descriptor, spec)];
+                let names = [full_name(descriptor, spec), spec.name.to_ascii_lowercase()];
                 for name in names {
                     let wins = |target| matches!(target, Target::Guest(winner) if winner == guest);
                     if self.find(name.as_bytes()).is_some_and(wins) {
-                        let service = descriptor;
-                        let command = spec;
-                        listed.push(Listed {
-                            name,
-                            service,
-                            command,
-                            syntax: self.syntax(guest),
-                        });
+                        listed.push(name);
                     }
                 }
             }
         }
         listed
     }
-}
-
-fn short_name(_: &Descriptor, command: &CommandSpec) -> String {
-    command.name.to_ascii_lowercase()
 }
 
 fn full_name(service: &Descriptor, command: &CommandSpec) -> String {

@@ -26,7 +26,7 @@ pub(super) struct Entry<'a> {
     subcommands: &'static [Builtin],
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Keys {
     first: i64,
     last: i64,
@@ -36,9 +36,8 @@ struct Keys {
 /// Lists all commands: first the built-ins, then the guest commands in order. A guest command is
 /// listed once for each of its names.
 pub(super) fn entries(catalog: &Catalog) -> Vec<Entry<'_>> {
-    let guests = catalog.listed().into_iter();
-    let guests = guests
-        .map(|listed| Entry::guest(listed.name, listed.service, (listed.command, listed.syntax)));
+    let names = catalog.listed().into_iter();
+    let guests = names.filter_map(|name| entry(catalog, name.as_bytes()));
     TABLE.iter().map(Entry::builtin).chain(guests).collect()
 }
 
@@ -147,11 +146,7 @@ impl<'a> Entry<'a> {
 
     /// The command's entry in the COMMAND INFO reply, in the ten-element format of Redis 7.
     pub(super) fn info(&self) -> Value {
-        let keys = self.keys.unwrap_or(Keys {
-            first: 0,
-            last: 0,
-            step: 0,
-        });
+        let keys = self.keys.unwrap_or_default();
         let simple = |text: &&'static str| Value::simple(*text);
         Value::Array(vec![
             self.name.as_str().into(),

@@ -188,15 +188,11 @@ impl<'a> Hello<'a> {
 }
 
 pub(super) fn hello(call: &mut Call<'_>) -> After {
-    let Hello {
-        protocol,
-        credentials,
-        name,
-    } = match Hello::parse(call.words) {
+    let hello = match Hello::parse(call.words) {
         Ok(hello) => hello,
         Err((code, message)) => return call.error(code, &message),
     };
-    if let Some(credentials) = credentials {
+    if let Some(credentials) = hello.credentials {
         if !verify(call, credentials) {
             return call.error("WRONGPASS", WRONGPASS);
         }
@@ -209,10 +205,10 @@ pub(super) fn hello(call: &mut Call<'_>) -> After {
              option can be used to authenticate the client and select the RESP protocol version at the same time",
         );
     }
-    if let Some(Err(message)) = name.map(|name| set_name(call.session, name)) {
+    if let Some(Err(message)) = hello.name.map(|name| set_name(call.session, name)) {
         return call.err(message);
     }
-    call.session.client.protocol = protocol.unwrap_or(call.session.client.protocol);
+    call.session.client.protocol = hello.protocol.unwrap_or(call.session.client.protocol);
     let introduction = introduction(call);
     call.reply(&introduction)
 }

@@ -1,5 +1,7 @@
 //! The INFO command and its sections.
 
+use std::fmt::Display;
+
 use super::{After, Call};
 use crate::resp::codec::Words;
 use crate::resp::facts::{
@@ -10,10 +12,12 @@ use crate::resp::facts::{
 /// features.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
-type Section = fn(&mut String, &Facts<'_>, &Counters, &Gathered);
+type Section = fn(&mut String, &Gathered<'_>);
 
 /// What the node has gathered before the command runs.
-struct Gathered {
+struct Gathered<'a> {
+    facts: &'a Facts<'a>,
+    counters: Counters,
     details: Details,
     server: ServerStats,
 }
@@ -72,100 +76,81 @@ fn shows(words: Words<'_>, name: &str) -> bool {
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> After {
-    let gathered = Gathered {
-        details: *call.session.info_details.take().unwrap_or_default(),
-        server: *call.session.server_stats.take().unwrap_or_default(),
-    };
+    let details = *call.session.info_details.take().unwrap_or_default();
+    let server = *call.session.server_stats.take().unwrap_or_default();
     let sections = SECTIONS.iter().filter(|(name, _)| shows(call.words, name));
     let sections: Vec<_> = sections.collect();
     let mut text = String::new();
     if !sections.is_empty() {
-        let counters = (call.facts.counters)();
+        let gathered = Gathered {
+            facts: call.facts,
+            counters: (call.facts.counters)(),
+            details,
+            server,
+        };
         for (name, section) in sections {
             if !text.is_empty() {
                 text.push_str("\r\n");
             }
-            line(&mut text, format_args!("# {name}"));
-            section(&mut text, call.facts, &counters, &gathered);
+            text.extend(["# ", name, "\r\n"]);
+            section(&mut text, &gathered);
         }
     }
     call.text(&text)
 }
 
 /// Appends one line. Control characters are removed, because guests supply some of the content.
-fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
-    text.extend(content.to_string().chars().filter(|c| !c.is_control()));
+fn field(text: &mut String, name: impl Display, value: impl Display) {
+    let line = format!("{name}:{value}");
+    text.extend(line.chars().filter(|c| !c.is_control()));
     text.push_str("\r\n");
 }
 
-fn server(text: &mut String, facts: &Facts<'_>, _: &Counters, _: &Gathered) {
-    line(text, format_args!("redis_version:{REDIS_VERSION}"));
-    line(text, format_args!("redis_mode:standalone"));
-    line(text, format_args!("vnode_host_version:{}", facts.version));
-    line(text, format_args!("node:{}", facts.node));
-    line(text, format_args!("os:{}", std::env::consts::OS));
-    line(text, format_args!("arch_bits:{}", usize::BITS));
-    line(text, format_args!("process_id:{}", facts.process_id));
-    line(text, format_args!("run_id:{}", facts.run_id));
-    line(text, format_args!("tcp_port:{}", facts.tcp_port));
-    line(text, format_args!("server_time_usec:{}", facts.now_us));
-    line(
-        text,
-        format_args!("uptime_in_seconds:{}", (facts.uptime_seconds)()),
-    );
-    line(
-        text,
-        format_args!("uptime_in_days:{}", (facts.uptime_seconds)() / 86_400),
-    );
+fn setting<'a>(settings: &'a [(String, String)], name: &str) -> &'a str {
+    let found = settings.iter().find(|(known, _)| known == name);
+    found.map_or("", |(_, value)| value)
 }
 
-fn clients(
-    text: &mut String,
-    _: &Facts<'_>,
-    counters: &Counters,
-    Gathered { details, .. }: &Gathered,
-) {
-    line(text, format_args!("connected_clients:{}", counters.clients));
-    line(
-        text,
-        format_args!("blocked_clients:{}", details.blocked_clients),
-    );
-    line(text, format_args!("maxclients:{}", counters.clients_max));
+fn server(text: &mut String, of: &Gathered<'_>) {
+    field(text, "redis_version", REDIS_VERSION);
+    field(text, "redis_mode", "standalone");
+    field(text, "vnode_host_version", of.facts.version);
+    field(text, "node", of.facts.node);
+    field(text, "os", std::env::consts::OS);
+    field(text, "arch_bits", usize::BITS);
+    field(text, "process_id", of.facts.process_id);
+    field(text, "run_id", of.facts.run_id);
+    field(text, "tcp_port", of.facts.tcp_port);
+    field(text, "server_time_usec", of.facts.now_us);
+    field(text, "uptime_in_seconds", (of.facts.uptime_seconds)());
+    field(text, "uptime_in_days", (of.facts.uptime_seconds)() / 86_400);
 }
 
-fn memory(
-    text: &mut String,
-    facts: &Facts<'_>,
-    counters: &Counters,
-    Gathered { server, .. }: &Gathered,
-) {
-    let settings = super::config::all(facts);
-    let setting = |name: &str| {
-        let found = settings.iter().find(|(known, _)| known == name);
-        found.map_or("", |(_, value)| value.as_str())
-    };
+fn clients(text: &mut String, of: &Gathered<'_>) {
+    field(text, "connected_clients", of.counters.clients);
+    field(text, "blocked_clients", of.details.blocked_clients);
+    field(text, "maxclients", of.counters.clients_max);
+}
+
+fn memory(text: &mut String, of: &Gathered<'_>) {
+    let settings = super::config::all(of.facts);
+    let setting = |name| setting(&settings, name);
     let max: u64 = setting("maxmemory").parse().unwrap_or(0);
-    let (resident, peak) = (counters.memory_bytes, counters.memory_peak_bytes);
+    let (resident, peak) = (of.counters.memory_bytes, of.counters.memory_peak_bytes);
     // Tools compare `used_memory` with `maxmemory`, so it must be what that limit applies to.
-    let used = match super::config::of_guest(facts, "maxmemory") {
-        Some(_) => server.stored_bytes,
+    let used = match super::config::of_guest(of.facts, "maxmemory") {
+        Some(_) => of.server.stored_bytes,
         None => resident,
     };
-    line(text, format_args!("used_memory:{used}"));
-    line(text, format_args!("used_memory_human:{}", human(used)));
-    line(text, format_args!("used_memory_rss:{resident}"));
-    line(text, format_args!("used_memory_peak:{peak}"));
-    line(text, format_args!("used_memory_peak_human:{}", human(peak)));
-    line(
-        text,
-        format_args!("used_memory_dataset:{}", server.stored_bytes),
-    );
-    line(text, format_args!("maxmemory:{max}"));
-    line(text, format_args!("maxmemory_human:{}", human(max)));
-    line(
-        text,
-        format_args!("maxmemory_policy:{}", setting("maxmemory-policy")),
-    );
+    field(text, "used_memory", used);
+    field(text, "used_memory_human", human(used));
+    field(text, "used_memory_rss", resident);
+    field(text, "used_memory_peak", peak);
+    field(text, "used_memory_peak_human", human(peak));
+    field(text, "used_memory_dataset", of.server.stored_bytes);
+    field(text, "maxmemory", max);
+    field(text, "maxmemory_human", human(max));
+    field(text, "maxmemory_policy", setting("maxmemory-policy"));
 }
 
 /// Formats a byte count like Redis' `_human` fields.
@@ -182,126 +167,80 @@ fn human(bytes: u64) -> String {
 
 /// Writes the Persistence section of INFO. The journal is reported as Redis's append-only file.
 /// Background saves and rewrites are never in progress, because the node has none.
-fn persistence(
-    text: &mut String,
-    facts: &Facts<'_>,
-    _: &Counters,
-    Gathered { details, .. }: &Gathered,
-) {
-    let settings = (facts.settings)();
-    let setting = |name: &str| {
-        let found = settings.iter().find(|(known, _)| known == name);
-        found.map_or("", |(_, value)| value.as_str())
-    };
+fn persistence(text: &mut String, of: &Gathered<'_>) {
+    let settings = (of.facts.settings)();
+    let setting = |name| setting(&settings, name);
     let is_on_disk = setting("storage") == "disk";
-    let status = if details.has_disk_failed { "err" } else { "ok" };
-    let rows = [
-        // Always 0, because a node that is still loading answers INFO with a `LOADING` error.
-        ("loading", "0"),
-        ("async_loading", "0"),
-        ("rdb_bgsave_in_progress", "0"),
-        ("rdb_last_bgsave_status", "ok"),
-        ("aof_enabled", if is_on_disk { "1" } else { "0" }),
-        ("aof_rewrite_in_progress", "0"),
-        ("aof_rewrite_scheduled", "0"),
-        ("aof_last_bgrewrite_status", "ok"),
-        ("aof_last_write_status", status),
-        ("storage", setting("storage")),
-    ];
-    for (name, value) in rows {
-        line(text, format_args!("{name}:{value}"));
-    }
+    let status = if of.details.has_disk_failed {
+        "err"
+    } else {
+        "ok"
+    };
+    // Always 0, because a node that is still loading answers INFO with a `LOADING` error.
+    field(text, "loading", "0");
+    field(text, "async_loading", "0");
+    field(text, "rdb_bgsave_in_progress", "0");
+    field(text, "rdb_last_bgsave_status", "ok");
+    field(text, "aof_enabled", if is_on_disk { "1" } else { "0" });
+    field(text, "aof_rewrite_in_progress", "0");
+    field(text, "aof_rewrite_scheduled", "0");
+    field(text, "aof_last_bgrewrite_status", "ok");
+    field(text, "aof_last_write_status", status);
+    field(text, "storage", setting("storage"));
     if is_on_disk {
-        line(text, format_args!("storage_sync:{}", setting("sync")));
+        field(text, "storage_sync", setting("sync"));
     }
 }
 
 /// Writes the Replication section of INFO. The role is always `master`, because every node accepts
 /// writes and no node is a replica in Redis's sense.
-fn replication(
-    text: &mut String,
-    _: &Facts<'_>,
-    _: &Counters,
-    Gathered { details, .. }: &Gathered,
-) {
-    for fixed in [
-        "role:master",
-        "connected_slaves:0",
-        "master_failover_state:no-failover",
-        "master_repl_offset:0",
-        "repl_backlog_active:0",
-    ] {
-        line(text, format_args!("{fixed}"));
-    }
-    for service in &details.copies {
+fn replication(text: &mut String, of: &Gathered<'_>) {
+    field(text, "role", "master");
+    field(text, "connected_slaves", "0");
+    field(text, "master_failover_state", "no-failover");
+    field(text, "master_repl_offset", "0");
+    field(text, "repl_backlog_active", "0");
+    for service in &of.details.copies {
         let (name, n, min_nodes) = (&service.name, service.n, service.min_nodes);
         let mode = if service.is_strong {
             "strong"
         } else {
             "causal"
         };
-        line(
-            text,
-            format_args!("replication_{name}:consistency={mode},n={n},min_nodes={min_nodes}"),
-        );
+        let value = format!("consistency={mode},n={n},min_nodes={min_nodes}");
+        field(text, format!("replication_{name}"), value);
     }
 }
 
-fn stats(
-    text: &mut String,
-    _: &Facts<'_>,
-    counters: &Counters,
-    Gathered { server, .. }: &Gathered,
-) {
-    let since_reset = |of: fn(&Counters) -> u64| of(counters).saturating_sub(of(&server.baseline));
-    let rows = [
-        (
-            "total_connections_received",
-            since_reset(|all| all.connections_total),
-        ),
-        (
-            "total_commands_processed",
-            since_reset(|all| all.commands_total),
-        ),
-        ("instantaneous_ops_per_sec", counters.commands_per_second),
-        (
-            "total_net_input_bytes",
-            since_reset(|all| all.input_bytes_total),
-        ),
-        (
-            "total_net_output_bytes",
-            since_reset(|all| all.output_bytes_total),
-        ),
-        (
-            "rejected_connections",
-            since_reset(|all| all.connections_rejected_total),
-        ),
-        ("total_error_replies", since_reset(|all| all.errors_total)),
-        ("expired_keys", server.expired),
-        ("evicted_keys", server.evicted),
-        ("keyspace_hits", server.hits),
-        ("keyspace_misses", server.misses),
-    ];
-    for (name, value) in rows {
-        line(text, format_args!("{name}:{value}"));
-    }
+fn stats(text: &mut String, of: &Gathered<'_>) {
+    let (now, then) = (&of.counters, &of.server.baseline);
+    let since_reset = |count: fn(&Counters) -> u64| count(now).saturating_sub(count(then));
+    let connections = since_reset(|all| all.connections_total);
+    field(text, "total_connections_received", connections);
+    let commands = since_reset(|all| all.commands_total);
+    field(text, "total_commands_processed", commands);
+    field(text, "instantaneous_ops_per_sec", now.commands_per_second);
+    let input = since_reset(|all| all.input_bytes_total);
+    field(text, "total_net_input_bytes", input);
+    let output = since_reset(|all| all.output_bytes_total);
+    field(text, "total_net_output_bytes", output);
+    let rejected = since_reset(|all| all.connections_rejected_total);
+    field(text, "rejected_connections", rejected);
+    let errors = since_reset(|all| all.errors_total);
+    field(text, "total_error_replies", errors);
+    field(text, "expired_keys", of.server.expired);
+    field(text, "evicted_keys", of.server.evicted);
+    field(text, "keyspace_hits", of.server.hits);
+    field(text, "keyspace_misses", of.server.misses);
 }
 
-fn commandstats(
-    text: &mut String,
-    _: &Facts<'_>,
-    counters: &Counters,
-    Gathered { server, .. }: &Gathered,
-) {
-    for now in &counters.commands {
+fn commandstats(text: &mut String, of: &Gathered<'_>) {
+    for now in &of.counters.commands {
         let name = &now.name;
-        let before = server
-            .baseline
-            .commands
-            .iter()
-            .find(|one| one.name == *name);
+        let mut baseline = of.server.baseline.commands.iter();
+        let before = baseline.find(|one| one.name == *name);
         let since_reset =
-            |of: fn(&CommandCounters) -> u64| of(now).saturating_sub(before.map_or(0, of));
+            |count: fn(&CommandCounters) -> u64| count(now).saturating_sub(before.map_or(0, count));
         let (calls, usec) = (since_reset(|one| one.calls), since_reset(|one| one.usec));
         let (rejected, failed) = (
             since_reset(|one| one.rejected),
@@ -311,105 +250,58 @@ fn commandstats(
             .checked_div(u128::from(calls))
             .unwrap_or(0);
         let (whole, rest) = (hundredths / 100, hundredths % 100);
-        line(
-            text,
-            format_args!(
-                "cmdstat_{name}:calls={calls},usec={usec},usec_per_call={whole}.{rest:02},\
-                 rejected_calls={rejected},failed_calls={failed}"
-            ),
+        let value = format!(
+            "calls={calls},usec={usec},usec_per_call={whole}.{rest:02},\
+             rejected_calls={rejected},failed_calls={failed}"
         );
+        field(text, format!("cmdstat_{name}"), value);
     }
 }
 
-fn cluster_section(
-    text: &mut String,
-    _: &Facts<'_>,
-    counters: &Counters,
-    Gathered { details, .. }: &Gathered,
-) {
-    let cluster = &counters.cluster;
-    line(
-        text,
-        format_args!("cluster_enabled:{}", u8::from(details.has_slots)),
-    );
-    line(
-        text,
-        format_args!("ring_ready:{}", u8::from(cluster.ring_ready)),
-    );
-    line(text, format_args!("ring_size:{}", cluster.ring_size));
-    line(text, format_args!("ring_epoch:{}", cluster.epoch));
-    line(
-        text,
-        format_args!("members_valid:{}", cluster.members_valid),
-    );
-    line(text, format_args!("members_up:{}", cluster.members_up));
-    line(
-        text,
-        format_args!("partitions_primary:{}", cluster.partitions_primary),
-    );
-    line(
-        text,
-        format_args!("partitions_fallback:{}", cluster.partitions_fallback),
-    );
-    line(
-        text,
-        format_args!("transfers_running:{}", cluster.transfers_running),
-    );
+fn cluster_section(text: &mut String, of: &Gathered<'_>) {
+    let cluster = &of.counters.cluster;
+    field(text, "cluster_enabled", u8::from(of.details.has_slots));
+    field(text, "ring_ready", u8::from(cluster.ring_ready));
+    field(text, "ring_size", cluster.ring_size);
+    field(text, "ring_epoch", cluster.epoch);
+    field(text, "members_valid", cluster.members_valid);
+    field(text, "members_up", cluster.members_up);
+    field(text, "partitions_primary", cluster.partitions_primary);
+    field(text, "partitions_fallback", cluster.partitions_fallback);
+    field(text, "transfers_running", cluster.transfers_running);
 }
 
-fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Gathered) {
-    let sum = |count: fn(&_) -> u64| counters.guests.iter().map(count).sum::<u64>();
-    line(text, format_args!("guests:{}", counters.guests.len()));
-    line(
-        text,
-        format_args!("traps_total:{}", sum(|guest| guest.traps_total)),
-    );
-    line(
-        text,
-        format_args!("restarts:{}", sum(|guest| guest.restarts_total)),
-    );
-    for guest in &counters.guests {
-        line(
-            text,
-            format_args!(
-                "guest_{}:version={},digest={},vnodes={},traps_total={},restarts={}",
-                guest.name,
-                guest.version,
-                guest.digest,
-                guest.vnodes,
-                guest.traps_total,
-                guest.restarts_total
-            ),
+fn guests(text: &mut String, of: &Gathered<'_>) {
+    let sum = |count: fn(&_) -> u64| of.counters.guests.iter().map(count).sum::<u64>();
+    field(text, "guests", of.counters.guests.len());
+    field(text, "traps_total", sum(|guest| guest.traps_total));
+    field(text, "restarts", sum(|guest| guest.restarts_total));
+    for guest in &of.counters.guests {
+        let value = format!(
+            "version={},digest={},vnodes={},traps_total={},restarts={}",
+            guest.version, guest.digest, guest.vnodes, guest.traps_total, guest.restarts_total
         );
+        field(text, format!("guest_{}", guest.name), value);
     }
 }
 
 /// Reports the total as Redis' `db0`, for tools that read it, and then each service separately.
-fn keyspace(
-    text: &mut String,
-    _: &Facts<'_>,
-    counters: &Counters,
-    Gathered { details, server }: &Gathered,
-) {
-    let local = local_keyspace(counters);
+fn keyspace(text: &mut String, of: &Gathered<'_>) {
+    let local = local_keyspace(&of.counters);
     let KeyspaceDetails {
         services,
         expires,
         avg_ttl_ms,
-    } = details.keyspace.as_ref().unwrap_or(&local);
+    } = of.details.keyspace.as_ref().unwrap_or(&local);
     let keys = services.iter().map(|service| service.keys);
     let sum = keys.fold(0, u64::saturating_add);
     if sum > 0 {
-        line(
-            text,
-            format_args!("db0:keys={sum},expires={expires},avg_ttl={avg_ttl_ms}"),
-        );
+        let value = format!("keys={sum},expires={expires},avg_ttl={avg_ttl_ms}");
+        field(text, "db0", value);
     }
-    for (database, [keys, expires, avg_ttl_ms]) in &server.databases {
-        line(
-            text,
-            format_args!("db{database}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms}"),
-        );
+    for (database, [keys, expires, avg_ttl_ms]) in &of.server.databases {
+        let value = format!("keys={keys},expires={expires},avg_ttl={avg_ttl_ms}");
+        field(text, format!("db{database}"), value);
     }
     for service in services {
         let (name, keys) = (&service.name, service.keys);
@@ -417,7 +309,8 @@ fn keyspace(
             0 => String::new(),
             ranges => format!(",uncounted_ranges={ranges}"),
         };
-        line(text, format_args!("service_{name}:keys={keys}{uncounted}"));
+        let value = format!("keys={keys}{uncounted}");
+        field(text, format!("service_{name}"), value);
     }
 }
 
