@@ -1,6 +1,5 @@
 //! One node's handle to its cluster: proposes changes, and sends and serves control RPCs.
 
-mod incarnations;
 mod proposing;
 mod restores;
 
@@ -21,10 +20,11 @@ use vnode_ring::{
 };
 
 use self::proposing::{JOIN_BYTES_MAX, too_long};
+use self::restores::RestoreState;
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
-use crate::join::{JoinCredentials, NotAdmitted, OrphanState};
+use crate::join::{self, JoinCredentials, NotAdmitted, OrphanState};
 use crate::join::{LostVoter, OtherReplicas, Relocations};
 use crate::peers::{PeerError, Peers};
 use crate::raft::memory::{self, Memory};
@@ -39,6 +39,8 @@ use crate::wire;
 
 pub(crate) use self::proposing::PROPOSE_WITHIN;
 pub use self::proposing::ProposeError;
+#[doc(hidden)]
+pub use self::restores::Restores;
 
 /// Why a node cannot take part in a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -156,9 +158,7 @@ pub struct Cluster {
     /// Set when the node's pending join has been cancelled.
     pub(crate) gives_up: AtomicBool,
     pub(crate) orphan: OrphanState,
-    memory: Arc<Mutex<Memory>>,
-    /// See [`Cluster::is_restored_and_alone`].
-    restored_and_alone: AtomicBool,
+    restores: RestoreState,
     pub(crate) relocations: Arc<Relocations>,
     pub(crate) lost_voter: LostVoter,
     /// When this node last received a Raft request from the claimant.
@@ -209,9 +209,9 @@ impl Cluster {
         let me = Arc::new(me.with_features(Arc::clone(&features)));
         let (peers, gone) = Peers::new(Arc::clone(&me), SmallRng::from_rng(&mut rng));
         let record = memory::file::read(&directory, number);
-        let memory = Arc::new(Mutex::new(Memory::resumed(record, rng.random())));
-        let address = &founding.addresses.peer;
-        let consensus = Consensus::start(&now, &directory, address, &peers, &memory).await?;
+        let restores = RestoreState::new(Memory::resumed(record, rng.random()));
+        let (address, memory) = (&founding.addresses.peer, &restores.memory);
+        let consensus = Consensus::start(&now, &directory, address, &peers, memory).await?;
         let card = Card {
             number,
             addresses: founding.addresses,
@@ -235,8 +235,7 @@ impl Cluster {
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
             orphan: OrphanState::default(),
-            memory,
-            restored_and_alone: AtomicBool::new(false),
+            restores,
             relocations: Arc::default(),
             lost_voter: LostVoter::default(),
             heard: Mutex::new(Instant::now()),
@@ -252,7 +251,7 @@ impl Cluster {
             this.fetch_map(&now.contacts).await?;
         }
         this.check_is_not_a_copy().await?;
-        this.update_memory(|_| ());
+        this.restores().update_memory(|_| ());
         Ok((this, gone))
     }
 
@@ -343,10 +342,29 @@ impl Cluster {
         &self.peers
     }
 
-    /// The membership state for a new cluster with this node as its only member.
-    pub(crate) fn alone(&self) -> Standing {
-        let mut rng = self.rng.lock();
-        Standing::alone(&mut rng)
+    /// Returns an incarnation for this run that is higher than any earlier one. It is derived from
+    /// the wall clock, or from the stored incarnation if the clock was set back.
+    ///
+    /// # Errors
+    /// When the incarnation cannot be persisted.
+    pub fn next_incarnation(&self, now_ms: u64) -> Result<u64, ClusterError> {
+        Ok(self.standing().next_incarnation(now_ms)?)
+    }
+
+    /// Tells whether the data directory is an older copy.
+    #[doc(hidden)]
+    #[inline]
+    pub fn restores(&self) -> Restores<'_> {
+        Restores {
+            state: &self.restores,
+            cluster: self,
+        }
+    }
+
+    /// Adds an event about this node to the feed. `what` continues a sentence after its name.
+    pub(crate) fn announce(&self, epoch: u64, what: &str) {
+        let (name, text) = (self.name.as_str(), format!("{} {what}", self.name));
+        self.feed.add("member", Some(name), epoch, text);
     }
 
     /// The feed of cluster events.
@@ -398,15 +416,9 @@ impl Cluster {
     /// Starts a Raft instance for the current membership state, replacing the previous instance.
     pub(crate) async fn start_consensus(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let standing = self.standing().now().clone();
-        let address = &self.card.addresses.peer;
-        let new = Consensus::start(
-            &standing,
-            &self.directory,
-            address,
-            &self.peers,
-            &self.memory,
-        )
-        .await?;
+        let (address, memory) = (&self.card.addresses.peer, &self.restores.memory);
+        let new =
+            Consensus::start(&standing, &self.directory, address, &self.peers, memory).await?;
         *self.consensus.lock() = Arc::new(new);
         self.follow();
         Ok(())
@@ -415,20 +427,6 @@ impl Cluster {
     /// Locks the membership state. Do not hold the guard for long.
     pub(crate) fn standing(&self) -> MutexGuard<'_, StandingFile> {
         self.standing.lock()
-    }
-
-    /// Removes the Raft logs of earlier memberships.
-    pub(crate) fn forget_others(&self, standing: &Standing) {
-        let keep = standing.log_in(&self.directory);
-        let Ok(entries) = std::fs::read_dir(&self.directory) else {
-            return;
-        };
-        for path in entries.flatten().map(|entry| entry.path()) {
-            if path != keep && path.is_dir() {
-                // Ignore errors, because a failed removal only wastes disk space.
-                drop(std::fs::remove_dir_all(path));
-            }
-        }
     }
 
     /// The Raft leader, if it is known.
@@ -498,7 +496,7 @@ impl Cluster {
     }
 
     async fn answer_to(&self, from: &NodeName, request: &[u8], vnodes: &impl Vnodes) -> Answer {
-        let rpc = match self.admit(from, request, vnodes).await {
+        let rpc = match join::admit(self.map().as_deref(), from, request, vnodes).await {
             Ok(rpc) => rpc,
             Err(refusal) => return refusal,
         };
@@ -516,11 +514,11 @@ impl Cluster {
                 consensus.fence().hear_of(era);
                 Answer::OtherEra(consensus.fence().own.clone())
             }
-            ControlRequest::Raft { .. } if !self.may_answer_raft(from).await => {
+            ControlRequest::Raft { .. } if !self.restores().may_answer_raft(from).await => {
                 Answer::Failed(MAY_BE_RESTORED.into())
             }
             ControlRequest::Raft { request, .. } => {
-                if self.claimant().as_ref() == Some(from) && !self.awaits_voters() {
+                if self.claimant().as_ref() == Some(from) && !self.restores().awaits_voters() {
                     *self.heard.lock() = Instant::now();
                 }
                 Answer::Raft(consensus.answer(&request).await)
@@ -534,10 +532,10 @@ impl Cluster {
             ControlRequest::Replace(_) if request.len() > JOIN_BYTES_MAX => too_long(from),
             ControlRequest::Replace(replacement) => {
                 let view = vnodes.view();
-                self.answer_replacement(from, replacement, &view).await
+                join::answer_replacement(self, from, replacement, &view).await
             }
             ControlRequest::Version => Answer::Version(self.version_report()),
-            ControlRequest::Marks(report) => self.answer_marks(from, *report),
+            ControlRequest::Marks(report) => self.restores().answer_marks(from, *report),
             ControlRequest::WithCredentials(..) => Answer::Failed(
                 "a request with credentials cannot contain another request with credentials".into(),
             ),

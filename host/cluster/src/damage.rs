@@ -21,7 +21,7 @@ use crate::tls::Tls;
 
 /// An empty file that exists from a [`rebuild`] until the log has caught up.
 const REBUILT: &str = "rebuilt";
-/// How long [`Cluster::ask_members`] waits for each member.
+/// How long [`ask_members`] waits for each member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// Whether a failed read shows that the file is damaged. A lack of permissions, memory or file
@@ -179,46 +179,49 @@ fn replace_files(directory: &Path, standing: &Standing) -> Result<(), StandingEr
     Ok(sync_directory(directory)?)
 }
 
-impl Cluster {
-    /// Verifies the membership state, the feature levels and Raft's files, and rewrites the damaged
-    /// ones from memory. Returns their paths. Blocks.
-    #[doc(hidden)]
-    pub fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, ClusterError> {
-        // A join or a recovery replaces the log.
-        let Ok(_same_log) = self.joining.try_read() else {
-            return Ok(Vec::new());
-        };
-        let standing = self.standing().rewrite_if_damaged()?;
-        let features = self.features.rewrite_if_damaged()?;
-        let raft = self.consensus().rewrite_damaged_files();
-        let raft = raft.map_err(ConsensusError::from)?;
-        Ok(standing.into_iter().chain(features).chain(raft).collect())
-    }
+/// Verifies the membership state, the feature levels and Raft's files, and rewrites the damaged
+/// ones from memory. Returns their paths. Blocks.
+pub fn rewrite_damaged_files(cluster: &Cluster) -> Result<Vec<PathBuf>, ClusterError> {
+    // A join or a recovery replaces the log.
+    let Ok(_same_log) = cluster.joining.try_read() else {
+        return Ok(Vec::new());
+    };
+    let standing = cluster.standing().rewrite_if_damaged()?;
+    let features = cluster.features.rewrite_if_damaged()?;
+    let raft = cluster.consensus().rewrite_damaged_files();
+    let raft = raft.map_err(ConsensusError::from)?;
+    Ok(standing.into_iter().chain(features).chain(raft).collect())
+}
 
-    /// Sends a request to the vnodes of all other members, and returns the answers that arrive,
-    /// each with its sender's map. It also works before this node accepts peers.
-    #[doc(hidden)]
-    pub async fn ask_members(&self, request: &[u8]) -> Vec<(NodeName, Arc<ClusterMap>, Vec<u8>)> {
-        let Some(map) = self.map() else {
-            return Vec::new();
-        };
-        let (request, cluster) = (&ControlRequest::Vnodes(request.to_vec()), map.cluster());
-        let mut calls = Vec::new();
-        for (node, member) in map.members().iter().filter(|(node, _)| **node != self.name) {
-            let address = self.relocations.address_of(node, member);
-            calls.push(tokio::time::timeout(ANSWER_WITHIN, async move {
-                let remote = RemoteNode::open(&address, &self.name, self.me.tls());
-                let remote = remote.await.ok().filter(|remote| remote.node() == node)?;
-                let theirs = remote.about().await.ok()?.map;
-                match remote.rpc(request, ANSWER_WITHIN).await.ok()? {
-                    Answer::Vnodes(answer) if theirs.cluster() == cluster => {
-                        Some((node.clone(), theirs, answer))
-                    }
-                    _ => None,
+/// Sends a request to the vnodes of all other members, and returns the answers that arrive,
+/// each with its sender's map. It also works before this node accepts peers.
+pub async fn ask_members(
+    cluster: &Cluster,
+    request: &[u8],
+) -> Vec<(NodeName, Arc<ClusterMap>, Vec<u8>)> {
+    let Some(map) = cluster.map() else {
+        return Vec::new();
+    };
+    let (request, id) = (&ControlRequest::Vnodes(request.to_vec()), map.cluster());
+    let mut calls = Vec::new();
+    for (node, member) in map
+        .members()
+        .iter()
+        .filter(|(node, _)| **node != cluster.name)
+    {
+        let address = cluster.relocations.address_of(node, member);
+        calls.push(tokio::time::timeout(ANSWER_WITHIN, async move {
+            let remote = RemoteNode::open(&address, &cluster.name, cluster.me.tls());
+            let remote = remote.await.ok().filter(|remote| remote.node() == node)?;
+            let theirs = remote.about().await.ok()?.map;
+            match remote.rpc(request, ANSWER_WITHIN).await.ok()? {
+                Answer::Vnodes(answer) if theirs.cluster() == id => {
+                    Some((node.clone(), theirs, answer))
                 }
-            }));
-        }
-        let answers = join_all(calls).await;
-        answers.into_iter().flatten().flatten().collect()
+                _ => None,
+            }
+        }));
     }
+    let answers = join_all(calls).await;
+    answers.into_iter().flatten().flatten().collect()
 }

@@ -4,23 +4,22 @@
 //! One task publishes views and never blocks. The other tasks propose pending changes one at a
 //! time, and check again whenever the map, the set of up nodes or the claimant changes.
 
+mod seating;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use vnode_ring::{ClusterMap, MapChange, MemberStatus, NodeName, View};
 
 use crate::cluster::{Cluster, ClusterError, Vnodes};
 use crate::damping::{Sight, Unheard};
-use crate::raft::Peer;
-use crate::raft::voters::{self, Contact, Member as Voter, Seats};
+use crate::handover::Handover;
 use crate::rpc::About;
 use crate::succession;
-use crate::worker::{self, Next};
 
 /// How often the cluster's background tasks check for pending work. They also check whenever the
 /// cluster map or a member's liveness changes.
@@ -28,13 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum time between restarts of a failed Raft instance, whose disk may reject writes for a long
 /// time.
 const RAFT_RESTART_INTERVAL: Duration = Duration::from_secs(5);
-/// Time limit for a voter change, after which the next change is computed afresh.
-const VOTERS_WITHIN: Duration = Duration::from_secs(5);
 /// How long a member waits without a request from the Raft leader before it contacts its peers. It
 /// asks them for the latest cluster map, and whether it is still a member.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A member may become a voter if it lags by fewer log entries than this.
-const ENTRIES_BEHIND: u64 = 50;
 
 /// Publishes a new view whenever the map, the set of up nodes or the claimant changes. Runs until
 /// the cluster is dropped.
@@ -110,16 +105,18 @@ fn log_changes(
     let feed = cluster.feed();
     let epoch = new.epoch();
     let before = vnodes.view();
+    let note = |node: &NodeName, what: &str| {
+        feed.add(
+            "member",
+            Some(node.as_str()),
+            epoch,
+            format!("{node} {what}"),
+        );
+    };
     for node in new.members().keys().filter(|node| **node != cluster.name) {
         let (was, is) = (before.is_seen(node), now.is_seen(node));
         if was != is && before.map().members().contains_key(node) {
-            let word = if is { "up" } else { "unreachable" };
-            feed.add(
-                "member",
-                Some(node.as_str()),
-                epoch,
-                format!("{node} is {word}"),
-            );
+            note(node, if is { "is up" } else { "is unreachable" });
         }
     }
     if before.claimant() != now.claimant()
@@ -134,22 +131,17 @@ fn log_changes(
     for (node, member) in new.members() {
         let was = old.members().get(node).map(|member| member.status);
         if was != Some(member.status) {
-            let text = format!("{node} is {}", member.status);
-            feed.add("member", Some(node.as_str()), epoch, text);
+            note(node, &format!("is {}", member.status));
         }
-    }
-    for node in new.members().keys() {
-        let text = match (old.is_dead(node), new.is_dead(node)) {
-            (false, true) => format!("{node} counts as dead; other nodes take over its replicas"),
-            (true, false) => format!("{node} is up again and no longer counts as dead"),
-            _ => continue,
-        };
-        feed.add("member", Some(node.as_str()), epoch, text);
+        match (old.is_dead(node), new.is_dead(node)) {
+            (false, true) => note(node, "counts as dead; other nodes take over its replicas"),
+            (true, false) => note(node, "is up again and no longer counts as dead"),
+            _ => {}
+        }
     }
     for node in old.members().keys() {
         if !new.members().contains_key(node) {
-            let text = format!("{node} is no longer a member");
-            feed.add("member", Some(node.as_str()), epoch, text);
+            note(node, "is no longer a member");
         }
     }
     let begun = new.transfers().len();
@@ -212,10 +204,10 @@ pub fn tend<V: Vnodes>(
     vnodes: Arc<V>,
     sight: watch::Receiver<Sight>,
 ) -> impl Future<Output = ()> + use<V> {
-    cluster.freeze_offered(&*vnodes);
+    Handover::new(&cluster, &*vnodes).freeze_offered();
     async move {
         tokio::select! { biased;
-            () = cluster.keep_marks() => {}
+            () = cluster.restores().keep_marks() => {}
             () = run_duties(Arc::clone(&cluster), vnodes, sight) => {}
         }
     }
@@ -236,11 +228,11 @@ async fn run_duties(
             restarted_at = Some(Instant::now());
         }
         cluster.resume_join(&*vnodes).await;
-        cluster.drop_lost_voter().await;
+        cluster.lost_voter.remove(&cluster).await;
         let map = maps.borrow_and_update().clone();
         sight.mark_unchanged();
         if let Some(map) = map
-            && cluster.run_duties_once(&map, &*vnodes).await == Membership::Gone
+            && run_duties_once(&cluster, &map, &*vnodes).await == Membership::Gone
         {
             return;
         }
@@ -258,25 +250,8 @@ async fn run_duties(
 pub async fn tend_voters(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>) {
     tokio::select! { biased;
         () = succession::run(Arc::clone(&cluster), sight.clone()) => {}
-        () = adjust_voters(cluster, sight) => {}
+        () = seating::adjust_voters(cluster, sight) => {}
     }
-}
-
-/// Changes the voters whenever this node is the leader.
-async fn adjust_voters(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>) {
-    let (maps, begun) = (cluster.maps(), Instant::now());
-    worker::run((maps.clone(), sight.clone()), async move || {
-        let map = maps.borrow().clone();
-        let seen = sight.borrow().clone();
-        if let Some(map) = map
-            && cluster.consensus().leads()
-        {
-            let seen = seen.with_missing(map.members().keys(), begun);
-            cluster.change_voters(&map, &seen).await;
-        }
-        Ok(Next::Within(POLL_INTERVAL))
-    })
-    .await;
 }
 
 /// Logs a failed write of the membership state. The caller retries the write in its next iteration.
@@ -293,208 +268,92 @@ enum Membership {
     Gone,
 }
 
-impl Cluster {
-    async fn run_duties_once(
-        self: &Arc<Self>,
-        map: &ClusterMap,
-        vnodes: &impl Vnodes,
-    ) -> Membership {
-        if self.gives_up.load(Ordering::Relaxed) && self.is_joining() {
-            return self.depart("the node's join was cancelled").await;
-        }
-        let consensus = self.consensus();
-        consensus.note_committed(map);
-        if let Some(later) = consensus.fence().take_later()
-            && let Some(about) = self.about_at(&later.address).await
-            && about.era >= later.epoch
-        {
-            return self.follow_recovery(map, about).await;
-        }
-        if !consensus.leads() && self.silence() > SILENCE_MAX && self.was_removed(map).await {
-            return self.depart("the node was removed from the cluster").await;
-        }
-        let Some(member) = map.members().get(&self.name) else {
-            // This node is no longer in the map. It keeps running while it is a Raft voter, because
-            // the other voters may need its vote to remove it.
-            return match consensus.votes() {
-                true => Membership::Member,
-                false => self.depart("the node was removed from the cluster").await,
-            };
+async fn run_duties_once(
+    cluster: &Arc<Cluster>,
+    map: &ClusterMap,
+    vnodes: &impl Vnodes,
+) -> Membership {
+    if cluster.gives_up.load(Ordering::Relaxed) && cluster.is_joining() {
+        return depart(cluster, "the node's join was cancelled").await;
+    }
+    let consensus = cluster.consensus();
+    consensus.note_committed(map);
+    if let Some(later) = consensus.fence().take_later()
+        && let Some(about) = cluster.about_at(&later.address).await
+        && about.era >= later.epoch
+    {
+        return follow_recovery(cluster, map, about).await;
+    }
+    if !consensus.leads() && cluster.silence() > SILENCE_MAX && cluster.was_removed(map).await {
+        return depart(cluster, "the node was removed from the cluster").await;
+    }
+    let Some(member) = map.members().get(&cluster.name) else {
+        // This node is no longer in the map. It keeps running while it is a Raft voter, because
+        // the other voters may need its vote to remove it.
+        return match consensus.votes() {
+            true => Membership::Member,
+            false => depart(cluster, "the node was removed from the cluster").await,
         };
-        if member.card.number != consensus.number() {
-            // The map still has this node's entry from before it rejoined, with the old Raft id.
-            return Membership::Member;
-        }
-        log_unwritten(self.note_arrival(&consensus));
-        let mut card = self.card.clone();
-        card.number = consensus.number();
-        if member.card != card || member.status == MemberStatus::Down {
-            let node = self.name.clone();
-            self.propose_or_log(MapChange::Returned { node, card })
-                .await;
-        }
-        let may_go = !consensus.votes() && !vnodes.holds_hints();
-        let goes = member.status == MemberStatus::Exiting && may_go;
-        // Record which cluster the local rows belong to, but only once the join is committed. Until
-        // then the node may become standalone again, and must remain free to rejoin with its rows.
-        if member.status != MemberStatus::Joining {
-            log_unwritten(self.has_rows_from((!goes).then_some(map.cluster())));
-        }
-        if goes {
-            let node = self.name.clone();
-            if self.change_map(MapChange::Left(node)).await.is_ok() {
-                return self.depart("the node has left the cluster").await;
-            }
-        }
-        self.hand_over(map, vnodes).await;
-        Membership::Member
+    };
+    if member.card.number != consensus.number() {
+        // The map still has this node's entry from before it rejoined, with the old Raft id.
+        return Membership::Member;
     }
-
-    /// Switches to the new Raft log after another node has force-recovered the cluster. This node's
-    /// own log is discarded.
-    async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Membership {
-        let (number, epoch) = (self.consensus().number(), about.map.epoch());
-        if !about.lists(&self.name, number) {
-            return self
-                .depart("the cluster was force-recovered without this node")
-                .await;
-        }
-        if map.cluster() == about.map.cluster()
-            && let Some(undone) = map.undone_by(&about.map)
-        {
-            tracing::error!(
-                "this node is stopping because the cluster was recovered from a node that had \
-                 missed {undone}. This node's data directory is unchanged. Run `host recover` here \
-                 to continue from this node's state, or replace this node with `host cluster \
-                 force-replace`"
-            );
-            return Membership::Gone;
-        }
-        if let Err(error) = self.begin_log(&about, number, epoch).await {
-            tracing::error!(%error, "cannot rejoin the recovered cluster; retrying");
-            return Membership::Member;
-        }
-        self.learn_from_peer(about.map);
-        let text = format!(
-            "{} has rejoined its cluster after a forced recovery",
-            self.name
-        );
-        self.feed
-            .add("member", Some(self.name.as_str()), epoch, text);
-        Membership::Member
-    }
-
-    /// Proposes an event, and logs the error if the proposal fails. The caller retries in its next
-    /// iteration.
-    async fn propose_or_log(&self, event: MapChange) {
-        if let Err(error) = self.change_map(event).await {
+    log_unwritten(cluster.note_arrival(&consensus));
+    let mut card = cluster.card.clone();
+    card.number = consensus.number();
+    if member.card != card || member.status == MemberStatus::Down {
+        let node = cluster.name.clone();
+        if let Err(error) = cluster.change_map(MapChange::Returned { node, card }).await {
             tracing::warn!(%error, "cluster map update failed; retrying");
         }
     }
+    let may_go = !consensus.votes() && !vnodes.holds_hints();
+    let goes = member.status == MemberStatus::Exiting && may_go;
+    // Record which cluster the local rows belong to, but only once the join is committed. Until
+    // then the node may become standalone again, and must remain free to rejoin with its rows.
+    if member.status != MemberStatus::Joining {
+        log_unwritten(cluster.has_rows_from((!goes).then_some(map.cluster())));
+    }
+    if goes {
+        let node = cluster.name.clone();
+        if cluster.change_map(MapChange::Left(node)).await.is_ok() {
+            return depart(cluster, "the node has left the cluster").await;
+        }
+    }
+    Handover::new(cluster, vnodes).hand_over(map).await;
+    Membership::Member
+}
 
-    async fn depart(&self, why: &str) -> Membership {
-        self.forget_cluster().await;
-        self.feed.add(
-            "member",
-            Some(self.name.as_str()),
-            0,
-            format!("{} is stopping: {why}", self.name),
+/// Switches to the new Raft log after another node has force-recovered the cluster. This node's
+/// own log is discarded.
+async fn follow_recovery(cluster: &Arc<Cluster>, map: &ClusterMap, about: About) -> Membership {
+    let (number, epoch) = (cluster.consensus().number(), about.map.epoch());
+    if !about.lists(&cluster.name, number) {
+        return depart(cluster, "the cluster was force-recovered without this node").await;
+    }
+    if map.cluster() == about.map.cluster()
+        && let Some(undone) = map.undone_by(&about.map)
+    {
+        tracing::error!(
+            "this node is stopping because the cluster was recovered from a node that had \
+                 missed {undone}. This node's data directory is unchanged. Run `host recover` here \
+                 to continue from this node's state, or replace this node with `host cluster \
+                 force-replace`"
         );
-        Membership::Gone
+        return Membership::Gone;
     }
+    if let Err(error) = cluster.begin_log(&about, number, epoch).await {
+        tracing::error!(%error, "cannot rejoin the recovered cluster; retrying");
+        return Membership::Member;
+    }
+    cluster.learn_from_peer(about.map);
+    cluster.announce(epoch, "has rejoined its cluster after a forced recovery");
+    Membership::Member
+}
 
-    /// Makes one Raft membership change towards the desired voters and learners.
-    async fn change_voters(&self, map: &ClusterMap, sight: &Sight) {
-        let consensus = self.consensus();
-        let Some(change) = self.next_change(map, sight) else {
-            return;
-        };
-        // In openraft, a leader steps down only if it is removed from the membership entirely, so
-        // do not keep it as a learner. The next leader adds it back if needed.
-        let steps_down = matches!(&change, ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&consensus.number()));
-        let changed = consensus.change_membership(change, !steps_down);
-        match timeout(VOTERS_WITHIN, changed).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "cannot change the Raft voters"),
-            Err(_) => tracing::debug!("the change of Raft voters is not committed yet"),
-        }
-    }
-
-    fn next_change(&self, map: &ClusterMap, sight: &Sight) -> Option<ChangeMembers<u64, Peer>> {
-        let consensus = self.consensus();
-        let metrics = consensus.metrics();
-        let membership = metrics.membership_config.membership();
-        // Make no change if this leader is no longer in the Raft membership: openraft does not
-        // allow changes by a leader that is about to step down.
-        membership.get_node(&consensus.number())?;
-        if let [_, .., last] = membership.get_joint_config().as_slice() {
-            // Finish the pending joint configuration first. A different change could remove this
-            // node before the joint configuration completes.
-            return Some(ChangeMembers::ReplaceAllVoters(last.clone()));
-        }
-        let peer = |node: &NodeName, member: &vnode_ring::Member| Peer {
-            name: node.to_string(),
-            peer_address: member.card.addresses.peer.clone(),
-        };
-        let by_number: BTreeMap<u64, Peer> = map
-            .members()
-            .iter()
-            .map(|(node, member)| (member.card.number, peer(node, member)))
-            .collect();
-        let moved = membership.nodes().find_map(|(number, old)| {
-            let new = by_number.get(number)?;
-            (new != old).then(|| [(*number, new.clone())].into())
-        });
-        if let Some(moved) = moved {
-            return Some(ChangeMembers::SetNodes(moved));
-        }
-        let up_without = |peer: &Peer| {
-            NodeName::new(&peer.name)
-                .is_ok_and(|node| sight.up.contains(&node) && !map.members().contains_key(&node))
-        };
-        let seats = Seats {
-            leader: consensus.number(),
-            voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
-            strangers: membership
-                .nodes()
-                .filter(|(number, peer)| !by_number.contains_key(number) && up_without(peer))
-                .map(|(number, _)| *number)
-                .collect(),
-        };
-        let written = metrics.last_log_index.unwrap_or(0);
-        let members = map.members().iter().map(|(node, member)| {
-            let number = member.card.number;
-            let matched = metrics
-                .replication
-                .as_ref()
-                .and_then(|replication| (*replication.get(&number)?)?.index.into());
-            let contact = match (sight.up.contains(node), matched) {
-                (true, Some(matched)) if written.saturating_sub(matched) < ENTRIES_BEHIND => {
-                    Contact::Current
-                }
-                (true, _) => Contact::Behind,
-                (false, _) => Contact::Lost(
-                    sight
-                        .since
-                        .get(node)
-                        .map_or(Duration::ZERO, Instant::elapsed),
-                ),
-            };
-            let voter = Voter {
-                status: member.status,
-                location: member.location.clone(),
-                contact,
-            };
-            (number, voter)
-        });
-        match voters::next_change_without(&seats, &members.collect(), map.dead())? {
-            voters::Change::Learn(number) => {
-                let peer = by_number.get(&number)?.clone();
-                Some(ChangeMembers::AddNodes([(number, peer)].into()))
-            }
-            voters::Change::Vote(voters) => Some(ChangeMembers::ReplaceAllVoters(voters)),
-            voters::Change::Forget(number) => Some(ChangeMembers::RemoveNodes([number].into())),
-        }
-    }
+async fn depart(cluster: &Cluster, why: &str) -> Membership {
+    cluster.forget_cluster().await;
+    cluster.announce(0, &format!("is stopping: {why}"));
+    Membership::Gone
 }

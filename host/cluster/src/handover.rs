@@ -27,24 +27,35 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-impl Cluster {
+/// Hands this node's partitions over to their next owners.
+pub(crate) struct Handover<'a, V> {
+    cluster: &'a Cluster,
+    vnodes: &'a V,
+}
+
+impl<'a, V: Vnodes> Handover<'a, V> {
+    pub(crate) fn new(cluster: &'a Cluster, vnodes: &'a V) -> Self {
+        Handover { cluster, vnodes }
+    }
+
     /// Blocks commands on the partitions that this node was handing over when it last stopped.
     /// Skips those that another node is known to own.
-    pub(crate) fn freeze_offered(&self, vnodes: &impl Vnodes) {
-        let view = vnodes.view();
+    pub(crate) fn freeze_offered(&self) {
+        let view = self.vnodes.view();
         for partition in self.offered().keys() {
             if view.owns(*partition) {
-                vnodes.freeze(*partition);
+                self.vnodes.freeze(*partition);
             }
         }
     }
 
     fn offered(&self) -> BTreeMap<PartitionId, u64> {
-        self.standing().now().offered.clone()
+        self.cluster.standing().now().offered.clone()
     }
 
     fn set_offered(&self, offered: BTreeMap<PartitionId, u64>) -> bool {
         let changed = self
+            .cluster
             .standing()
             .change(|standing| standing.offered = offered);
         if let Err(error) = &changed {
@@ -54,11 +65,11 @@ impl Cluster {
     }
 
     /// Hands over this node's partitions that have a pending transfer and are already copied.
-    pub(crate) async fn hand_over(&self, map: &ClusterMap, vnodes: &impl Vnodes) {
-        if !self.settle_offers(vnodes).await {
+    pub(crate) async fn hand_over(&self, map: &ClusterMap) {
+        if !self.settle_offers().await {
             return;
         }
-        let view = vnodes.view();
+        let view = self.vnodes.view();
         if !self.can_agree(&view) {
             return;
         }
@@ -66,11 +77,11 @@ impl Cluster {
         let carried = transfers.filter(|(partition, transfer)| {
             // Check ownership in both the cluster map and the vnodes' view, because the view may
             // lag behind the map.
-            let owns = |ring: &Ring| ring.is_owner(&self.name, **partition);
+            let owns = |ring: &Ring| ring.is_owner(&self.cluster.name, **partition);
             owns(map.ring())
                 && owns(view.ring())
                 && view.is_up(&transfer.to)
-                && vnodes.is_carried(**partition, &transfer.to)
+                && self.vnodes.is_carried(**partition, &transfer.to)
         });
         let carried: BTreeMap<PartitionId, u64> = carried
             .map(|(partition, transfer)| (*partition, transfer.attempt))
@@ -88,13 +99,13 @@ impl Cluster {
             let Some(transfer) = map.transfers().get(&partition) else {
                 continue;
             };
-            vnodes.freeze(partition);
+            self.vnodes.freeze(partition);
             failpoint("frozen");
-            if vnodes.carry_rest(partition, &transfer.to).await {
+            if self.vnodes.carry_rest(partition, &transfer.to).await {
                 failpoint("rest-sent");
                 offer.insert(partition, attempt);
             } else {
-                vnodes.thaw(partition);
+                self.vnodes.thaw(partition);
             }
             if begun.elapsed() > FROZEN_MAX {
                 break;
@@ -104,11 +115,19 @@ impl Cluster {
             self.set_offered(offer);
             return;
         }
-        let thaw = || offer.keys().for_each(|partition| vnodes.thaw(*partition));
-        match self.change_map(MapChange::HandedOver(offer.clone())).await {
+        let thaw = || {
+            offer
+                .keys()
+                .for_each(|partition| self.vnodes.thaw(*partition))
+        };
+        match self
+            .cluster
+            .change_map(MapChange::HandedOver(offer.clone()))
+            .await
+        {
             Ok(epoch) => {
                 failpoint("flip-agreed");
-                self.end_offer(&offer, epoch, vnodes).await;
+                self.end_offer(&offer, epoch).await;
             }
             Err(ProposeError::Refused(_) | ProposeError::NoClaimant) => {
                 // The handover was not committed, so unfreeze the partitions even if a full disk
@@ -126,24 +145,25 @@ impl Cluster {
     /// Whether Raft can commit a handover now. If not, freezing partitions would only delay their
     /// commands.
     fn can_agree(&self, view: &View) -> bool {
-        let voters = self.voters();
-        let is_up = |node: &&NodeName| **node == self.name || view.is_up(node);
+        let voters = self.cluster.voters();
+        let is_up = |node: &&NodeName| **node == self.cluster.name || view.is_up(node);
         view.claimant().is_some() && 2 * voters.iter().filter(is_up).count() > voters.len()
     }
 
     /// Withdraws the ownership handoffs that this node has proposed but whose outcome is unknown.
     /// Once the withdrawal is committed, the owner of each partition is known. Returns false if the
     /// outcome is still unknown.
-    async fn settle_offers(&self, vnodes: &impl Vnodes) -> bool {
+    async fn settle_offers(&self) -> bool {
         let offered = self.offered();
         if offered.is_empty() {
             return true;
         }
         match self
+            .cluster
             .change_map(MapChange::TransfersRenewed(offered.clone()))
             .await
         {
-            Ok(epoch) => self.end_offer(&offered, epoch, vnodes).await,
+            Ok(epoch) => self.end_offer(&offered, epoch).await,
             Err(_) => false,
         }
     }
@@ -152,26 +172,21 @@ impl Cluster {
     /// the partitions that this node still owns. Commands for the other partitions were rerouted
     /// when the view changed. Returns false if the stored record of the proposal could not be
     /// cleared yet.
-    async fn end_offer(
-        &self,
-        offer: &BTreeMap<PartitionId, u64>,
-        epoch: u64,
-        vnodes: &impl Vnodes,
-    ) -> bool {
+    async fn end_offer(&self, offer: &BTreeMap<PartitionId, u64>, epoch: u64) -> bool {
         // Wait until the vnodes' view has reached `epoch`, and read the partition owners from that
         // view rather than from the map. The view can skip epochs, so it may never show that a
         // partition left this node and came back.
         let begun = Instant::now();
-        while vnodes.view().map().epoch() < epoch {
+        while self.vnodes.view().map().epoch() < epoch {
             if begun.elapsed() > VIEW_TIMEOUT {
                 return false;
             }
             tokio::time::sleep(VIEW_POLL_INTERVAL).await;
         }
-        let view = vnodes.view();
+        let view = self.vnodes.view();
         for partition in offer.keys() {
             if view.owns(*partition) {
-                vnodes.thaw(*partition);
+                self.vnodes.thaw(*partition);
             }
         }
         self.set_offered(BTreeMap::new())

@@ -23,10 +23,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use vnode_ring::service::Mode;
 use vnode_ring::{
     Change, ClusterId, ClusterMap, MapChange, MapError, MemberStatus, NodeName, Staged,
 };
 
+pub(crate) use self::admission::admit;
 pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
 #[doc(hidden)]
@@ -36,7 +38,7 @@ pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
 pub(crate) use self::remote::RemoteNode;
-pub(crate) use self::replacement::{LostVoter, Replacement};
+pub(crate) use self::replacement::{LostVoter, Replacement, answer_replacement};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN, Vnodes};
 use crate::failpoint::failpoint;
 use crate::hello::DialError;
@@ -195,6 +197,39 @@ fn follows_flags(map: &ClusterMap, service: &str) -> bool {
     entry.is_none_or(|entry| entry.is_hosted() && !entry.pinned)
 }
 
+/// Fails if this node's `services` and users cannot become part of the cluster with map `theirs`.
+fn check_mergeable(
+    services: &[String],
+    ours: &ClusterMap,
+    theirs: &ClusterMap,
+    has_rows: bool,
+) -> Result<(), JoinError> {
+    let is_purged = |service: &&String| {
+        let generation = ours.services().get(service).map_or(0, |one| one.generation);
+        let mut members = theirs.members().values();
+        match theirs.services().get(service) {
+            Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
+            // A purge increments the service's generation. If a cluster that still runs the service
+            // adopted this node's generation, its existing rows would become invisible.
+            None => generation > 0 && members.any(|one| theirs.runs(one, service)),
+        }
+    };
+    if let Some(service) = services.iter().find(is_purged).cloned() {
+        return Err(JoinError::Purged { service });
+    }
+    let is_strong = |service: &&String| {
+        let entries = [ours, theirs].map(|map| map.services().get(service));
+        (entries.iter().flatten()).any(|entry| entry.settings.mode != Mode::Causal)
+    };
+    if has_rows && let Some(service) = services.iter().find(is_strong).cloned() {
+        return Err(JoinError::Strong { service });
+    }
+    match !ours.users().is_empty() && theirs.users().is_empty() {
+        true => Err(JoinError::Unprotected),
+        false => Ok(()),
+    }
+}
+
 /// Fetches the ring size and hash function from the member at `address`.
 ///
 /// # Errors
@@ -209,6 +244,11 @@ pub async fn ring_at(
 }
 
 impl Cluster {
+    /// Sets the credentials with which this node asks to join a cluster that has users.
+    pub fn set_join_credentials(&self, credentials: Option<JoinCredentials>) {
+        *self.join_credentials.lock() = credentials;
+    }
+
     /// Joins the cluster of the member whose peer address is `address`, as a member that owns no
     /// partitions yet. If this node `has_rows`, it keeps them. Returns once the new cluster's map
     /// is known, or the wait for it has timed out.
@@ -284,14 +324,9 @@ impl Cluster {
         if has_rows && was_in(self.standing().now()) {
             return Err(JoinError::Removed);
         }
-        if let Some(service) = self.purged_elsewhere(&about.map, has_rows) {
-            return Err(JoinError::Purged { service });
-        }
-        if let Some(service) = self.strong_on_either_side(&about.map).filter(|_| has_rows) {
-            return Err(JoinError::Strong { service });
-        }
-        if map.is_some_and(|map| !map.users().is_empty()) && about.map.users().is_empty() {
-            return Err(JoinError::Unprotected);
+        if let Some(ours) = &map {
+            let services = self.replicas_under(ours).into_keys();
+            check_mergeable(&Vec::from_iter(services), ours, &about.map, has_rows)?;
         }
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
@@ -311,8 +346,7 @@ impl Cluster {
             );
         }
         self.begin_log(&about, number, since).await?;
-        let text = format!("{} has asked to join cluster {cluster}", self.name);
-        self.feed.add("member", Some(self.name.as_str()), 0, text);
+        self.announce(0, &format!("has asked to join cluster {cluster}"));
         Ok(cluster)
     }
 
@@ -324,40 +358,6 @@ impl Cluster {
         let own = self.replicas.clone().into_iter();
         let own = own.filter(|(service, _)| follows_flags(map, service));
         agreed.chain(own).collect()
-    }
-
-    /// Finds a local service that prevents the join because either cluster has purged it, so that
-    /// its rows cannot be merged.
-    fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
-        let ours = self.map()?;
-        self.replicas_under(&ours).into_keys().find(|service| {
-            let generation = ours.services().get(service).map_or(0, |one| one.generation);
-            match theirs.services().get(service) {
-                Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
-                // Report a conflict if this node has purged the service and the other cluster still
-                // runs it. A purge increments the service's generation. If the cluster adopted this
-                // node's generation, the cluster's existing rows would become invisible.
-                None => {
-                    generation > 0
-                        && theirs
-                            .members()
-                            .values()
-                            .any(|one| theirs.runs(one, service))
-                }
-            }
-        })
-    }
-
-    /// Finds a service of this node that is not causal, according to either this node's map or the
-    /// other cluster's map `theirs`.
-    fn strong_on_either_side(&self, theirs: &ClusterMap) -> Option<String> {
-        let ours = self.map()?;
-        self.replicas_under(&ours).into_keys().find(|service| {
-            let mut entries = [&ours, theirs]
-                .into_iter()
-                .filter_map(|map| map.services().get(service));
-            entries.any(|entry| entry.settings.mode != vnode_ring::service::Mode::Causal)
-        })
     }
 
     /// Fails if the member described by `about` uses a different replica count `n` than this node
@@ -387,7 +387,7 @@ impl Cluster {
         };
         let asked = self.standing().now().asked.clone();
         let Some(asked) = asked.filter(|asked| asked.cluster == missed_by) else {
-            return self.note_unexpected_call(missed_by);
+            return orphan::note_unexpected_call(self, missed_by);
         };
         if self.joining.try_read().is_err() || self.consensus().others() > 0 {
             return;
@@ -475,7 +475,12 @@ impl Cluster {
                 location: self.location.clone(),
             })))
         };
-        let request = self.with_credentials(request, &about.map);
+        let request = match self.join_credentials.lock().clone() {
+            Some(credentials) if !about.map.users().is_empty() => {
+                ControlRequest::WithCredentials(credentials, request.encode())
+            }
+            _ => request,
+        };
         let deadline = Instant::now() + retry_for;
         let answer = loop {
             match remote.rpc(&request, JOIN_WITHIN).await? {
@@ -672,7 +677,7 @@ impl Cluster {
             crate::damage::note_caught_up(&self.directory);
             // Hold the lock while removing the old Raft logs, so that no new join can create a log
             // meanwhile.
-            self.forget_others(standing.now());
+            standing.now().remove_other_logs(&self.directory);
         }
         Ok(())
     }
@@ -691,13 +696,13 @@ impl Cluster {
     /// founds a new cluster.
     pub(crate) async fn forget_cluster(&self) {
         self.consensus().stop().await;
-        let alone = self.alone();
+        let alone = Standing::alone(&mut self.rng.lock());
         let mut standing = self.standing();
         let next = alone.after_leaving(standing.now());
         // If this write fails, the node learns from its peers at the next start that it was
         // removed.
         if standing.change(|standing| *standing = next).is_ok() {
-            self.forget_others(standing.now());
+            standing.now().remove_other_logs(&self.directory);
         }
     }
 }

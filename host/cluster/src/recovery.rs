@@ -88,29 +88,27 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
     Ok(Recovered::Voter(voter))
 }
 
-impl Cluster {
-    /// Like [`recover`], but for a running node. It can be retried after a failure.
-    pub(crate) async fn recover_while_running(self: &Arc<Self>) {
-        let _no_other_restart = self.joining.write().await;
-        let old = self.consensus();
-        old.stop().await;
-        if let Err(error) = self.rewrite_log(old.epoch()) {
-            tracing::error!(%error, "forced recovery failed to make this node the only voter");
-        }
-        if let Err(error) = self.start_consensus().await {
-            tracing::error!(%error, "cannot restart Raft");
-        }
+/// Like [`recover`], but for a running node. It can be retried after a failure.
+pub(crate) async fn recover_while_running(cluster: &Arc<Cluster>) {
+    let _no_other_restart = cluster.joining.write().await;
+    let old = cluster.consensus();
+    old.stop().await;
+    if let Err(error) = rewrite_log(cluster, old.epoch()) {
+        tracing::error!(%error, "forced recovery failed to make this node the only voter");
     }
+    if let Err(error) = cluster.start_consensus().await {
+        tracing::error!(%error, "cannot restart Raft");
+    }
+}
 
-    fn rewrite_log(&self, epoch: u64) -> Result<Voter, RecoveryError> {
-        let me = Peer {
-            name: self.name.to_string(),
-            peer_address: self.card.addresses.peer.clone(),
-        };
-        let mut file = self.standing();
-        file.change(|standing| standing.era = standing.era.max(epoch) + LEAP_MIN)?;
-        let standing = file.now();
-        let log = standing.log_in(&self.directory);
-        Ok(force_new_cluster(&log, standing.number, me, standing.era)?)
-    }
+fn rewrite_log(cluster: &Cluster, epoch: u64) -> Result<Voter, RecoveryError> {
+    let me = Peer {
+        name: cluster.name.to_string(),
+        peer_address: cluster.card.addresses.peer.clone(),
+    };
+    let mut file = cluster.standing();
+    file.change(|standing| standing.era = standing.era.max(epoch) + LEAP_MIN)?;
+    let standing = file.now();
+    let log = standing.log_in(&cluster.directory);
+    Ok(force_new_cluster(&log, standing.number, me, standing.era)?)
 }

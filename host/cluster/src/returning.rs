@@ -2,8 +2,10 @@
 //! such as its own removal.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rand::seq::SliceRandom;
+use tokio::time::{Instant, sleep};
 use vnode_ring::ClusterMap;
 
 use crate::cluster::{Cluster, ClusterError};
@@ -11,7 +13,27 @@ use crate::hello::{self, DialError};
 use crate::rpc::{About, Answer};
 use crate::wire::Purpose;
 
+const ORPHAN_POLL: Duration = Duration::from_millis(20);
+
 impl Cluster {
+    /// Whether another cluster lists this node as a member, although the data directory has no
+    /// record of that membership. Joining a cluster clears this state. A restart clears it only if
+    /// no member file records the membership.
+    #[inline]
+    pub fn is_orphaned(&self) -> bool {
+        self.orphan.is_orphaned()
+    }
+
+    /// Waits up to `period` for a connection from a cluster that regards this node as a member.
+    /// Such a connection shows that the node has lost its data directory.
+    #[doc(hidden)]
+    pub async fn await_former_peers(&self, period: Duration) {
+        let end = Instant::now() + period;
+        while !self.is_orphaned() && (Instant::now() < end || self.me.missed_by().is_some()) {
+            sleep(ORPHAN_POLL).await;
+        }
+    }
+
     /// Describes this node's cluster, in response to an `About` request.
     pub(crate) fn about(&self) -> Answer {
         if self.is_orphaned() {

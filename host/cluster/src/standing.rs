@@ -17,6 +17,11 @@ pub(crate) const FILE: &str = "standing";
 /// The number of trailing fields that a file from an earlier build may lack. Each of them encodes
 /// as one zero byte when empty.
 const LATER_FIELDS: usize = 6;
+/// Number of incarnations per millisecond of wall-clock time. A node's first incarnation is its
+/// start time multiplied by this value. Refuting suspicions raises the incarnation more slowly than
+/// the clock does, so a restarted node has a higher incarnation even if it has lost its data
+/// directory.
+const PER_MS: u64 = 1 << 20;
 
 /// Why the membership state cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -116,6 +121,20 @@ impl Standing {
         self
     }
 
+    /// Removes the Raft logs of earlier memberships.
+    pub(crate) fn remove_other_logs(&self, directory: &Path) {
+        let keep = self.log_in(directory);
+        let Ok(entries) = std::fs::read_dir(directory) else {
+            return;
+        };
+        for path in entries.flatten().map(|entry| entry.path()) {
+            if path != keep && path.is_dir() {
+                // Ignore errors, because a failed removal only wastes disk space.
+                drop(std::fs::remove_dir_all(path));
+            }
+        }
+    }
+
     /// The subdirectory of the cluster directory that holds the Raft log.
     pub(crate) fn log_in(&self, directory: &Path) -> PathBuf {
         directory.join(match self.log_era {
@@ -196,6 +215,14 @@ impl StandingFile {
         }
         write(&self.path, &self.now)?;
         Ok(Some(self.path.clone()))
+    }
+
+    /// Stores and returns the incarnation of a run that starts at `now_ms`.
+    pub(crate) fn next_incarnation(&mut self, now_ms: u64) -> Result<u64, StandingError> {
+        let unused = self.now.incarnation.saturating_add(PER_MS);
+        let next = now_ms.saturating_mul(PER_MS).max(unused);
+        self.change(|standing| standing.incarnation = next)?;
+        Ok(next)
     }
 
     /// Changes the state durably. On an error the state in memory is unchanged.

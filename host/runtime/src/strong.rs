@@ -125,7 +125,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
         }
         Arc::new(placement)
     };
-    let is_restored = runtime.cluster.rows_are_restored();
+    let is_restored = runtime.cluster.restores().rows_are_restored();
     let mut placements = BTreeMap::new();
     for service in runtime.services() {
         let known = map

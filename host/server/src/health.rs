@@ -301,8 +301,9 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
     );
     let cluster = &runtime.cluster;
     cluster
+        .restores()
         .awaits_voters()
-        .then(|| problem.stopping(cluster.is_restored_and_alone()))
+        .then(|| problem.stopping(cluster.restores().is_restored_and_alone()))
 }
 
 /// Describes which nodes serve the partitions of a member that is not up.

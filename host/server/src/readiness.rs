@@ -22,7 +22,7 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
         ("draining", !runtime.router.is_draining()),
         (
             "cluster",
-            !runtime.cluster.is_orphaned() && !runtime.cluster.is_restored_and_alone(),
+            !runtime.cluster.is_orphaned() && !runtime.cluster.restores().is_restored_and_alone(),
         ),
         // A node whose store is full stays ready, because it must still accept deletes.
         ("storage", !runtime.engine.has_failed()),

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
@@ -22,51 +23,71 @@ const MARK_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Cluster {
+/// What this node knows about restores of its data directory.
+pub(super) struct RestoreState {
+    pub(super) memory: Arc<Mutex<Memory>>,
+    /// See [`Restores::is_restored_and_alone`]. Every command reads it.
+    restored_and_alone: AtomicBool,
+}
+
+impl RestoreState {
+    pub(super) fn new(memory: Memory) -> RestoreState {
+        RestoreState {
+            memory: Arc::new(Mutex::new(memory)),
+            restored_and_alone: AtomicBool::new(false),
+        }
+    }
+}
+
+/// Detects a restore of this node's data directory, with the help of its peers.
+#[derive(Clone, Copy)]
+pub struct Restores<'a> {
+    pub(super) state: &'a RestoreState,
+    pub(super) cluster: &'a Cluster,
+}
+
+impl Restores<'_> {
     /// Treats the data directory as restored from an older copy. Call it before the node takes part
     /// in Raft.
-    #[doc(hidden)]
-    pub fn assume_restored(&self) {
+    pub fn assume_restored(self) {
         self.update_memory(Memory::assume_restored);
-        self.consensus().allow_elections();
+        self.cluster.consensus().allow_elections();
     }
 
     /// Whether the data directory was restored from an older copy, and the node has not reached any
     /// other member since.
-    #[doc(hidden)]
     #[inline]
-    pub fn is_restored_and_alone(&self) -> bool {
-        self.restored_and_alone.load(Ordering::Relaxed)
+    pub fn is_restored_and_alone(self) -> bool {
+        self.state.restored_and_alone.load(Ordering::Relaxed)
     }
 
     /// Whether the data directory was restored from an older copy, and the node must hear from more
     /// voters before it can safely take part in Raft.
-    #[doc(hidden)]
-    pub fn awaits_voters(&self) -> bool {
-        self.memory.lock().awaits_voters()
+    pub fn awaits_voters(self) -> bool {
+        self.state.memory.lock().awaits_voters()
     }
 
     /// Whether the rows were restored from an older copy, and so may lack writes that this node has
     /// acknowledged.
-    #[doc(hidden)]
-    pub fn rows_are_restored(&self) -> bool {
-        self.memory.lock().rows_are_restored()
+    pub fn rows_are_restored(self) -> bool {
+        self.state.memory.lock().rows_are_restored()
     }
 
     /// Records that all rows that were restored from an older copy of the data directory are up to
     /// date.
-    #[doc(hidden)]
-    pub fn note_rows_current(&self) {
-        self.memory.lock().note_rows_current();
+    pub fn note_rows_current(self) {
+        self.state.memory.lock().note_rows_current();
     }
 
-    pub(super) fn update_memory<T>(&self, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let (own, mut memory) = (self.consensus().state(), self.memory.lock());
+    pub(super) fn update_memory<T>(self, change: impl FnOnce(&mut Memory) -> T) -> T {
+        let (own, mut memory) = (self.cluster.consensus().state(), self.state.memory.lock());
         let result = change(&mut memory);
         memory.settle(&own);
         let is_alone = memory.is_restored_and_alone();
         match (
-            self.restored_and_alone.swap(is_alone, Ordering::Relaxed),
+            self.state
+                .restored_and_alone
+                .swap(is_alone, Ordering::Relaxed),
             is_alone,
         ) {
             (false, true) => tracing::warn!(
@@ -79,7 +100,7 @@ impl Cluster {
         result
     }
 
-    pub(super) fn answer_marks(&self, from: &NodeName, report: Report) -> Answer {
+    pub(super) fn answer_marks(self, from: &NodeName, report: Report) -> Answer {
         let own = self.memory_report();
         self.hear_marks(from, report);
         Answer::Marks(Box::new(own))
@@ -91,9 +112,9 @@ impl Cluster {
     /// This node cannot dial a peer that is missing from its map. It refuses that peer's request,
     /// and the peer then sends its counters. Below feature level 3 such a peer is answered at once,
     /// because it may be an old host that never sends counters.
-    pub(super) async fn may_answer_raft(&self, peer: &NodeName) -> bool {
-        let has_compared = || self.memory.lock().has_compared_with(peer);
-        let may_be_old = || self.feature_level() < FeatureLevel::V3;
+    pub(super) async fn may_answer_raft(self, peer: &NodeName) -> bool {
+        let has_compared = || self.state.memory.lock().has_compared_with(peer);
+        let may_be_old = || self.cluster.feature_level() < FeatureLevel::V3;
         if has_compared() || self.number_of(peer).is_none() && may_be_old() {
             return true;
         }
@@ -104,10 +125,10 @@ impl Cluster {
     /// Periodically increments this node's progress counter, stores it and exchanges it with peers,
     /// for as long as the node is a member. A counter that has gone backwards shows that a node was
     /// restored from an older copy.
-    pub(crate) async fn keep_marks(&self) {
+    pub(crate) async fn keep_marks(self) {
         let mut next_mark = Instant::now();
         loop {
-            let consensus = self.consensus();
+            let consensus = self.cluster.consensus();
             let voters = consensus.voters();
             // Advance this node's progress counter only while Raft has a leader. Peers detect a
             // node restored from an older copy by its counter being lower than they remember. An
@@ -123,18 +144,19 @@ impl Cluster {
                 self.store_marks(record).await;
             }
             consensus.allow_elections();
-            let mut peers = self.memory.lock().take_refusing();
+            let mut peers = self.state.memory.lock().take_refusing();
             if self.awaits_voters() {
                 // Contact all peers, because the voters may have changed since the restored copy
                 // was made.
-                peers.extend(self.peers.nodes());
+                peers.extend(self.cluster.peers.nodes());
             } else if advance {
                 next_mark = Instant::now() + MARK_INTERVAL;
             }
-            let is_due = |peer: &&NodeName| advance || !self.memory.lock().has_compared_with(peer);
+            let is_due =
+                |peer: &&NodeName| advance || !self.state.memory.lock().has_compared_with(peer);
             let voters = voters.iter().filter_map(|number| members.get(number));
             peers.extend(voters.filter(is_due).cloned());
-            peers.remove(&self.name);
+            peers.remove(&self.cluster.name);
             join_all(peers.iter().map(|peer| self.exchange_marks(peer))).await;
             sleep(POLL_INTERVAL).await;
         }
@@ -146,8 +168,11 @@ impl Cluster {
         clippy::disallowed_methods,
         reason = "`spawn_blocking` is called only outside the simulator"
     )]
-    async fn store_marks(&self, record: Record) {
-        let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
+    async fn store_marks(self, record: Record) {
+        let (directory, memory) = (
+            self.cluster.directory.clone(),
+            Arc::clone(&self.state.memory),
+        );
         let store = move || match file::write(&directory, &record) {
             Ok(()) => memory.lock().note_stored(&record),
             Err(error) => {
@@ -161,11 +186,15 @@ impl Cluster {
         }
     }
 
-    async fn exchange_marks(&self, peer: &NodeName) {
+    async fn exchange_marks(self, peer: &NodeName) {
         let request = ControlRequest::Marks(Box::new(self.memory_report()));
-        match self.rpc(peer, &request, Instant::now() + RPC_TIMEOUT).await {
+        match self
+            .cluster
+            .rpc(peer, &request, Instant::now() + RPC_TIMEOUT)
+            .await
+        {
             Ok(Answer::Marks(report)) => self.hear_marks(peer, *report),
-            Ok(Answer::Failed(_)) if self.feature_level() < FeatureLevel::V3 => {
+            Ok(Answer::Failed(_)) if self.cluster.feature_level() < FeatureLevel::V3 => {
                 let number = self.number_of(peer).unwrap_or_default();
                 self.update_memory(|memory| memory.hear_nothing(peer, number));
             }
@@ -173,8 +202,8 @@ impl Cluster {
         }
     }
 
-    fn hear_marks(&self, peer: &NodeName, report: Report) {
-        let own = self.consensus().state();
+    fn hear_marks(self, peer: &NodeName, report: Report) {
+        let own = self.cluster.consensus().state();
         if self.update_memory(|memory| memory.hear(peer, report, &own)) {
             tracing::warn!(
                 %peer,
@@ -184,12 +213,12 @@ impl Cluster {
         }
     }
 
-    fn memory_report(&self) -> Report {
-        let own = self.consensus().state();
-        self.memory.lock().report(own)
+    fn memory_report(self) -> Report {
+        let own = self.cluster.consensus().state();
+        self.state.memory.lock().report(own)
     }
 
-    fn number_of(&self, peer: &NodeName) -> Option<u64> {
-        Some(self.map()?.members().get(peer)?.card.number)
+    fn number_of(self, peer: &NodeName) -> Option<u64> {
+        Some(self.cluster.map()?.members().get(peer)?.card.number)
     }
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapEvent, NodeName};
 
-use crate::cluster::{Cluster, Vnodes};
+use crate::cluster::Vnodes;
 use crate::rpc::{Answer, ControlRequest};
 
 /// A user's credentials, in a form that [`Vnodes::admit`] understands. They are never printed.
@@ -44,46 +44,29 @@ fn asks_for_admission(map: &ClusterMap, from: &NodeName, rpc: &ControlRequest) -
     member.is_none_or(|member| member.card.number != number)
 }
 
-impl Cluster {
-    /// Decodes a request and checks the credentials that it needs. The error is the response to
-    /// send.
-    pub(crate) async fn admit(
-        &self,
-        from: &NodeName,
-        request: &[u8],
-        vnodes: &impl Vnodes,
-    ) -> Result<ControlRequest, Answer> {
-        let decode = |bytes: &[u8]| {
-            ControlRequest::decode(bytes).map_err(|error| Answer::Failed(error.to_string()))
-        };
-        let (credentials, rpc) = match decode(request)? {
-            ControlRequest::WithCredentials(credentials, rpc) => (Some(credentials), decode(&rpc)?),
-            rpc => (None, rpc),
-        };
-        let map = self.map().filter(|map| !map.users().is_empty());
-        if !map.is_some_and(|map| asks_for_admission(&map, from, &rpc)) {
-            return Ok(rpc);
-        }
-        let credentials = credentials.ok_or(Answer::Denied("no credentials were given".into()))?;
-        match vnodes.admit(from, credentials).await {
-            Ok(()) => Ok(rpc),
-            Err(NotAdmitted::Denied(why)) => Err(Answer::Denied(why)),
-            Err(NotAdmitted::NotYet(why)) => Err(Answer::Failed(why)),
-        }
+/// Decodes a request and checks the credentials that it needs. The error is the response to
+/// send.
+pub(crate) async fn admit(
+    map: Option<&ClusterMap>,
+    from: &NodeName,
+    request: &[u8],
+    vnodes: &impl Vnodes,
+) -> Result<ControlRequest, Answer> {
+    let decode = |bytes: &[u8]| {
+        ControlRequest::decode(bytes).map_err(|error| Answer::Failed(error.to_string()))
+    };
+    let (credentials, rpc) = match decode(request)? {
+        ControlRequest::WithCredentials(credentials, rpc) => (Some(credentials), decode(&rpc)?),
+        rpc => (None, rpc),
+    };
+    let map = map.filter(|map| !map.users().is_empty());
+    if !map.is_some_and(|map| asks_for_admission(map, from, &rpc)) {
+        return Ok(rpc);
     }
-
-    /// Sets the credentials with which this node asks to join a cluster that has users.
-    pub fn set_join_credentials(&self, credentials: Option<JoinCredentials>) {
-        *self.join_credentials.lock() = credentials;
-    }
-
-    /// Wraps a join request with this node's credentials, if the cluster of `map` has users.
-    pub(super) fn with_credentials(&self, rpc: ControlRequest, map: &ClusterMap) -> ControlRequest {
-        match self.join_credentials.lock().clone() {
-            Some(credentials) if !map.users().is_empty() => {
-                ControlRequest::WithCredentials(credentials, rpc.encode())
-            }
-            _ => rpc,
-        }
+    let credentials = credentials.ok_or(Answer::Denied("no credentials were given".into()))?;
+    match vnodes.admit(from, credentials).await {
+        Ok(()) => Ok(rpc),
+        Err(NotAdmitted::Denied(why)) => Err(Answer::Denied(why)),
+        Err(NotAdmitted::NotYet(why)) => Err(Answer::Failed(why)),
     }
 }

@@ -6,15 +6,11 @@
 //! file](super::member_file) lets the node detect this before any peer dials.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 use vnode_ring::ClusterId;
 
 use crate::cluster::Cluster;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The evidence that this node has lost its data directory while it is still a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +34,11 @@ pub(crate) struct OrphanState {
 }
 
 impl OrphanState {
+    #[inline]
+    pub(crate) fn is_orphaned(&self) -> bool {
+        self.is_orphaned.load(Ordering::Relaxed)
+    }
+
     pub(super) fn subscribe(&self) -> watch::Receiver<Option<Evidence>> {
         self.evidence.subscribe()
     }
@@ -77,39 +78,19 @@ impl OrphanState {
     }
 }
 
-impl Cluster {
-    /// Whether another cluster lists this node as a member, although the data directory has no
-    /// record of that membership. Joining a cluster clears this state. A restart clears it only if
-    /// no member file records the membership.
-    #[inline]
-    pub fn is_orphaned(&self) -> bool {
-        self.orphan.is_orphaned.load(Ordering::Relaxed)
-    }
-
-    /// Waits up to `period` for a connection from a cluster that regards this node as a member.
-    /// Such a connection shows that the node has lost its data directory.
-    #[doc(hidden)]
-    pub async fn await_former_peers(&self, period: Duration) {
-        let end = Instant::now() + period;
-        while !self.is_orphaned() && (Instant::now() < end || self.me.missed_by().is_some()) {
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Handles a connection from cluster `caller`, which treats this node as a member although the
-    /// node never asked to join it.
-    pub(super) fn note_unexpected_call(&self, caller: ClusterId) {
-        let Ok(_no_join_in_progress) = self.joining.try_read() else {
-            return;
-        };
-        let was_removed = self.standing().now().rows_from.contains(&caller);
-        if self.is_standalone() && !was_removed && self.orphan.note_call(caller) {
-            tracing::error!(
-                cluster = %caller,
-                "refusing commands: another cluster lists this node as a member, but the node's \
-                 data directory has no record of that membership; see `host status`"
-            );
-        }
+/// Handles a connection from cluster `caller`, which treats this node as a member although the
+/// node never asked to join it.
+pub(super) fn note_unexpected_call(cluster: &Cluster, caller: ClusterId) {
+    let Ok(_no_join_in_progress) = cluster.joining.try_read() else {
+        return;
+    };
+    let was_removed = cluster.standing().now().rows_from.contains(&caller);
+    if cluster.is_standalone() && !was_removed && cluster.orphan.note_call(caller) {
+        tracing::error!(
+            cluster = %caller,
+            "refusing commands: another cluster lists this node as a member, but the node's \
+             data directory has no record of that membership; see `host status`"
+        );
     }
 }
 

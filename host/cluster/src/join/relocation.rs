@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use vnode_ring::{ClusterMap, Member, NodeName};
 
 use super::probe::{Introduction, Prober, Role, Survey};
@@ -29,7 +29,7 @@ impl Relocations {
     /// Returns the address at which to dial a member.
     pub(crate) fn address_of(&self, node: &NodeName, member: &Member) -> String {
         let listed = &member.card.addresses.peer;
-        let mut moves = self.moves();
+        let mut moves = self.0.lock();
         match moves.get(node) {
             Some(moved) if moved.from == *listed => moved.to.clone(),
             _ => {
@@ -37,10 +37,6 @@ impl Relocations {
                 listed.clone()
             }
         }
-    }
-
-    fn moves(&self) -> MutexGuard<'_, BTreeMap<NodeName, Move>> {
-        self.0.lock()
     }
 }
 
@@ -137,7 +133,7 @@ impl Cluster {
                 from: member.card.addresses.peer.clone(),
                 to: address.clone(),
             };
-            self.relocations.moves().insert(node.clone(), moved);
+            self.relocations.0.lock().insert(node.clone(), moved);
             self.peers.set_address(node, address);
         }
     }

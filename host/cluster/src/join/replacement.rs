@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{
     Card, HashId, MapChange, MapError, Member, MemberStatus, NodeName, RingSize, View,
@@ -20,6 +20,7 @@ use vnode_ring::{
 use crate::cluster::{Cluster, ProposeError};
 use crate::features::FeatureLevel;
 use crate::hello;
+use crate::recovery::recover_while_running;
 use crate::rpc::Answer;
 use crate::wire::Purpose;
 
@@ -38,93 +39,89 @@ pub(crate) struct Replacement {
 pub(crate) struct LostVoter(Mutex<Option<u64>>);
 
 impl LostVoter {
-    fn slot(&self) -> MutexGuard<'_, Option<u64>> {
-        self.0.lock()
-    }
-}
-
-impl Cluster {
-    /// Handles a node's request to replace the member of the same name. After `Answer::NotYet` the
-    /// caller should retry.
-    pub(crate) async fn answer_replacement(
-        &self,
-        node: &NodeName,
-        request: Replacement,
-        view: &View,
-    ) -> Answer {
-        let Some(old) = view.map().members().get(node) else {
-            return Answer::NotYet(format!("{node} is no longer a member; try again"));
-        };
-        if self.is_running(node, old).await {
-            return Answer::Proposed(Err(MapError::NameTaken { node: node.clone() }));
-        }
-        if let Err(error) = view.map().check_ring(node, request.size, request.hash) {
-            return Answer::Proposed(Err(error));
-        }
-        if view.is_up(node) {
-            return Answer::NotYet(format!(
-                "the previous process of {node} has not been detected as down yet; try again"
-            ));
-        }
-        if self.feature_level() < FeatureLevel::V2 {
-            return Answer::Failed(format!(
-                "{node} cannot rejoin as the same member until every member has been upgraded; \
-                 run `host cluster force-remove {node}`, then join it as a new member"
-            ));
-        }
-        if self.is_only_survivor(old.card.number) {
-            *self.lost_voter.slot() = Some(old.card.number);
-        }
-        // Check for data loss only after the lost Raft voter has been reported. The error below
-        // suggests `host cluster down`, and a two-node cluster has no majority to commit that
-        // change until the lost voter is removed.
-        let n = self.replicas_under(view.map()).into_values().min();
-        let n = n.unwrap_or_else(|| view.map().n());
-        if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
-            return Answer::Failed(format!(
-                "with n={n}, the old data directory of {node} has the only copy of some keys; \
-                 restart the node on that directory, or accept the loss of those keys with \
-                 `host cluster down {node}`"
-            ));
-        }
-        let event = MapChange::Replaced {
-            node: node.clone(),
-            old_number: old.card.number,
-            card: request.card,
-        };
-        match self.change_map(event).await {
-            Ok(epoch) => Answer::Proposed(Ok(epoch)),
-            Err(ProposeError::Unknown) => Answer::Unknown,
-            // The caller should retry: either there is no leader yet, or `view` was out of date.
-            Err(error) => Answer::NotYet(error.to_string()),
-        }
-    }
-
-    async fn is_running(&self, node: &NodeName, member: &Member) -> bool {
-        let address = self.relocations.address_of(node, member);
-        let hello = self.me.hello(Purpose::Control, Some(node.clone()));
-        hello::dial(&address, &hello, self.me.tls()).await.is_ok()
-    }
-
-    fn is_only_survivor(&self, lost: u64) -> bool {
-        let consensus = self.consensus();
-        let config = consensus.metrics().membership_config;
-        let voter_sets = config.membership().get_joint_config();
-        // Return false while this node is still catching up, because its log may list outdated
-        // voters.
-        self.awaits().is_empty() && is_only_survivor(voter_sets, consensus.number(), lost)
-    }
-
     /// Makes this node the only voter, if there are two voters and the other one has lost its log.
-    pub(crate) async fn drop_lost_voter(self: &Arc<Self>) {
-        let lost = self.lost_voter.slot().take();
-        if lost.is_some_and(|lost| self.is_only_survivor(lost)) {
+    pub(crate) async fn remove(&self, cluster: &Arc<Cluster>) {
+        let lost = self.0.lock().take();
+        if lost.is_some_and(|lost| survives_alone(cluster, lost)) {
             tracing::info!(
                 "the other Raft voter has lost its log; this node continues as the only voter"
             );
-            self.recover_while_running().await;
+            recover_while_running(cluster).await;
         }
     }
+}
+
+/// Handles a node's request to replace the member of the same name. After `Answer::NotYet` the
+/// caller should retry.
+pub(crate) async fn answer_replacement(
+    cluster: &Cluster,
+    node: &NodeName,
+    request: Replacement,
+    view: &View,
+) -> Answer {
+    let Some(old) = view.map().members().get(node) else {
+        return Answer::NotYet(format!("{node} is no longer a member; try again"));
+    };
+    if is_running(cluster, node, old).await {
+        return Answer::Proposed(Err(MapError::NameTaken { node: node.clone() }));
+    }
+    if let Err(error) = view.map().check_ring(node, request.size, request.hash) {
+        return Answer::Proposed(Err(error));
+    }
+    if view.is_up(node) {
+        return Answer::NotYet(format!(
+            "the previous process of {node} has not been detected as down yet; try again"
+        ));
+    }
+    if cluster.feature_level() < FeatureLevel::V2 {
+        return Answer::Failed(format!(
+            "{node} cannot rejoin as the same member until every member has been upgraded; \
+                 run `host cluster force-remove {node}`, then join it as a new member"
+        ));
+    }
+    if survives_alone(cluster, old.card.number) {
+        *cluster.lost_voter.0.lock() = Some(old.card.number);
+    }
+    // Check for data loss only after the lost Raft voter has been reported. The error below
+    // suggests `host cluster down`, and a two-node cluster has no majority to commit that
+    // change until the lost voter is removed.
+    let n = cluster.replicas_under(view.map()).into_values().min();
+    let n = n.unwrap_or_else(|| view.map().n());
+    if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
+        return Answer::Failed(format!(
+            "with n={n}, the old data directory of {node} has the only copy of some keys; \
+                 restart the node on that directory, or accept the loss of those keys with \
+                 `host cluster down {node}`"
+        ));
+    }
+    let event = MapChange::Replaced {
+        node: node.clone(),
+        old_number: old.card.number,
+        card: request.card,
+    };
+    match cluster.change_map(event).await {
+        Ok(epoch) => Answer::Proposed(Ok(epoch)),
+        Err(ProposeError::Unknown) => Answer::Unknown,
+        // The caller should retry: either there is no leader yet, or `view` was out of date.
+        Err(error) => Answer::NotYet(error.to_string()),
+    }
+}
+
+async fn is_running(cluster: &Cluster, node: &NodeName, member: &Member) -> bool {
+    let address = cluster.relocations.address_of(node, member);
+    let hello = cluster.me.hello(Purpose::Control, Some(node.clone()));
+    hello::dial(&address, &hello, cluster.me.tls())
+        .await
+        .is_ok()
+}
+
+fn survives_alone(cluster: &Cluster, lost: u64) -> bool {
+    let consensus = cluster.consensus();
+    let config = consensus.metrics().membership_config;
+    let voter_sets = config.membership().get_joint_config();
+    // Return false while this node is still catching up, because its log may list outdated
+    // voters.
+    cluster.awaits().is_empty() && is_only_survivor(voter_sets, consensus.number(), lost)
 }
 
 /// Whether `node` holds every replica of some range, that is, owns `n` consecutive partitions.

@@ -111,14 +111,14 @@ fn restored_voter_stops_waiting_for_a_lost_peer_after_a_forced_recovery() {
     let mut world = after(Loss::Copied, 1);
     start(&mut world, "n2");
     start(&mut world, "n3");
-    assert!(world.board().live["n2"].cluster.awaits_voters());
+    assert!(world.board().live["n2"].cluster.restores().awaits_voters());
     world.crash("n3");
     recover(&world.directory("n3"), &name("n3"), 1_700_000_100_000).unwrap();
     start(&mut world, "n3");
     world.until(
         "n2 follows the recovery",
         Duration::from_secs(30),
-        |world| !world.board().live["n2"].cluster.awaits_voters(),
+        |world| !world.board().live["n2"].cluster.restores().awaits_voters(),
     );
     change_at(&mut world, "n2", "after the recovery");
 }

@@ -117,7 +117,7 @@ pub(crate) fn check_membership(runtime: &Runtime) -> Result<(), Failure> {
             message: "this node has lost its cluster membership; see `host status`".into(),
         });
     }
-    if runtime.cluster.is_restored_and_alone() {
+    if runtime.cluster.restores().is_restored_and_alone() {
         return Err(Failure::Refused {
             code: "LOADING".into(),
             message: "this node was restored from an older copy of its data; see `host status`"

@@ -99,7 +99,7 @@ impl Worker for Ticker {
             check_restored_rows(runtime);
         }
         let is_behind = !runtime.strong.has_caught_up.load(Ordering::Relaxed)
-            || runtime.cluster.rows_are_restored();
+            || runtime.cluster.restores().rows_are_restored();
         let is_catching_up = is_behind && !view.map().groups().is_empty();
         if is_catching_up
             || disk.is_busy()
@@ -173,9 +173,11 @@ fn check_restored_rows(runtime: &Runtime) {
         })
     };
     let mut services = strong_services(runtime).peekable();
-    if runtime.cluster.rows_are_restored() && services.peek().is_some() && services.all(is_current)
+    if runtime.cluster.restores().rows_are_restored()
+        && services.peek().is_some()
+        && services.all(is_current)
     {
-        runtime.cluster.note_rows_current();
+        runtime.cluster.restores().note_rows_current();
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use vnode::service::Service;
 use vnode::strong::coordination::Identity;
 use vnode_cluster::Cluster;
+use vnode_cluster::damage::ask_members;
 use vnode_replica::salvage;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_runtime::Runtime;
@@ -56,7 +57,7 @@ pub(crate) async fn survey(
     engine: Option<&Engine>,
     damage: &Damage,
 ) -> (Verdict, Members) {
-    let answers = cluster.ask_members(&GetCopies {}.encode()).await;
+    let answers = ask_members(cluster, &GetCopies {}.encode()).await;
     let (mut map, mut members) = (view.map(), Members::default());
     let (mut others, mut ready) = (BTreeMap::new(), 0);
     for (node, theirs, answer) in &answers {
@@ -103,7 +104,7 @@ pub(crate) async fn here(runtime: &Runtime, findings: &Findings) -> Copies {
         whole: Whole::new(),
         is_ready: readiness::is_ready(runtime),
         claims_turn,
-        abstains: runtime.router.is_draining() || runtime.cluster.awaits_voters(),
+        abstains: runtime.router.is_draining() || runtime.cluster.restores().awaits_voters(),
     };
     if is_suspect || runtime.replica_state.is_quarantined() {
         return copies;
@@ -140,7 +141,7 @@ async fn strong_copy(
     });
     Some(match status.await.ok()??.is_in_sync {
         true => Evidence::Current,
-        false if runtime.cluster.rows_are_restored() => Evidence::Restored,
+        false if runtime.cluster.restores().rows_are_restored() => Evidence::Restored,
         false => Evidence::Restarted,
     })
 }

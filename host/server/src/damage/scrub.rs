@@ -239,9 +239,7 @@ impl Scrubber {
             findings.note_repaired(cause);
         };
         data_dir.lock().rewrite_if_damaged()?.iter().for_each(note);
-        runtime
-            .cluster
-            .rewrite_damaged_files()?
+        vnode_cluster::damage::rewrite_damaged_files(&runtime.cluster)?
             .iter()
             .for_each(note);
         runtime

@@ -93,7 +93,7 @@ pub(super) async fn open(
     let opening = SmallRng::from_rng(&mut rng);
     let (cluster, gone) = Cluster::open(path, founding, opening).await?;
     if config.assume_restored {
-        cluster.assume_restored();
+        cluster.restores().assume_restored();
     }
     let Some(first_view) = cluster.first_view() else {
         // This should be unreachable, because an opened cluster always has a cluster map.
