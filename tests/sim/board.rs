@@ -29,10 +29,6 @@ pub(crate) struct Board {
     /// The nodes that were restored from a backup, each with the cluster's newest map epoch at the
     /// time of the restore.
     restored: BTreeMap<&'static str, u64>,
-    /// The partitions that each node owned but had stopped serving at its last crash, and those of
-    /// them that a restore has made it forget.
-    offered: BTreeMap<String, Vec<PartitionId>>,
-    forgotten: Vec<(&'static str, PartitionId)>,
     /// Every map that any node has had.
     maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
     /// Event counters, which show which behaviours a run exercised.
@@ -67,12 +63,7 @@ impl Board {
     /// runtime.
     pub(crate) fn dies(&mut self, node: &str) -> Option<Arc<Live>> {
         self.runtimes.remove(node);
-        let live = self.live.remove(node)?;
-        let view = live.runtime().view();
-        let owned = view.ring().partitions_of(view.me());
-        let offered = owned.filter(|one| !live.runtime().scheduler.serves(*one));
-        self.offered.insert(node.into(), offered.collect());
-        Some(live)
+        self.live.remove(node)
     }
 
     /// Records that a node has left the cluster and exited.
@@ -117,15 +108,11 @@ impl Board {
     pub(crate) fn restores(&mut self, node: &'static str) {
         let newest = self.maps.keys().map(|(_, epoch)| *epoch).max();
         self.restored.insert(node, newest.unwrap_or(0));
-        let offered = self.offered.remove(node).unwrap_or_default();
-        self.forgotten
-            .extend(offered.into_iter().map(|one| (node, one)));
     }
 
     /// Asserts that no two nodes of a cluster serve the same partition, even if their cluster maps
     /// differ. A node restored from a backup is exempt until its map has caught up, because it has
-    /// forgotten which partitions it handed off. That includes an offer which commits only after
-    /// the restore.
+    /// forgotten which partitions it handed off.
     pub(crate) fn assert_single_owner(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {
@@ -135,12 +122,6 @@ impl Board {
             }
             let serves = |partition: &PartitionId| live.runtime().scheduler.serves(*partition);
             for partition in view.ring().size().partitions().filter(serves) {
-                let is_ahead =
-                    |other: &Arc<Live>| other.runtime().view().map().epoch() > view.map().epoch();
-                if self.forgotten.contains(&(*node, partition)) && self.live.values().any(is_ahead)
-                {
-                    continue;
-                }
                 if let Some(other) = served.insert((view.map().cluster(), partition), node) {
                     panic!("{node} and {other} both serve {partition}");
                 }

@@ -5,6 +5,7 @@
 //! `SIM_SEEDS` sets the number of seeds per case, `SIM_FROM` the first seed, and `SIM_PLACE`
 //! selects one failpoint.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -243,4 +244,38 @@ fn transfer_survives_a_crash_at_any_failpoint_without_lost_or_repeated_writes() 
 #[test]
 fn resize_survives_a_crash_at_any_failpoint_without_lost_or_repeated_writes() {
     run(&RESIZE, &[Role::Member, Role::Claimant], 500);
+}
+
+/// An offer can commit for as long as its transfer has the same attempt number.
+#[test]
+fn a_restored_node_serves_no_partition_whose_forgotten_offer_can_still_commit() {
+    let mut world = World::formed(1, &Served::default(), &NODES[..4]);
+    let sender = NODES[3];
+    world.run_for(Duration::from_millis(BEFORE_MS));
+    let backup = world.back_up(4);
+    world.arm(Trap {
+        place: "rest-sent",
+        passes: 0,
+        victim: Victim::Node(sender),
+    });
+    world.set_members(&NODES[..3]);
+    world.until("the offer", DIE_WITHIN, |world| !world.died.is_empty());
+    world.run_for(Duration::from_millis(BEFORE_MS));
+    let before = world.board().map(NODES[0]).unwrap();
+    world.replace_disk(4, Some(backup));
+    world.start(sender);
+    let has_checked = Cell::new(false);
+    world.until("the node to leave", SETTLE_WITHIN, |world| {
+        if let Some(live) = world.board().live.get(sender) {
+            let view = live.runtime().view();
+            for (partition, transfer) in view.map().transfers() {
+                if view.owns(*partition) && before.transfers().get(partition) == Some(transfer) {
+                    assert!(!live.runtime().scheduler.serves(*partition), "{partition}");
+                    has_checked.set(true);
+                }
+            }
+        }
+        world.is_settled_as_desired()
+    });
+    assert!(has_checked.get());
 }

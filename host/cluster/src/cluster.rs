@@ -23,6 +23,7 @@ use self::proposing::{JOIN_BYTES_MAX, too_long};
 use self::restores::RestoreState;
 use crate::events::Feed;
 use crate::features::FeatureStore;
+use crate::handover::PresumedOffers;
 use crate::hello::{self, DialError, Me};
 use crate::join::{self, JoinCredentials, NotAdmitted, OrphanState};
 use crate::join::{LostVoter, OtherReplicas, Relocations};
@@ -159,6 +160,7 @@ pub struct Cluster {
     pub(crate) gives_up: AtomicBool,
     pub(crate) orphan: OrphanState,
     restores: RestoreState,
+    pub(crate) presumed_offers: PresumedOffers,
     pub(crate) relocations: Arc<Relocations>,
     pub(crate) lost_voter: LostVoter,
     /// When this node last received a Raft request from the claimant.
@@ -236,6 +238,7 @@ impl Cluster {
             gives_up: AtomicBool::new(false),
             orphan: OrphanState::default(),
             restores,
+            presumed_offers: PresumedOffers::default(),
             relocations: Arc::default(),
             lost_voter: LostVoter::default(),
             heard: Mutex::new(Instant::now()),

@@ -143,8 +143,6 @@ fn confirmed_standing(directory: &Path, name: &NodeName, about: &About) -> Optio
     let number = map.members().get(name)?.card.number;
     let standing = match StandingFile::read_in(directory) {
         Ok(Some(standing)) => standing,
-        // No other node knows which of the moving partitions this one had offered.
-        _ if !map.transfers().is_empty() => return None,
         _ => {
             let number = log_owners(directory).find(|owner| *owner == number)?;
             Standing {

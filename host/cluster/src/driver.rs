@@ -54,7 +54,7 @@ pub async fn publish(
             if shown.as_ref() != Some(&now) {
                 if let Some(view) = cluster.view(&seen.up, now.2.clone()) {
                     log_changes(&cluster, known.as_deref(), &map, &*vnodes, &view);
-                    vnodes.publish(view);
+                    Handover::new(&cluster, &*vnodes).publish(view);
                 }
                 known = Some(map);
                 shown = Some(now);

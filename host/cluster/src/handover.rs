@@ -6,13 +6,16 @@
 //! whichever event comes first in the log wins (`TransfersRenewed` or `HandedOver`). An offer is on
 //! disk before it can be committed, so a restarted node never serves a partition that another node
 //! may own.
+//!
+//! A node that was restored from an older copy has lost that record. It presumes that it has
+//! offered every partition with an outgoing transfer, until it has seen a current map.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vnode_ring::{ClusterMap, MapChange, NodeName, PartitionId, Ring, View};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
+use vnode_ring::{ClusterMap, MapChange, NodeName, PartitionId, Ring, View};
 
 use crate::cluster::{Cluster, ProposeError, Vnodes};
 use crate::failpoint::failpoint;
@@ -26,6 +29,13 @@ const FROZEN_MAX: Duration = Duration::from_millis(10);
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Partitions, each with the attempt number of its transfer.
+type Offers = BTreeMap<PartitionId, u64>;
+
+/// The partitions that a restored node has frozen, and has yet to record as offered.
+#[derive(Default)]
+pub(crate) struct PresumedOffers(Mutex<Offers>);
 
 /// Hands this node's partitions over to their next owners.
 pub(crate) struct Handover<'a, V> {
@@ -47,13 +57,73 @@ impl<'a, V: Vnodes> Handover<'a, V> {
                 self.vnodes.freeze(*partition);
             }
         }
+        self.freeze_presumed();
     }
 
-    fn offered(&self) -> BTreeMap<PartitionId, u64> {
+    fn freeze_presumed(&self) {
+        let mut presumed = self.cluster.presumed_offers.0.lock();
+        self.presume_offered(&self.vnodes.view(), &mut presumed);
+    }
+
+    /// Installs a new view, without serving a partition that this node may have offered.
+    pub(crate) fn publish(&self, view: View) {
+        let presumed = &mut *self.cluster.presumed_offers.0.lock();
+        self.presume_offered(&view, presumed);
+        // Losing a partition ends its freeze, and one that is gained can only be frozen afterwards.
+        presumed.retain(|partition, _| view.owns(*partition));
+        self.vnodes.publish(view);
+        self.presume_offered(&self.vnodes.view(), presumed);
+    }
+
+    /// On a restored node, freezes the partitions that it serves and that `view` shows leaving.
+    fn presume_offered(&self, view: &View, presumed: &mut Offers) {
+        if !self.cluster.restores().has_forgotten_offers() {
+            return;
+        }
+        let installed = self.vnodes.view();
+        for (&partition, transfer) in view.map().transfers() {
+            let is_owned = view.owns(partition) && installed.owns(partition);
+            if is_owned && presumed.insert(partition, transfer.attempt).is_none() {
+                self.vnodes.freeze(partition);
+            }
+        }
+    }
+
+    /// On a restored node, records the presumed offers, so that they are withdrawn like any others.
+    /// Returns false if that is not possible yet.
+    async fn recall_offers(&self) -> bool {
+        let (restores, presumed) = (self.cluster.restores(), &self.cluster.presumed_offers.0);
+        if !restores.has_forgotten_offers() {
+            return true;
+        }
+        // A peer may have revealed the restore since the last view was installed.
+        self.freeze_presumed();
+        if restores.awaits_voters() || !self.can_agree(&self.vnodes.view()) {
+            return false;
+        }
+        // This event changes nothing, but follows every transfer that an earlier run has known of.
+        let barrier = MapChange::TransfersRenewed(Offers::new());
+        let Ok(epoch) = self.cluster.change_map(barrier).await else {
+            return false;
+        };
+        if !self.await_view(epoch).await {
+            return false;
+        }
+        let (mut offered, mut presumed) = (self.offered(), presumed.lock());
+        offered.extend(&*presumed);
+        let is_recorded = self.set_offered(offered);
+        if is_recorded {
+            presumed.clear();
+            restores.note_offers_known();
+        }
+        is_recorded
+    }
+
+    fn offered(&self) -> Offers {
         self.cluster.standing().now().offered.clone()
     }
 
-    fn set_offered(&self, offered: BTreeMap<PartitionId, u64>) -> bool {
+    fn set_offered(&self, offered: Offers) -> bool {
         let changed = self
             .cluster
             .standing()
@@ -66,7 +136,7 @@ impl<'a, V: Vnodes> Handover<'a, V> {
 
     /// Hands over this node's partitions that have a pending transfer and are already copied.
     pub(crate) async fn hand_over(&self, map: &ClusterMap) {
-        if !self.settle_offers().await {
+        if !self.recall_offers().await || !self.settle_offers().await {
             return;
         }
         let view = self.vnodes.view();
@@ -83,7 +153,7 @@ impl<'a, V: Vnodes> Handover<'a, V> {
                 && view.is_up(&transfer.to)
                 && self.vnodes.is_carried(**partition, &transfer.to)
         });
-        let carried: BTreeMap<PartitionId, u64> = carried
+        let carried: Offers = carried
             .map(|(partition, transfer)| (*partition, transfer.attempt))
             .collect();
         // Write the list of offered partitions to disk before pausing their commands, so that the
@@ -172,16 +242,12 @@ impl<'a, V: Vnodes> Handover<'a, V> {
     /// the partitions that this node still owns. Commands for the other partitions were rerouted
     /// when the view changed. Returns false if the stored record of the proposal could not be
     /// cleared yet.
-    async fn end_offer(&self, offer: &BTreeMap<PartitionId, u64>, epoch: u64) -> bool {
+    async fn end_offer(&self, offer: &Offers, epoch: u64) -> bool {
         // Wait until the vnodes' view has reached `epoch`, and read the partition owners from that
         // view rather than from the map. The view can skip epochs, so it may never show that a
         // partition left this node and came back.
-        let begun = Instant::now();
-        while self.vnodes.view().map().epoch() < epoch {
-            if begun.elapsed() > VIEW_TIMEOUT {
-                return false;
-            }
-            tokio::time::sleep(VIEW_POLL_INTERVAL).await;
+        if !self.await_view(epoch).await {
+            return false;
         }
         let view = self.vnodes.view();
         for partition in offer.keys() {
@@ -190,5 +256,17 @@ impl<'a, V: Vnodes> Handover<'a, V> {
             }
         }
         self.set_offered(BTreeMap::new())
+    }
+
+    /// Waits until the vnodes' view has reached `epoch`. Returns false after a timeout.
+    async fn await_view(&self, epoch: u64) -> bool {
+        let begun = Instant::now();
+        while self.vnodes.view().map().epoch() < epoch {
+            if begun.elapsed() > VIEW_TIMEOUT {
+                return false;
+            }
+            tokio::time::sleep(VIEW_POLL_INTERVAL).await;
+        }
+        true
     }
 }

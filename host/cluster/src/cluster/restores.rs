@@ -79,6 +79,16 @@ impl Restores<'_> {
         self.state.memory.lock().note_rows_current();
     }
 
+    /// Whether the node may have offered partitions that its standing does not list.
+    pub(crate) fn has_forgotten_offers(self) -> bool {
+        self.state.memory.lock().has_forgotten_offers()
+    }
+
+    /// Records that the standing lists every partition that the node may have offered.
+    pub(crate) fn note_offers_known(self) {
+        self.state.memory.lock().note_offers_known();
+    }
+
     pub(super) fn update_memory<T>(self, change: impl FnOnce(&mut Memory) -> T) -> T {
         let (own, mut memory) = (self.cluster.consensus().state(), self.state.memory.lock());
         let result = change(&mut memory);

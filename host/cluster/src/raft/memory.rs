@@ -107,6 +107,8 @@ pub(crate) struct Memory {
     /// Peers that refuse this node's Raft requests until they have received its progress counter.
     refusing: BTreeSet<NodeName>,
     floor: Option<Progress>,
+    /// Whether the node was restored, and has yet to find out which partitions it may have offered.
+    has_forgotten_offers: bool,
     /// Whether `record` has a change that must be saved immediately. Other changes are saved with
     /// the next periodic update of the progress counter.
     is_dirty: bool,
@@ -118,6 +120,7 @@ impl Memory {
         Memory {
             found: Some(record.mark.count),
             is_dirty: record.log_is_restored,
+            has_forgotten_offers: record.log_is_restored,
             record,
             run,
             ..Memory::default()
@@ -129,6 +132,7 @@ impl Memory {
     pub(crate) fn begin(&mut self, number: u64) {
         if number != self.record.number {
             (self.record, self.found) = (Record::new(number), None);
+            self.has_forgotten_offers = false;
         }
         self.reports.clear();
         self.floor = None;
@@ -179,7 +183,15 @@ impl Memory {
 
     pub(crate) fn assume_restored(&mut self) {
         self.record.note_restored();
-        self.is_dirty = true;
+        (self.has_forgotten_offers, self.is_dirty) = (true, true);
+    }
+
+    pub(crate) fn has_forgotten_offers(&self) -> bool {
+        self.has_forgotten_offers
+    }
+
+    pub(crate) fn note_offers_known(&mut self) {
+        self.is_dirty |= std::mem::take(&mut self.has_forgotten_offers);
     }
 
     /// Whether this node has exchanged progress counters with `peer`. That exchange detects a data
@@ -284,6 +296,8 @@ impl Memory {
                 run: self.run,
             };
         }
+        // A restart must not hide that offers are forgotten, even if the log has caught up.
+        record.log_is_restored |= self.has_forgotten_offers;
         (std::mem::take(&mut self.is_dirty) || advance).then_some(record)
     }
 

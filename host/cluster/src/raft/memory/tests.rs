@@ -67,6 +67,8 @@ fn voter_restored_from_backup_rejects_a_vote_or_log_older_than_its_peers_reporte
     assert!(advance(&mut node).log_is_restored);
 
     node.settle(&state(3, 2, 9));
+    assert!(Memory::resumed(advance(&mut node), 2).has_forgotten_offers());
+    node.note_offers_known();
     let record = advance(&mut node);
     assert!(!record.log_is_restored && record.rows_are_restored);
 }
