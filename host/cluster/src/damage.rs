@@ -186,9 +186,11 @@ pub fn rewrite_damaged_files(cluster: &Cluster) -> Result<Vec<PathBuf>, ClusterE
     };
     let standing = cluster.standing().rewrite_if_damaged()?;
     let features = cluster.features.rewrite_if_damaged()?;
+    let marks = cluster.restores().rewrite_if_damaged()?;
     let raft = cluster.consensus().rewrite_damaged_files();
     let raft = raft.map_err(ConsensusError::from)?;
-    Ok(standing.into_iter().chain(features).chain(raft).collect())
+    let small = [standing, features, marks].into_iter().flatten();
+    Ok(small.chain(raft).collect())
 }
 
 /// Sends a request to the vnodes of all other members, and returns the answers that arrive,

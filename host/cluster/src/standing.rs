@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterId, ClusterMap, PartitionId};
 
 use crate::raft::encoding::{EncodingError, decode, encode};
-use crate::raft::frames::{FrameError, Frames, read_whole};
+use crate::raft::frames::{FrameError, Frames, has_frame, read_whole};
 
 /// The file's name in the cluster directory.
 pub(crate) const FILE: &str = "standing";
@@ -210,7 +210,7 @@ impl StandingFile {
 
     /// Rewrites the file if it is damaged, and returns its path in that case.
     pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StandingError> {
-        if matches!(read_whole(&self.path), Ok(Some(_))) {
+        if has_frame(&self.path) {
             return Ok(None);
         }
         write(&self.path, &self.now)?;

@@ -175,12 +175,15 @@ impl Catalog {
         self.partitions.keys().copied()
     }
 
-    /// Rewrites the file if it is damaged, and returns its path in that case.
-    pub(super) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StoreError> {
-        match sealed::read(&self.path) {
-            Ok(Some(_)) => Ok(None),
-            _ => self.write().map(|()| Some(self.path.clone())),
+    /// Rewrites the catalog and the copy of its names if they are damaged, and returns those paths.
+    pub(super) fn rewrite_damaged(&self) -> Result<Vec<PathBuf>, StoreError> {
+        let mut damaged = vec![self.path.clone()];
+        damaged.extend((!self.services.is_empty()).then(|| self.path.with_extension(NAMES)));
+        damaged.retain(|path| !matches!(sealed::read(path), Ok(Some(_))));
+        if !damaged.is_empty() {
+            self.write()?;
         }
+        Ok(damaged)
     }
 
     /// The service's name.

@@ -430,6 +430,7 @@ impl Disk {
             recovered.last_segment,
             recovered.bytes,
         );
+        journal.lock().oldest = parts.first_segment.unwrap_or(1);
         let writer = Writer::start(&journal, recovered.last_segment + 1, recovered.commit)?;
         sealed::sync_directory(path)?;
         Self::start(

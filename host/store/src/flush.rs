@@ -235,6 +235,7 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     }
     shared.flush.done.notify_all();
     let journal = &shared.journal;
+    journal.lock().oldest = sealed + 1;
     recovery::delete(&journal.directory, sealed, &journal.file_bytes)?;
     *owed = None;
     Ok(())

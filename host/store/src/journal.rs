@@ -86,6 +86,8 @@ pub(super) struct State {
     pub(super) durable: u64,
     /// Whether the sync thread is idle and must be woken by the next append.
     pub(super) asleep: bool,
+    /// Recovery needs the segments from this one on.
+    pub(super) oldest: u64,
     /// Segments up to this one are fully synced and get no more records.
     pub(super) sealed: u64,
     /// All commits up to and including this number must be synced now, regardless of the durability
@@ -124,6 +126,7 @@ impl Journal {
                 last,
                 durable: last,
                 asleep: false,
+                oldest: sealed + 1,
                 sealed,
                 sync_to: last,
                 seal_wanted: false,

@@ -8,6 +8,7 @@
 pub mod fuzz;
 
 use std::fs::{self, OpenOptions};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,7 @@ use super::StoreError;
 use super::batch::Changes;
 use super::catalog::PartitionKey;
 use super::error::{io_error, read_error};
-use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head, segment_path};
+use super::journal::{Head, Journal, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head, segment_path};
 use super::sealed::sync_directory;
 
 /// The highest commit number that recovery accepts at the start of a journal segment. No real store
@@ -99,6 +100,38 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         expected = Some(commit + 1);
     }
     Ok(recovered)
+}
+
+/// The segments of an open journal that have lost durable commits, newest first.
+pub(super) fn find_damaged(journal: &Journal) -> Result<Vec<u64>, StoreError> {
+    let state = journal.lock();
+    let (oldest, open, mut needed) = (state.oldest, state.sealed + 1, state.durable);
+    drop(state);
+    let mut found = Vec::new();
+    for number in (oldest..=open).rev() {
+        let path = segment_path(&journal.directory, number);
+        let bytes = match fs::read(&path).map_err(read_error(&path)) {
+            Err(error) if error.is_damage() => Vec::new(),
+            read => read?,
+        };
+        let commits = leading_commits(&bytes, number).filter(|commits| commits.end > needed);
+        // A flush may have deleted the segment meanwhile.
+        if commits.is_none() && number >= journal.lock().oldest {
+            found.push(number);
+        }
+        needed = commits.map_or(0, |commits| commits.start.saturating_sub(1));
+    }
+    Ok(found)
+}
+
+/// The commits of a segment before its first unreadable record; `None` without a valid header.
+fn leading_commits(bytes: &[u8], segment: u64) -> Option<Range<u64>> {
+    let (first, salt) = first_commit(bytes, segment)?;
+    let (mut end, mut rest) = (first, bytes.get(SEGMENT_HEAD..)?);
+    while let Some((head, _, after)) = Head::decode(rest, salt) {
+        (end, rest) = (head.commit + 1, after);
+    }
+    Some(first..end)
 }
 
 /// Replays every intact record of a damaged segment, skipping what lies between them.

@@ -131,15 +131,15 @@ fn a_scrub_rewrites_the_files_that_a_running_node_has_in_memory() {
         let small = [
             "node.toml",
             "store/catalog.toml",
+            "store/catalog.names",
+            "store/replicas",
             "cluster/standing",
             "cluster/features",
         ];
-        let small = [&small.map(|file| data.join(file))[..], &[raft_log(&data)]].concat();
-        let journal = files(&data.join("store/journal"));
-        small
-            .iter()
-            .chain(&journal)
-            .for_each(|file| harm.apply(file));
+        let mut small = Vec::from(small.map(|file| data.join(file)));
+        small.push(raft_log(&data));
+        small.extend(files(&data.join("store/journal")));
+        small.iter().for_each(|file| harm.apply(file));
         let said = node.must(&["scrub", "--wait"]);
         assert!(
             small.iter().all(|file| said.contains(arg(file))),

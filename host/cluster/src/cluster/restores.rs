@@ -2,6 +2,7 @@
 //! was restored from an older copy. The detection logic is in [`Memory`].
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,8 +13,10 @@ use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
 use super::Cluster;
+use crate::raft::frames::has_frame;
 use crate::raft::memory::{Memory, Record, Report, file};
 use crate::rpc::{Answer, ControlRequest};
+use crate::standing::StandingError;
 use crate::{FeatureLevel, simulation};
 
 /// Interval at which a Raft voter increments its progress counter. Peers use the counter to detect
@@ -26,6 +29,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 /// What this node knows about restores of its data directory.
 pub(super) struct RestoreState {
     pub(super) memory: Arc<Mutex<Memory>>,
+    /// The record that this run has last written, locked during a write.
+    stored: Arc<Mutex<Option<Record>>>,
     /// See [`Restores::is_restored_and_alone`]. Every command reads it.
     restored_and_alone: AtomicBool,
 }
@@ -34,6 +39,7 @@ impl RestoreState {
     pub(super) fn new(memory: Memory) -> RestoreState {
         RestoreState {
             memory: Arc::new(Mutex::new(memory)),
+            stored: Arc::default(),
             restored_and_alone: AtomicBool::new(false),
         }
     }
@@ -179,21 +185,33 @@ impl Restores<'_> {
         reason = "`spawn_blocking` is called only outside the simulator"
     )]
     async fn store_marks(self, record: Record) {
-        let (directory, memory) = (
-            self.cluster.directory.clone(),
-            Arc::clone(&self.state.memory),
-        );
-        let store = move || match file::write(&directory, &record) {
-            Ok(()) => memory.lock().note_stored(&record),
-            Err(error) => {
-                tracing::debug!(%error, "cannot store the counters that detect whether a data directory was restored \
-                     from an older copy")
+        let directory = self.cluster.directory.clone();
+        let memory = Arc::clone(&self.state.memory);
+        let stored = Arc::clone(&self.state.stored);
+        let store = move || {
+            let mut stored = stored.lock();
+            match file::write(&directory, &record) {
+                Ok(()) => memory.lock().note_stored(stored.insert(record)),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot store the marks that detect a restore")
+                }
             }
         };
         match simulation::is_active() {
             true => store(),
             false => drop(tokio::task::spawn_blocking(store).await),
         }
+    }
+
+    /// Rewrites the file of marks if it is damaged, and returns its path in that case. Blocks.
+    pub(crate) fn rewrite_if_damaged(self) -> Result<Option<PathBuf>, StandingError> {
+        let (directory, stored) = (&self.cluster.directory, self.state.stored.lock());
+        let path = directory.join(file::FILE);
+        let Some(record) = stored.as_ref().filter(|_| !has_frame(&path)) else {
+            return Ok(None);
+        };
+        file::write(directory, record)?;
+        Ok(Some(path))
     }
 
     async fn exchange_marks(self, peer: &NodeName) {

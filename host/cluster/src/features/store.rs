@@ -9,7 +9,7 @@ use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::{FeatureLevel, Levels, Reports};
 use crate::raft::encoding::{decode, encode};
-use crate::raft::frames::{Frames, read_whole};
+use crate::raft::frames::{Frames, has_frame, read_whole};
 use crate::standing::StandingError;
 
 /// The name of the file in the cluster directory that stores the feature levels. The file does not
@@ -88,7 +88,7 @@ impl FeatureStore {
     /// Rewrites the file if it is damaged, and returns its path in that case.
     pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StandingError> {
         let _writing = lock(&self.writing);
-        let is_intact = matches!(read_whole(&self.path), Ok(Some(_)));
+        let is_intact = has_frame(&self.path);
         let Some(record) = lock(&self.record).filter(|_| !is_intact) else {
             return Ok(None);
         };

@@ -209,6 +209,11 @@ pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
     Ok(Some(found.payloads(&bytes)))
 }
 
+/// Whether a file that [`Frames::replace`] has written still has its frame.
+pub(crate) fn has_frame(path: &Path) -> bool {
+    matches!(read_whole(path), Ok(Some(frames)) if frames.len() == 1)
+}
+
 /// Makes a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), FrameError> {
     crate::directory::sync(path).map_err(io_error("sync the directory", path))

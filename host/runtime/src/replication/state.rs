@@ -24,6 +24,7 @@ mod survey;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -414,6 +415,18 @@ impl ReplicaState {
             self.change(|state| state.saved = record);
         }
         Ok(())
+    }
+
+    /// Rewrites the record's file if it is damaged, and returns its path in that case. Blocks.
+    #[doc(hidden)]
+    pub fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StoreError> {
+        match &*self.file.lock() {
+            Some(file) if !matches!(file.read(), Ok(Some(_))) => {
+                let saved = self.lock().saved.clone();
+                file.write(&saved).map(|()| Some(file.0.clone()))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Applies a change and updates everything that is derived from the state.

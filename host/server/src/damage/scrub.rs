@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
+use vnode_cluster::damage::rewrite_damaged_files;
 use vnode_cluster::worker::{self, Next, Round, Worker};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
@@ -234,19 +235,15 @@ impl Scrubber {
     fn verify_small_files(&self) -> Result<(), Box<dyn Error>> {
         let (runtime, findings) = (&self.runtime, &self.findings);
         let data_dir = self.data_dir.upgrade().ok_or(StoreError::Closed)?;
-        let note = |path: &PathBuf| {
-            let cause = format!("{} was rewritten from memory", path.display());
-            findings.note_repaired(cause);
+        let note = |paths: &[PathBuf]| {
+            for path in paths {
+                findings.note_repaired(format!("{} was rewritten from memory", path.display()));
+            }
         };
-        data_dir.lock().rewrite_if_damaged()?.iter().for_each(note);
-        vnode_cluster::damage::rewrite_damaged_files(&runtime.cluster)?
-            .iter()
-            .for_each(note);
-        runtime
-            .engine
-            .rewrite_damaged_files()?
-            .iter()
-            .for_each(note);
+        note(data_dir.lock().rewrite_if_damaged()?.as_slice());
+        note(&rewrite_damaged_files(&runtime.cluster)?);
+        note(runtime.replica_state.rewrite_if_damaged()?.as_slice());
+        note(&runtime.engine.rewrite_damaged_files()?);
         let guests = data_dir.lock().guests_path();
         Ok(self.verify_components(&guests)?)
     }

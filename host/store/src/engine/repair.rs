@@ -10,6 +10,7 @@ use super::{Backend, Disk, DiskSettings, Engine, Parts, Purpose};
 use crate::catalog::{Catalog, PartitionKey};
 use crate::damage::{Alarm, Damage, Pace, Partitions};
 use crate::holes::Holes;
+use crate::journal::segment_path;
 use crate::recovery::{self, Recovered};
 use crate::rows::Rows;
 use crate::tables::{Io, Tables, Totals, decode_key, read_remains};
@@ -39,15 +40,36 @@ impl Engine {
         }
     }
 
-    /// Replaces the files whose contents are also in memory: the journal, by a flush, and the
-    /// catalog if it is damaged. Returns the catalog's path in that case. Blocks.
-    pub fn rewrite_damaged_files(&self) -> Result<Option<PathBuf>, StoreError> {
+    /// Replaces the damaged files whose contents are also in memory, and returns their paths. A
+    /// flush replaces the journal, and may replace the list of tables. Blocks.
+    pub fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, StoreError> {
         let Backend::Disk(Disk { shared, .. }) = &self.backend else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
+        let mut rewritten = shared.catalog().rewrite_damaged()?;
+        let (journal, tables) = (&shared.journal, shared.tables_path());
+        let last = journal.lock().last;
+        // Only durable commits are verified. The engine's health reports a sync that fails.
+        drop(journal.sync_and_wait(last));
+        let segments = recovery::find_damaged(journal)?;
+        let lists = manifest::check_lists(&tables);
         // A flush waits for merges that have fallen behind, and then one is due anyway.
-        shared.flush.run_once(|| shared.tables.is_behind());
-        shared.catalog().rewrite_if_damaged()
+        let gives_up = || segments.is_empty() && shared.tables.is_behind();
+        shared.flush.run_once(gives_up);
+        for segment in segments {
+            let path = segment_path(&journal.directory, segment);
+            if segment >= journal.lock().oldest {
+                let what = "its rows are only in memory until the disk accepts a flush".into();
+                return Err(StoreError::Corrupt { path, what });
+            }
+            rewritten.push(path);
+        }
+        if let Err(StoreError::Corrupt { path, .. }) = lists
+            && manifest::check_lists(&tables).is_ok()
+        {
+            rewritten.push(path);
+        }
+        Ok(rewritten)
     }
 
     /// Finds out what is lost in a store that has failed to open with `error`. Passes on an error

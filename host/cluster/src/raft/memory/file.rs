@@ -11,7 +11,7 @@ use super::Record;
 use crate::raft::encoding::{decode, encode};
 use crate::raft::frames::{FrameError, Frames, read_whole};
 
-const FILE: &str = "marks";
+pub(crate) const FILE: &str = "marks";
 
 /// File attributes that copying changes, but moving or remounting does not.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -40,7 +40,7 @@ struct Versioned<R> {
 /// The file that stores the replica record as one line of JSON and a checksum. It is replaced
 /// atomically.
 #[derive(Clone)]
-pub(super) struct RecordFile(PathBuf);
+pub(super) struct RecordFile(pub(super) PathBuf);
 
 impl RecordFile {
     pub(super) fn in_directory(directory: &Path) -> RecordFile {
