@@ -9,10 +9,11 @@ use tests::dice::Dice;
 use tests::nemesis::{Limits, Schedule};
 use tests::workload::vaults::{Calls, VaultClient};
 use vnode_config::Consistency;
+use vnode_ring::{ClusterMap, Resize};
 
 use crate::client::lossless_plans;
 use crate::end::end;
-use crate::node::{NODES, Served};
+use crate::node::{NODES, RING, Served};
 use crate::world::World;
 use crate::{number, strong};
 
@@ -55,6 +56,33 @@ fn damage_in_a_storm(world: &mut World, dice: &mut Dice) {
     await_repairs(world);
 }
 
+/// Damages a sender and a receiver of partitions, and a member in each stage of a resize.
+fn damage_during_moves(world: &mut World) {
+    let moving: fn(&ClusterMap) -> bool = |map| !map.transfers().is_empty();
+    let filling: fn(&ClusterMap) -> bool = |map| map.resize().is_some_and(Resize::is_filling);
+    let flipped: fn(&ClusterMap) -> bool = |map| map.resize().is_some_and(|one| !one.is_filling());
+    for (members, ring, is_due, node) in [
+        (4, RING, moving, 1),
+        (3, RING, moving, 2),
+        (3, RING * 2, filling, 3),
+        (3, RING, flipped, 2),
+    ] {
+        world.until("three copies", strong::RECOVER_WITHIN, has_three_copies);
+        world.set_members(&NODES[..members]);
+        world.set_ring_size(ring);
+        world.until("the move to begin", strong::RECOVER_WITHIN, |world| {
+            let map = world.board().map(NODES[node as usize - 1]);
+            map.is_some_and(|map| is_due(&map))
+        });
+        damage_and_repair(world, &[node]);
+        world.until(
+            "the move to end",
+            strong::RECOVER_WITHIN,
+            World::is_settled_as_desired,
+        );
+    }
+}
+
 fn await_repairs(world: &mut World) {
     world.until("the repairs", strong::RECOVER_WITHIN, |world| {
         !(1..=3).any(|node| world.is_damaged(node))
@@ -69,13 +97,14 @@ fn a_damaged_disk_loses_no_causal_write() {
         world.start_clients(&lossless_plans());
         world.run_for(Duration::from_secs(1));
         damage_and_repair(&mut world, &[1 + dice.index(3) as u32]);
+        damage_during_moves(&mut world);
         let healed = world.sim.elapsed();
         end(world, healed);
     }
 }
 
 #[test]
-fn a_strong_service_stays_linearizable_with_two_damaged_disks_and_with_one_in_a_storm() {
+fn a_strong_service_stays_linearizable_with_damage_on_two_disks_in_a_storm_and_during_moves() {
     let mut served = strong::served(&["vault"]);
     served.consistency = Some(Consistency::Strong);
     for seed in seeds() {
@@ -97,6 +126,7 @@ fn a_strong_service_stays_linearizable_with_two_damaged_disks_and_with_one_in_a_
                 false => damage_and_repair(&mut world, &[1, 2]),
             }
         }
+        damage_during_moves(&mut world);
         strong::await_answers(&mut world, &calls);
         stop.set(true);
         world.until("the clients to stop", strong::RECOVER_WITHIN, |_| {
@@ -112,7 +142,9 @@ fn has_three_copies(world: &World) -> bool {
         board.live.get(node).is_some_and(|node| {
             let view = node.runtime().view();
             let mut groups = view.map().groups().values().flat_map(|all| all.all());
-            node.runtime().strong.is_ready(&view) && groups.all(|group| group.members.len() == 3)
+            node.runtime().replica_state.incomplete().is_empty()
+                && node.runtime().strong.is_ready(&view)
+                && groups.all(|group| group.members.len() == 3)
         })
     })
 }

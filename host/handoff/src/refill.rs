@@ -14,6 +14,7 @@ use vnode::service::Service;
 use vnode_cluster::worker::{self, Next};
 use vnode_replica::ReplicaId;
 use vnode_ring::PartitionId;
+use vnode_runtime::replication::state::Survey;
 use vnode_runtime::replication::transfer::Kind;
 
 use crate::repair::{self, Source, repair};
@@ -70,10 +71,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), String> {
                 Err(why) => outcome = Err(why),
             }
         }
-        match copy(handoff, partition, &sources).await {
-            Ok(()) => filled.append(&mut planned),
-            Err(why) => outcome = Err(why),
-        }
+        let copied = copy(handoff, &before, partition, &sources, planned, &mut filled);
+        outcome = copied.await.and(outcome);
         let is_outdated = !Arc::ptr_eq(&before.view, &handoff.runtime.view());
         if started.elapsed() > ROUND_MAX && (is_outdated || !filled.is_empty()) {
             break;
@@ -100,22 +99,39 @@ fn gaps(handoff: &HandoffManager) -> BTreeMap<PartitionId, Replicas<'_>> {
     gaps
 }
 
-/// Merges the rows of the `sources` into a local partition. Operators see this as a repair
-/// transfer.
-async fn copy(
+/// Merges the rows of the `sources` into a local partition, and adds those of its `planned`
+/// replicas to `filled` that now have all their rows. Operators see this as a repair transfer.
+async fn copy<'a>(
     handoff: &HandoffManager,
+    survey: &Survey,
     partition: PartitionId,
     sources: &[Source],
+    planned: Replicas<'a>,
+    filled: &mut Replicas<'a>,
 ) -> Result<(), String> {
     if sources.is_empty() {
+        filled.extend(planned);
         return Ok(());
     }
     let which = repair(partition);
     if handoff.transfers().all().contains_key(&which) {
         return Err(format!("partition {partition} is being repaired"));
     }
-    repair::pull(handoff, which, sources).await.map_err(|stop| {
-        handoff.transfers().forget(which);
-        stop.to_string()
-    })
+    let mut outcome = Ok(());
+    match repair::merge(handoff, which, sources).await {
+        Ok(damaged) => {
+            for (service, replica) in planned {
+                match damaged.check(survey, service, replica) {
+                    Ok(()) => filled.push((service, replica)),
+                    Err(why) => outcome = Err(why),
+                }
+            }
+        }
+        Err(stop) => outcome = Err(stop.to_string()),
+    }
+    match outcome {
+        Ok(()) => repair::finish(handoff, which),
+        Err(_) => drop(handoff.transfers().forget(which)),
+    }
+    outcome
 }

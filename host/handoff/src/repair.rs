@@ -8,16 +8,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_replica::ReplicaId;
 use vnode_ring::{NodeName, PartitionId, Role, View};
 use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::To;
-use vnode_runtime::replication::state::Location;
+use vnode_runtime::replication::state::{Location, Survey};
 use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 
 use crate::rows::make_durable;
 use crate::sending::Stop;
+use crate::survey::survey;
 use crate::transfers::Phase;
 use crate::{HandoffManager, ownership};
 
@@ -142,14 +145,67 @@ async fn run_to_completion(handoff: &HandoffManager, which: TransferKey) {
 }
 
 /// Merges the rows from `sources` into the local replica, waits until they are durable, and
-/// finishes the transfer.
+/// finishes the transfer. Fails if damage has kept a range from being copied.
 pub(crate) async fn pull(
     handoff: &HandoffManager,
     which: TransferKey,
     sources: &[Source],
 ) -> Result<(), Stop> {
+    let damaged = merge(handoff, which, sources).await?;
+    if !damaged.0.is_empty() {
+        let survey = survey(handoff).await.map_err(Stop::Held)?;
+        for (source, _) in &damaged.0 {
+            let (partition, range) = (which.partition, source.range);
+            damaged
+                .check(&survey, &source.service, ReplicaId { partition, range })
+                .map_err(Stop::Failed)?;
+        }
+    }
+    finish(handoff, which);
+    Ok(())
+}
+
+pub(crate) fn finish(handoff: &HandoffManager, which: TransferKey) {
+    let what = "finished: the rows of the other replicas were merged into the partition";
+    handoff.log_event(which, what);
+    handoff.transfers().finish(which);
+}
+
+/// The sources whose rows could not all be read, each with its error.
+#[derive(Default)]
+pub(crate) struct Damaged<'a>(Vec<(&'a Source, Failure)>);
+
+impl Damaged<'_> {
+    /// Fails if a local replica needs one of these sources. As with a source that is down, a
+    /// complete replica on another node makes up for it.
+    pub(crate) fn check(
+        &self,
+        survey: &Survey,
+        service: &Service,
+        ReplicaId { partition, range }: ReplicaId,
+    ) -> Result<(), String> {
+        let mut intact = survey.complete(service.storage_name(), service.n(), range);
+        for (source, failure) in &self.0 {
+            if (source.service.index, source.range) == (service.index, range) {
+                intact.retain(|(node, other)| **node != source.node && *other != partition);
+                if intact.is_empty() {
+                    return Err(format!("cannot copy from {}: {failure}", source.node));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Merges the rows from `sources` into the local replica, and waits until they are durable. Skips
+/// the rest of a source at its first damaged row.
+pub(crate) async fn merge<'a>(
+    handoff: &HandoffManager,
+    which: TransferKey,
+    sources: &'a [Source],
+) -> Result<Damaged<'a>, Stop> {
     let view = handoff.runtime.view();
-    let count = sources.len();
+    let (count, mut damaged) = (sources.len(), Damaged::default());
     for (done, source) in sources.iter().enumerate() {
         let parties = (&source.node, view.me());
         {
@@ -178,20 +234,34 @@ pub(crate) async fn pull(
             handoff
                 .transfers()
                 .moved(which, amount, None, handoff.runtime.clock.steady_ms());
-            while !handoff.await_throttle().await? {}
-            Ok::<(), Stop>(())
+            while !handoff.await_throttle().await.map_err(Interrupted::Other)? {}
+            Ok::<(), Interrupted>(())
         };
-        pair.push_with(sent).await?;
+        match pair.push_with(sent).await {
+            Ok(()) => {}
+            Err(Interrupted::Damage(failure)) => damaged.0.push((source, failure)),
+            Err(Interrupted::Other(stop)) => return Err(stop),
+        }
     }
     for service in handoff.runtime.causal_services() {
         make_durable(&handoff.runtime, service, which.partition).await?;
     }
-    handoff.log_event(
-        which,
-        "finished: the rows of the other replicas were merged into the partition",
-    );
-    handoff.transfers().finish(which);
-    Ok(())
+    Ok(damaged)
+}
+
+/// Why the copy from one source has ended early.
+enum Interrupted {
+    Damage(Failure),
+    Other(Stop),
+}
+
+impl From<Failure> for Interrupted {
+    fn from(failure: Failure) -> Interrupted {
+        match failure.is_damage() {
+            true => Interrupted::Damage(failure),
+            false => Interrupted::Other(failure.into()),
+        }
+    }
 }
 
 /// The replicas from which a partition can be repaired: the other replicas of its ranges, on nodes

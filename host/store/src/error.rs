@@ -23,8 +23,9 @@ pub enum StoreError {
     },
     /// Data on disk differs from what was written. The damaged data is not served.
     #[error(
-        "{path} is damaged: {what}; `host status` says what is lost and what to do",
-        path = path.display()
+        "{path} is damaged: {what}; {hint}",
+        path = path.display(),
+        hint = StoreError::DAMAGE_HINT
     )]
     Corrupt {
         /// The damaged file, or the directory when the file is not known.
@@ -130,6 +131,10 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// The end of every message about damage, by which other nodes recognise it.
+    #[doc(hidden)]
+    pub const DAMAGE_HINT: &str = "`host status` says what is lost and what to do";
+
     /// Whether a file is missing, has wrong bytes or cannot be read.
     #[doc(hidden)]
     pub fn is_damage(&self) -> bool {

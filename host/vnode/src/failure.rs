@@ -240,6 +240,13 @@ impl Failure {
         Failure::Elsewhere { code, message }
     }
 
+    /// Whether a replica has met a damaged file. Only the code and the text cross the network.
+    #[doc(hidden)]
+    pub fn is_damage(&self) -> bool {
+        let hint = StoreError::DAMAGE_HINT;
+        matches!(self, Failure::Elsewhere { message, .. } if message.contains(hint))
+    }
+
     /// Parses the error in another vnode's reply.
     pub fn of_answer(answer: &[u8]) -> Failure {
         match Value::parse(answer, &ReplyLimits::default()) {

@@ -159,3 +159,49 @@ fn a_range_without_another_copy_holds_up_no_other_repair() {
     await_status(cluster.node(2), "are lost");
     write(cluster.node(1), 0..KEYS);
 }
+
+#[test]
+fn a_backup_and_a_refill_do_without_a_member_that_cannot_repair_itself() {
+    let mut cluster = Cluster::faulty(4, &["--ring-size", "8"]).joined();
+    cluster.seated();
+    cluster.node(1).must(&["cluster", "wait"]);
+    let mut client = cluster.node(3).client();
+    for n in 0..KEYS {
+        let command = format!("VNODE.WITH W 3 -- kv.SET k{n} {}", value(n));
+        assert_eq!(client.run(&command), Reply::ok());
+    }
+    cluster.fail_at(1, "repair-room", usize::MAX);
+    // The restart moves the rows into a table, and empties the caches.
+    cluster.stop(1);
+    Harm::WrongBytes.apply(&largest_table(&cluster.node(1).data));
+    cluster.restart(1);
+    cluster.node(1).cli(&["scrub"]);
+    await_status(cluster.node(1), "free some space");
+
+    let backup = cluster.folder().join("backup");
+    cluster.node(3).must(&["backup", "create", arg(&backup)]);
+    let restored = Cluster::of(1, &["--ring-size", "8"]);
+    restored
+        .node(1)
+        .must(&["backup", "restore", arg(&backup), "--yes"]);
+    assert_eq!(
+        usize::try_from(restored.node(1).client().run("kv.DBSIZE").int()),
+        Ok(KEYS)
+    );
+
+    // Every range of the damaged member is also on one of these two.
+    for number in [2, 3] {
+        cluster.stop(number);
+        fs::remove_dir_all(cluster.node(number).data.join("store")).unwrap();
+        cluster.restart(number);
+        cluster.node(number).must(&["cluster", "wait"]);
+    }
+    await_status(cluster.node(1), "free some space");
+    cluster.kill(1);
+    for n in 0..KEYS {
+        let (command, expected) = (format!("kv.GET k{n}"), Reply::from(value(n).as_str()));
+        eventually(&command, || {
+            (cluster.node(2).client().run(&command) == expected).then_some(())
+        });
+    }
+}

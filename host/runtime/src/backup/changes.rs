@@ -4,7 +4,6 @@
 //! only for the last changes. Every range is watched at the vnodes that its rows are read from.
 
 use bincode::{Decode, Encode};
-use vnode::backup::BackupRequest;
 use vnode_replica::Read;
 use vnode_ring::strong::encode;
 use vnode_ring::{PartitionId, View};
@@ -88,14 +87,14 @@ impl Tracking {
         Ok(rows)
     }
 
-    /// Stops watching. A watch that does not get the request is dropped later.
+    /// Stops watching.
     pub async fn end(&self, walk: &Walk<'_>) {
         let ranges = walk.runtime.ring_size().partitions().zip(&self.0);
-        let requests = ranges.map(async |(range, watch)| {
-            let request = BackupRequest::Unwatch(reader_of(walk, range));
-            drop(walk.call_sources(range, &watch.sources, &request).await);
-        });
-        join_all(requests.collect()).await;
+        let requests = Vec::from_iter(
+            ranges
+                .map(|(range, watch)| walk.unwatch(range, &watch.sources, reader_of(walk, range))),
+        );
+        join_all(requests).await;
     }
 }
 
@@ -118,7 +117,7 @@ impl RangeWatch {
             to_hash: view.ring().size().hash_range(range).1,
             watch: Some((reader_of(walk, range), self.next_page)),
         };
-        let pages = walk.read(view, range, &self.sources, &read).await?;
+        let pages = walk.read(view, range, &mut self.sources, &read).await?;
         self.next_page = self.next_page.saturating_add(1);
         self.is_read = pages.iter().all(|page| page.next.is_none());
         let mut rows = Batch::new();

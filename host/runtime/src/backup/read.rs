@@ -5,6 +5,7 @@
 //! single placement, needs several pages and is called an *open span*. While a span is open, the
 //! vnodes also report changes to the rows that were already read.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,14 +177,14 @@ impl Walk<'_> {
             to_hash: at.open.as_ref().map_or(last, |open| open.to_hash.min(last)),
             watch: self.reader.zip(at.open.as_ref().map(|open| open.next_page)),
         };
-        let sources = match at.open.as_ref().filter(|open| open.next_page > 0) {
+        let mut sources = match at.open.as_ref().filter(|open| open.next_page > 0) {
             Some(open) if open.sources.iter().all(|one| one.is_valid_in(&view)) => {
                 open.sources.clone()
             }
             Some(_) => return Err(ReadError::Interrupted),
             None => self.sources(&view, range)?,
         };
-        let pages = self.read(&view, range, &sources, &read).await?;
+        let pages = self.read(&view, range, &mut sources, &read).await?;
 
         let mut rows = merge(pages.iter().map(|page| page.rows.as_slice()))?;
         let changed = merge(pages.iter().map(|page| page.changed.as_slice()))?;
@@ -215,8 +216,7 @@ impl Walk<'_> {
 
         let Some(from) = next else {
             if let Some((reader, _)) = read.watch {
-                let unwatch = BackupRequest::Unwatch(reader);
-                drop(self.call_sources(range, &sources, &unwatch).await);
+                self.unwatch(range, &sources, reader).await;
             }
             let next = read.to_hash.checked_add(1).filter(|_| !is_whole);
             return Ok(next.map(Position::at));
@@ -264,64 +264,113 @@ impl Walk<'_> {
         }
     }
 
-    /// Reads one page from each source.
+    /// Reads one page from each source. A node that meets damage counts as down, and is removed
+    /// from `sources`.
     pub(super) async fn read(
         &self,
         view: &View,
         range: PartitionId,
-        sources: &[Source],
+        sources: &mut Vec<Source>,
         read: &Read,
     ) -> Result<Vec<RowPage>, ReadError> {
         let request = BackupRequest::Read(read.clone());
-        let owners = sources.iter().filter(|source| source.is_owner).count();
+        if sources.is_empty() {
+            return match self.call_primary(range, &request).await? {
+                BackupAnswer::Page(page, _) => Ok(vec![page]),
+                _ => Err(ReadError::Interrupted),
+            };
+        }
+        let (mut pages, mut damaged) = (Vec::new(), BTreeMap::new());
+        for (source, answer) in self.call_sources(range, sources, &request).await {
+            match answer {
+                Ok(BackupAnswer::Page(page, is_complete)) => {
+                    pages.push((source, page, is_complete))
+                }
+                Ok(_) => return Err(ReadError::Interrupted),
+                Err(failure) if failure.is_damage() => drop(damaged.insert(source.node, failure)),
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        // The node's other replicas of the range may be aliases of the damaged one.
+        pages.retain(|(source, ..)| !damaged.contains_key(&source.node));
+        sources.retain(|source| !damaged.contains_key(&source.node));
         // If all `n` owners are up, their pages and the fallbacks' pages together contain every
         // row. This holds even if no single owner has all rows.
-        let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
-        let mut pages = Vec::new();
-        for (answer, is_owner) in self.call_sources(range, sources, &request).await? {
-            let BackupAnswer::Page(page, is_complete) = answer else {
-                return Err(ReadError::Interrupted);
-            };
-            is_enough |= is_owner && is_complete;
-            pages.push(page);
+        let mut owners = pages.iter().filter(|(source, ..)| source.is_owner);
+        let is_enough = owners.clone().count() >= usize::from(self.service.n())
+            || owners.any(|(.., is_complete)| *is_complete);
+        if let Some((node, failure)) = damaged.first_key_value() {
+            let mut unread = self.unread_owners(view, range, sources);
+            unread.extend(damaged.keys().map(String::as_str));
+            // Any `w` nodes may be alone in having an acknowledged write.
+            if !is_enough || unread.len() >= usize::from(self.service.consistency().w) {
+                return Err(ReadError::Unavailable(format!("on {node}, {failure}")));
+            }
         }
         let now = self.runtime.view();
-        if !sources.is_empty() && now.ring().owners() != view.ring().owners() {
+        if now.ring().owners() != view.ring().owners() {
             return Err(unavailable("partition ownership changed during the read"));
         }
         match is_enough {
-            true => Ok(pages),
+            true => Ok(pages.into_iter().map(|(_, page, _)| page).collect()),
             false => Err(self.no_replica(range)),
         }
     }
 
-    /// Sends the request to every source vnode. Returns each response, with a flag that is true if
-    /// the response came from an owner.
-    pub(super) async fn call_sources(
+    /// The owners of a range that are not among its `sources`.
+    fn unread_owners<'v>(
+        &self,
+        view: &'v View,
+        range: PartitionId,
+        sources: &[Source],
+    ) -> BTreeSet<&'v str> {
+        let ring = view.ring();
+        (0..self.service.n())
+            .map(|nth| ring.owner(ring.size().after(range, nth)).as_str())
+            .filter(|owner| sources.iter().all(|source| source.node != *owner))
+            .collect()
+    }
+
+    /// Ends a watch. One that does not get the request is dropped later.
+    pub(super) async fn unwatch(&self, range: PartitionId, sources: &[Source], reader: u64) {
+        let request = BackupRequest::Unwatch(reader);
+        match sources.is_empty() {
+            true => drop(self.call_primary(range, &request).await),
+            false => drop(self.call_sources(range, sources, &request).await),
+        }
+    }
+
+    async fn call_primary(
+        &self,
+        range: PartitionId,
+        request: &BackupRequest,
+    ) -> Result<BackupAnswer, Failure> {
+        let consistency = self.service.consistency();
+        call_range(self.runtime, self.service, range, request, consistency).await
+    }
+
+    /// Sends the request to every source vnode, and returns each with its response.
+    async fn call_sources(
         &self,
         range: PartitionId,
         sources: &[Source],
         request: &BackupRequest,
-    ) -> Result<Vec<(BackupAnswer, bool)>, Failure> {
-        let Walk {
-            runtime, service, ..
-        } = *self;
-        if sources.is_empty() {
-            let answer =
-                call_range(runtime, service, range, request, service.consistency()).await?;
-            return Ok(vec![(answer, true)]);
-        }
+    ) -> Vec<(Source, Result<BackupAnswer, Failure>)> {
+        let (owners, fallbacks): (Vec<_>, Vec<_>) =
+            sources.iter().cloned().partition(|one| one.is_owner);
         let mut answers = Vec::new();
         // Read the fallbacks before the owners. A hint that is handed off between the two reads is
         // then still seen.
-        for is_owner in [false, true] {
-            let sources = sources.iter().filter(|one| one.is_owner == is_owner);
-            let requests = sources.map(|source| self.call_source(range, source, request));
-            for answer in join_all(requests.collect()).await {
-                answers.push((answer?, is_owner));
-            }
+        for group in [fallbacks, owners] {
+            let requests = Vec::from_iter(
+                group
+                    .iter()
+                    .map(|one| self.call_source(range, one, request)),
+            );
+            let responses = join_all(requests).await;
+            answers.extend(group.into_iter().zip(responses));
         }
-        Ok(answers)
+        answers
     }
 
     async fn call_source(

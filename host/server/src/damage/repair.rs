@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use vnode::strong::coordination::Identity;
-use vnode_cluster::directory;
+use vnode_cluster::{directory, fails};
 use vnode_replica::salvage;
 use vnode_ring::service::Mode;
 use vnode_ring::{ClusterMap, PartitionId};
@@ -62,7 +62,7 @@ impl Flag {
 /// Whether the disk has room for a repair, which copies one table at a time. A store that is not
 /// exhausted has a headroom of several tables.
 pub(crate) fn has_room(engine: &Engine) -> bool {
-    !engine.is_exhausted()
+    !engine.is_exhausted() && !fails("repair-room")
 }
 
 /// Removes the damaged rows. A store of which no row is known to be current is set aside.

@@ -138,6 +138,14 @@ impl Survey {
         Ok(hints)
     }
 
+    /// The complete replicas of a range.
+    #[doc(hidden)]
+    pub fn complete(&self, service: &str, n: u16, range: PartitionId) -> Vec<Location<'_>> {
+        let primaries = self.primaries(service, n, range).into_iter();
+        let complete = primaries.filter(|(_, state)| *state == Primary::Complete);
+        complete.map(|(location, _)| location).collect()
+    }
+
     /// Finds a replica against which a restored store can check its rows of `range`. The replica
     /// must be complete, be on another node, and reflect all tombstone removals before `before_ms`.
     /// Returns `None` if no such replica can exist, and an error if the caller must wait for one.
