@@ -12,11 +12,13 @@
 //! would wrongly cover new writes under the old actor id (riak_kv 679).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::holes::{Hashes, Holes};
+use super::sealed::Format;
 use super::{Dot, StoreError, random, sealed};
 
 /// The number of sequence numbers that are reserved at a time. It is large because each reservation
@@ -84,7 +86,7 @@ impl Incarnation {
 }
 
 /// The format of the catalog file. TOML has no unsigned 64-bit numbers, so they are stored as text.
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
@@ -110,15 +112,8 @@ struct Line {
 impl Catalog {
     /// Reads the catalog, or starts an empty one. Writes nothing.
     pub(super) fn open(path: PathBuf) -> Result<Self, StoreError> {
-        let Some(text) = sealed::read(&path)? else {
-            return Ok(Self {
-                path,
-                services: Vec::new(),
-                partitions: BTreeMap::new(),
-                holes: Holes::new(),
-            });
-        };
-        let file = parse(&path, &text)?;
+        let text = sealed::read(&path)?;
+        let file = text.map_or_else(|| Ok(File::default()), |text| parse(&path, &text))?;
         let (mut partitions, mut holes) = (BTreeMap::new(), Holes::new());
         for line in &file.partitions {
             let place = PartitionKey {
@@ -156,11 +151,6 @@ impl Catalog {
     pub(super) fn set_holes(&mut self, holes: Holes) -> Result<(), StoreError> {
         let before = std::mem::replace(&mut self.holes, holes);
         self.write().inspect_err(|_| self.holes = before)
-    }
-
-    /// Writes the catalog file for the first time.
-    pub(super) fn create(&self) -> Result<(), StoreError> {
-        self.write()
     }
 
     /// Every partition that has been opened and has not been removed from the catalog since.
@@ -225,21 +215,14 @@ impl Catalog {
 
     /// Reserves the next block of sequence numbers for an open partition.
     pub(super) fn renew(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
-        let Some(name) = self.name(place).map(str::to_owned) else {
-            return Err(StoreError::Closed);
-        };
-        let mut leased = self.lease(&[(&name, place.partition)])?;
-        match leased.pop() {
-            Some((_, lease)) => Ok(lease),
-            None => Err(StoreError::Closed),
-        }
+        let name = self.name(place).ok_or(StoreError::Closed)?.to_owned();
+        let leased = self.lease(&[(&name, place.partition)])?.pop();
+        leased.map(|(_, lease)| lease).ok_or(StoreError::Closed)
     }
 
     /// Gives an open partition a new actor id, and reserves sequence numbers for that actor.
     pub(super) fn change_actor(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
-        let Some(old) = self.partitions.remove(&place) else {
-            return Err(StoreError::Closed);
-        };
+        let old = self.partitions.remove(&place).ok_or(StoreError::Closed)?;
         self.renew(place).inspect_err(|_| {
             self.partitions.insert(place, old);
         })
@@ -269,20 +252,16 @@ impl Catalog {
                 Some(place) => place,
                 None => self.add(service, *partition)?,
             };
-            let incarnation = match self.partitions.get(&place) {
-                Some(known) => *known,
-                None => Incarnation::new()?,
+            let incarnation = match self.partitions.entry(place) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(Incarnation::new()?),
             };
             let lease = Lease {
                 actor: incarnation.actor,
                 next: incarnation.leased,
                 end: incarnation.leased.saturating_add(LEASE),
             };
-            let grown = Incarnation {
-                actor: lease.actor,
-                leased: lease.end,
-            };
-            self.partitions.insert(place, grown);
+            incarnation.leased = lease.end;
             leases.push((place, lease));
         }
         Ok(leases)
@@ -306,7 +285,7 @@ impl Catalog {
         }
     }
 
-    fn write(&self) -> Result<(), StoreError> {
+    pub(super) fn write(&self) -> Result<(), StoreError> {
         let lines = self.partitions.iter().map(|(place, incarnation)| Line {
             service: place.service,
             partition: place.partition,
@@ -325,10 +304,8 @@ impl Catalog {
             services: self.services.clone(),
             partitions: lines.collect(),
         };
-        let text = toml::to_string(&file).map_err(|error| StoreError::Corrupt {
-            path: self.path.clone(),
-            what: error.to_string(),
-        })?;
+        let text = toml::to_string(&file)
+            .map_err(|error| StoreError::corrupt(&self.path, error.to_string()))?;
         sealed::write(&self.path, &text)?;
         let names = String::from_iter(self.services.iter().map(|name| format!("{name}\n")));
         let copy = self.path.with_extension(NAMES);
@@ -341,14 +318,7 @@ impl Catalog {
 }
 
 fn parse(path: &Path, text: &str) -> Result<File, StoreError> {
-    #[derive(Deserialize)]
-    struct Format {
-        format: u32,
-    }
-    let damaged = |error: toml::de::Error| StoreError::Corrupt {
-        path: path.to_path_buf(),
-        what: error.message().to_owned(),
-    };
+    let damaged = |error: toml::de::Error| StoreError::corrupt(path, error.message().to_owned());
     let Format { format } = toml::from_str(text).map_err(damaged)?;
     if format > FORMAT_WITH_HOLES {
         return Err(StoreError::Newer {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vnode_cluster::{Cluster, FeatureLevel, features};
 
+use crate::sealed::Format;
 use crate::{StoreError, sealed};
 
 /// The newest directory format that this host can open. A directory's format number is the highest
@@ -314,10 +315,6 @@ fn check_empty(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
-    #[derive(Deserialize)]
-    struct Format {
-        format: u32,
-    }
     let file = path.join(IDENTITY);
     let Some(text) = sealed::read(&file).map_err(|error| convert_error(error, &file))? else {
         return Ok(None);
@@ -326,7 +323,6 @@ fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
         path: file.clone(),
         what: error.message().to_owned(),
     };
-    // A newer format may have other fields, so the version is parsed first.
     let Format { format } = toml::from_str(&text).map_err(damaged)?;
     if format > FORMAT {
         return Err(DataDirError::Newer {
@@ -377,11 +373,7 @@ fn convert_error(error: StoreError, file: &Path) -> DataDirError {
             action,
             path,
             source,
-        } => DataDirError::Io {
-            action,
-            path,
-            source,
-        },
+        } => failed(action, &path)(source),
         StoreError::Corrupt { path, what } => DataDirError::Damaged { path, what },
         other => DataDirError::Damaged {
             path: file.to_path_buf(),

@@ -87,10 +87,6 @@ impl Shared {
         self.path.join("tables")
     }
 
-    pub(super) fn set_flush_failed(&self, failed: bool) {
-        self.flush_failed.store(failed, Ordering::Relaxed);
-    }
-
     /// Bytes of the journal and the tables.
     pub(super) fn disk_bytes(&self) -> u64 {
         self.tables.disk_bytes() + self.journal.file_bytes.load(Ordering::Relaxed)
@@ -105,10 +101,7 @@ impl Shared {
         if self.flush_failed.load(Ordering::Relaxed)
             && let Some(why) = self.flush.failure()
         {
-            return Err(StoreError::Failed {
-                path: self.tables_path(),
-                why,
-            });
+            return Err(StoreError::failed(self.tables_path(), why));
         }
         if self.is_full() {
             self.flush.want();

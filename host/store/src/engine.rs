@@ -179,6 +179,14 @@ impl Engine {
         }
     }
 
+    /// The state of the `disk` backend.
+    fn shared(&self) -> Option<&Arc<Shared>> {
+        match &self.backend {
+            Backend::Disk(disk) => Some(&disk.shared),
+            _ => None,
+        }
+    }
+
     /// The directory for metadata files that must be kept and deleted together with the rows.
     /// `None` for the memory backend.
     pub fn directory(&self) -> Option<&Path> {
@@ -273,10 +281,7 @@ impl Engine {
         Acknowledge::new(
             (durability == Durability::Always).then(|| self.durable()),
             (!matches!(self.backend, Backend::Memory(_))).then(|| self.durable()),
-            match &self.backend {
-                Backend::Disk(disk) => Arc::downgrade(&disk.shared),
-                _ => Weak::new(),
-            },
+            self.shared().map_or_else(Weak::new, Arc::downgrade),
         )
     }
 
@@ -322,13 +327,9 @@ impl Engine {
     }
 
     fn free_bytes(&self) -> u64 {
-        match (
-            &self.backend,
-            self.memory_budget().and_then(MemoryBudget::max),
-        ) {
-            (Backend::Disk(disk), _) => disk.shared.space.spare(),
-            (_, Some(max)) => max.saturating_sub(self.used_bytes()),
-            (_, None) => u64::MAX,
+        match self.memory_budget().and_then(MemoryBudget::max) {
+            Some(max) => max.saturating_sub(self.used_bytes()),
+            None => self.shared().map_or(u64::MAX, |disk| disk.space.spare()),
         }
     }
 
@@ -343,38 +344,25 @@ impl Engine {
     /// Takes requests to remove deleted rows from the files; `None` without a disk.
     #[doc(hidden)]
     pub fn purges(&self) -> Option<&Purges> {
-        match &self.backend {
-            Backend::Disk(disk) => Some(&disk.shared.purges),
-            _ => None,
-        }
+        Some(&self.shared()?.purges)
     }
 
     /// The durations of the journal's syncs; `None` without a disk.
     pub fn sync_times(&self) -> Option<super::Histogram> {
-        match &self.backend {
-            Backend::Disk(disk) => Some(disk.shared.journal.sync_times.lock().clone()),
-            _ => None,
-        }
+        Some(self.shared()?.journal.sync_times.lock().clone())
     }
 
     /// Bytes on disk, journal and tables.
     pub fn disk_bytes(&self) -> u64 {
-        match &self.backend {
-            Backend::Memory(_) => 0,
-            #[cfg(feature = "sim")]
-            Backend::Simulated(..) => 0,
-            Backend::Disk(disk) => disk.shared.disk_bytes(),
-        }
+        self.shared().map_or(0, |shared| shared.disk_bytes())
     }
 
     /// Refuses further writes, and syncs everything to disk. The directory can be opened again once
     /// the stores are dropped too.
     pub fn close(&self) -> Result<(), StoreError> {
         match &self.backend {
-            Backend::Memory(_) => Ok(()),
             Backend::Disk(disk) => disk.close(),
-            #[cfg(feature = "sim")]
-            Backend::Simulated(..) => Ok(()),
+            _ => Ok(()),
         }
     }
 }
@@ -401,7 +389,7 @@ impl Disk {
         vnode_cluster::directory::create(&journal_path)
             .map_err(io_error("create", &journal_path))?;
         if !parts.catalog {
-            catalog.create()?;
+            catalog.write()?;
         }
         let settings = space::fit_to_disk(settings, path);
         let mut tables = Tables::open(&tables_path, &settings)?;
@@ -518,14 +506,7 @@ impl Disk {
     }
 
     fn slot(&self, place: PartitionKey) -> Result<Arc<Slot>, StoreError> {
-        let mut slots = self.shared.slots.lock();
-        if let Some(slot) = slots.get(&place) {
-            return Ok(Arc::clone(slot));
-        }
-        let totals = self.shared.tables.totals(place)?;
-        let slot = Arc::new(Slot::new(Overlay::new(totals)));
-        slots.insert(place, Arc::clone(&slot));
-        Ok(slot)
+        slot_of(&self.shared.tables, &mut self.shared.slots.lock(), place)
     }
 
     fn forget(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
@@ -562,19 +543,14 @@ impl Disk {
         self.shared.journal.close();
         let synced = threads.sync.join();
         let ended = threads.merge.join().and(flushed).and(synced);
-        let (path, why) = if let Health::ReadOnly { path, why } = self.shared.journal.health() {
-            (path, why)
-        } else if let Some(why) = self.shared.flush.failure() {
-            (self.shared.tables_path(), why)
-        } else if ended.is_err() {
-            (
-                self.shared.path.clone(),
-                "a storage thread failed; see the log".into(),
-            )
-        } else {
-            return Ok(());
-        };
-        Err(StoreError::Failed { path, why })
+        if let Health::ReadOnly { path, why } = self.shared.journal.health() {
+            return Err(StoreError::Failed { path, why });
+        }
+        if let Some(why) = self.shared.flush.failure() {
+            return Err(StoreError::failed(self.shared.tables_path(), why));
+        }
+        let why = "a storage thread failed; see the log";
+        ended.map_err(|_| StoreError::failed(&self.shared.path, why))
     }
 }
 
@@ -646,11 +622,21 @@ impl Parts {
             ),
             _ => return Ok(()),
         };
-        Err(StoreError::Corrupt {
-            path: path.join(part),
-            what: what.into(),
-        })
+        Err(StoreError::corrupt(path.join(part), what))
     }
+}
+
+/// A partition's slot, which begins with the totals in the tables.
+fn slot_of(
+    tables: &Tables,
+    slots: &mut Slots,
+    place: PartitionKey,
+) -> Result<Arc<Slot>, StoreError> {
+    if let Some(slot) = slots.get(&place) {
+        return Ok(Arc::clone(slot));
+    }
+    let slot = Arc::new(Slot::new(Overlay::new(tables.totals(place)?)));
+    Ok(Arc::clone(slots.entry(place).or_insert(slot)))
 }
 
 /// Replays one journal commit into memory, unless the tables already have it.
@@ -662,13 +648,7 @@ fn replay(
     commit: u64,
     mut changes: super::Changes<'_>,
 ) -> Result<(), StoreError> {
-    let slot = match slots.get(&place) {
-        Some(slot) => slot,
-        None => {
-            let slot = Arc::new(Slot::new(Overlay::new(tables.totals(place)?)));
-            slots.entry(place).or_insert(slot)
-        }
-    };
+    let slot = slot_of(tables, slots, place)?;
     let mut overlay = slot.lock();
     if commit <= overlay.totals.commit {
         return Ok(());
@@ -680,8 +660,8 @@ fn replay(
     if changes.is_whole() {
         return Ok(());
     }
-    Err(StoreError::Corrupt {
-        path: journal.to_path_buf(),
-        what: format!("commit {commit} has malformed rows"),
-    })
+    Err(StoreError::corrupt(
+        journal,
+        format!("commit {commit} has malformed rows"),
+    ))
 }

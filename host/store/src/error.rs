@@ -135,6 +135,16 @@ impl StoreError {
     #[doc(hidden)]
     pub const DAMAGE_HINT: &str = "`host status` says what is lost and what to do";
 
+    pub(crate) fn corrupt(path: impl Into<PathBuf>, what: impl Into<String>) -> StoreError {
+        let (path, what) = (path.into(), what.into());
+        StoreError::Corrupt { path, what }
+    }
+
+    pub(crate) fn failed(path: impl Into<PathBuf>, why: impl Into<String>) -> StoreError {
+        let (path, why) = (path.into(), why.into());
+        StoreError::Failed { path, why }
+    }
+
     /// Whether a file is missing, has wrong bytes or cannot be read.
     #[doc(hidden)]
     pub fn is_damage(&self) -> bool {

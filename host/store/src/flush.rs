@@ -101,10 +101,7 @@ impl Flush {
         let mut state = self.lock();
         while shared.is_full() && !shared.space.is_full() {
             if let Some(why) = &state.failure {
-                return Err(StoreError::Failed {
-                    path: shared.tables_path(),
-                    why: why.clone(),
-                });
+                return Err(StoreError::failed(shared.tables_path(), why.clone()));
             }
             let (waited, room) = (start.elapsed(), shared.room());
             let patience = patience(bytes, room);
@@ -147,7 +144,7 @@ pub(super) fn run(shared: &Shared) {
                 tracing::error!(why, "cannot flush rows from the journal to tables");
             }
             state.failure = failure;
-            shared.set_flush_failed(failed);
+            shared.flush_failed.store(failed, Ordering::Relaxed);
         }
         flush.done.notify_all();
         if stop {
@@ -156,7 +153,8 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-fn describe(error: StoreError) -> String {
+/// The message of an error, followed by that of its cause.
+pub(super) fn describe(error: StoreError) -> String {
     match error {
         StoreError::Failed { why, .. } => why,
         error => {

@@ -280,10 +280,7 @@ impl Journal {
     /// Fails if the journal refuses commits.
     pub(super) fn check(&self, state: &State) -> Result<(), StoreError> {
         match &state.failure {
-            Some(why) => Err(StoreError::Failed {
-                path: self.directory.clone(),
-                why: why.clone(),
-            }),
+            Some(why) => Err(StoreError::failed(&self.directory, why.clone())),
             None if state.closed => Err(StoreError::Closed),
             None => Ok(()),
         }

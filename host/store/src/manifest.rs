@@ -210,10 +210,10 @@ impl Intact {
         if self.0 {
             return Ok(());
         }
-        Err(StoreError::Corrupt {
-            path: path.to_path_buf(),
-            what: "the file is missing, or its contents are corrupt".into(),
-        })
+        Err(StoreError::corrupt(
+            path,
+            "the file is missing, or its contents are corrupt",
+        ))
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         let last = index + 1 == count;
         let bytes = fs::read(&path).map_err(read_error(&path))?;
         if recovered.last_segment != 0 && number != recovered.last_segment + 1 {
-            return Err(damaged(
+            return Err(StoreError::corrupt(
                 &path,
                 format!("the preceding journal segment {} is missing", number - 1),
             ));
@@ -147,8 +147,8 @@ pub(super) fn replay_remains(segment: &Path, replay: &mut Replay<'_>) -> Result<
 fn require_synced(directory: &Path, segment: u64, commit: u64) -> Result<(), StoreError> {
     match Watermark::ahead_of(directory, [segment, commit]) {
         None => Ok(()),
-        Some([segment, synced]) => Err(damaged(
-            &segment_path(directory, segment),
+        Some([segment, synced]) => Err(StoreError::corrupt(
+            segment_path(directory, segment),
             format!(
                 "the file is missing or cut short: the journal ends at commit {commit}, and was \
                  synced up to commit {synced} (deleting journal.synced gives up only those \
@@ -193,22 +193,16 @@ impl Segment<'_> {
     /// Replays the segment. Returns its last commit and the length of its intact part.
     fn read(&mut self, number: u64, replay: &mut Replay<'_>) -> Result<(u64, usize), StoreError> {
         let (first, salt) = first_commit(self.bytes, number).ok_or_else(|| {
-            damaged(
-                self.path,
-                "the first 40 bytes of the journal segment are not a valid header",
-            )
+            self.damaged("the first 40 bytes of the journal segment are not a valid header")
         })?;
         if !(1..=FIRST_COMMIT_MAX).contains(&first) {
             return Err(self.out_of_order(0, first));
         }
         if self.expected.is_some_and(|expected| expected != first) {
-            return Err(damaged(
-                self.path,
-                format!(
-                    "the segment starts with commit {first}, which is not the commit after \
+            return Err(self.damaged(format!(
+                "the segment starts with commit {first}, which is not the commit after \
                      the end of the previous segment"
-                ),
-            ));
+            )));
         }
         let mut next = first;
         let mut rest = self.bytes.get(SEGMENT_HEAD..).unwrap_or_default();
@@ -234,28 +228,23 @@ impl Segment<'_> {
         Ok((next - 1, self.bytes.len()))
     }
 
+    fn damaged(&self, what: impl Into<String>) -> StoreError {
+        StoreError::corrupt(self.path, what)
+    }
+
     fn out_of_order(&self, at: usize, commit: u64) -> StoreError {
-        damaged(
-            self.path,
-            format!("commit {commit} at byte {at} is out of order"),
-        )
+        self.damaged(format!("commit {commit} at byte {at} is out of order"))
     }
 
     /// Fails unless the unreadable bytes are a torn tail, which can be truncated.
     fn end(&self, at: usize, next: u64, rest: &[u8], salt: u64) -> Result<(), StoreError> {
         if !self.last {
-            return Err(damaged(
-                self.path,
-                format!("commit {next} at byte {at} cannot be read"),
-            ));
+            return Err(self.damaged(format!("commit {next} at byte {at} cannot be read")));
         }
         if later_records(rest, salt).any(|(head, _)| head.durable >= next) {
-            return Err(damaged(
-                self.path,
-                format!(
-                    "commit {next} at byte {at} cannot be read, although it had been synced to disk"
-                ),
-            ));
+            return Err(self.damaged(format!(
+                "commit {next} at byte {at} cannot be read, although it had been synced to disk"
+            )));
         }
         // Do not warn if the rest of the segment is all zeros, which is unused preallocated space.
         if rest.iter().any(|byte| *byte != 0) {
@@ -316,18 +305,16 @@ fn list(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
             .and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
         match number {
             Some(number) => segments.push((number, path)),
-            None => return Err(damaged(&path, "not a valid journal segment file name")),
+            None => {
+                return Err(StoreError::corrupt(
+                    &path,
+                    "not a valid journal segment file name",
+                ));
+            }
         }
     }
     segments.sort_unstable();
     Ok(segments)
-}
-
-fn damaged(path: &Path, what: impl Into<String>) -> StoreError {
-    StoreError::Corrupt {
-        path: path.to_path_buf(),
-        what: what.into(),
-    }
 }
 
 #[cfg(test)]

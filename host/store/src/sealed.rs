@@ -15,6 +15,12 @@ const SEAL: &str = "# checksum: ";
 /// exhausting memory.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
+/// The version of a TOML file. It is parsed first, because a newer format may have other fields.
+#[derive(serde::Deserialize)]
+pub(crate) struct Format {
+    pub(crate) format: u32,
+}
+
 /// Atomically replaces the file at `path` with `text` and its checksum. A failed write never leaves
 /// a partial file at `path`.
 pub fn write(path: &Path, text: &str) -> Result<(), StoreError> {
@@ -38,10 +44,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
 
 /// Reads the file at `path`; `None` when there is none.
 pub fn read(path: &Path) -> Result<Option<String>, StoreError> {
-    let damaged = |what: &str| StoreError::Corrupt {
-        path: path.to_path_buf(),
-        what: what.into(),
-    };
+    let damaged = |what: &str| StoreError::corrupt(path, what);
     match fs::metadata(path) {
         Ok(about) if about.len() > BYTES_MAX => {
             return Err(damaged("the file exceeds the size limit"));

@@ -15,6 +15,7 @@ use vnode_cluster::watermark::Watermark;
 use super::disk::Shared;
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
+use super::flush::describe;
 use super::journal::{
     Head, Journal, MARKER_KEY, SEGMENT_BYTES, SEGMENT_HEAD, WRITE_EARLY_BYTES, segment_head,
     segment_path,
@@ -144,7 +145,7 @@ impl Writer {
     /// Waits until the journal must be written or synced, and takes its buffer.
     fn wait(&mut self, journal: &Journal) -> SyncSteps {
         let mut state = journal.lock();
-        loop {
+        let (due, seal) = loop {
             let waiting = !state.buffer.is_empty() || !self.pending.is_empty();
             let unsynced = self.unsynced && journal.syncs(&state);
             if (waiting || unsynced) && self.deadline.is_none() {
@@ -158,7 +159,7 @@ impl Writer {
                 .is_some_and(|deadline| deadline <= Instant::now());
             let seal = state.seal_wanted || self.offset > SEGMENT_BYTES;
             if due || seal || state.closed || state.buffer.len() >= WRITE_EARLY_BYTES {
-                break;
+                break (due, seal);
             }
             let timeout = match self.deadline {
                 Some(deadline) => Some(deadline.saturating_duration_since(Instant::now())),
@@ -182,12 +183,8 @@ impl Writer {
                     stop: false,
                 };
             }
-        }
+        };
         state.asleep = false;
-        let due = self
-            .deadline
-            .is_some_and(|deadline| deadline <= Instant::now());
-        let seal = state.seal_wanted || self.offset > SEGMENT_BYTES;
         let work = SyncSteps {
             sync: (due && journal.syncs(&state)) || seal || state.closed,
             seal,
@@ -303,14 +300,8 @@ impl Writer {
     }
 
     fn seal(&mut self, journal: &Journal) -> Result<(), WriteError> {
-        let next = Self::start(journal, self.segment + 1, self.target).map_err(|error| {
-            WriteError::Transient(format!(
-                "{error}: {}",
-                std::error::Error::source(&error)
-                    .map(ToString::to_string)
-                    .unwrap_or_default()
-            ))
-        })?;
+        let next = Self::start(journal, self.segment + 1, self.target)
+            .map_err(|error| WriteError::Transient(describe(error)))?;
         let old = std::mem::replace(self, next);
         let mut state = journal.lock();
         state.sealed = old.segment;

@@ -241,10 +241,10 @@ impl Tables {
     }
 
     fn rows_are_lost(&self) -> StoreError {
-        StoreError::Corrupt {
-            path: self.path.clone(),
-            what: "the rows of a damaged block have not been replaced".into(),
-        }
+        StoreError::corrupt(
+            &self.path,
+            "the rows of a damaged block have not been replaced",
+        )
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Option<Open>> {
@@ -269,10 +269,7 @@ impl Tables {
     }
 
     fn failed(&self, why: &str) -> StoreError {
-        StoreError::Failed {
-            path: self.path.clone(),
-            why: why.into(),
-        }
+        StoreError::failed(&self.path, why)
     }
 
     /// The free bytes on the disk; `u64::MAX` if unknown.
@@ -325,13 +322,15 @@ impl Tables {
         let Some(bytes) = self.find((place, 0), &prefix(place), Io::Blocking)? else {
             return Ok(Totals::default());
         };
-        decode_totals(&bytes).ok_or_else(|| StoreError::Corrupt {
-            path: self.path.clone(),
-            what: format!(
-                "the statistics record of partition {} has an invalid length of {} bytes",
-                place.partition,
-                bytes.len()
-            ),
+        decode_totals(&bytes).ok_or_else(|| {
+            StoreError::corrupt(
+                &self.path,
+                format!(
+                    "the statistics record of partition {} has an invalid length of {} bytes",
+                    place.partition,
+                    bytes.len()
+                ),
+            )
         })
     }
 
@@ -652,10 +651,10 @@ fn catch_panics<T>(
 ) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(result) => result.map_err(|error| convert_error(action, path, error)),
-        Err(_) => Err(StoreError::Corrupt {
-            path: path.to_path_buf(),
-            what: format!("cannot {action} the tables (an assertion failed; see the log)"),
-        }),
+        Err(_) => Err(StoreError::corrupt(
+            path,
+            format!("cannot {action} the tables (an assertion failed; see the log)"),
+        )),
     }
 }
 
@@ -665,32 +664,20 @@ fn is_full(error: &StoreError) -> bool {
 
 /// Converts a fjall error, distinguishing corruption from other failures.
 fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> StoreError {
+    use fjall::Error::{Io, Locked, Storage};
+    use fjall::LsmError;
+    let corrupt = |what: &str| StoreError::corrupt(path, what);
     let source = match error {
-        fjall::Error::Io(source) | fjall::Error::Storage(fjall::LsmError::Io(source)) => source,
-        fjall::Error::Locked => {
-            return StoreError::Failed {
-                path: path.to_path_buf(),
-                why: "another process has locked the tables; stop that process first".into(),
-            };
+        Io(source) | Storage(LsmError::Io(source)) => source,
+        Locked => {
+            let why = "another process has locked the tables; stop that process first";
+            return StoreError::failed(path, why);
         }
-        fjall::Error::Storage(fjall::LsmError::ChecksumMismatch { .. }) => {
-            return StoreError::Corrupt {
-                path: path.to_path_buf(),
-                what: "a block has a wrong checksum".into(),
-            };
+        Storage(LsmError::ChecksumMismatch { .. }) => {
+            return corrupt("a block has a wrong checksum");
         }
-        fjall::Error::Storage(fjall::LsmError::Unrecoverable) => {
-            return StoreError::Corrupt {
-                path: path.to_path_buf(),
-                what: "a table is missing or incomplete".into(),
-            };
-        }
-        other => {
-            return StoreError::Corrupt {
-                path: path.to_path_buf(),
-                what: format!("cannot {action} it ({other})"),
-            };
-        }
+        Storage(LsmError::Unrecoverable) => return corrupt("a table is missing or incomplete"),
+        other => return corrupt(&format!("cannot {action} it ({other})")),
     };
     match source.kind() {
         io::ErrorKind::WouldBlock => StoreError::WouldBlock,
@@ -699,10 +686,7 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::InvalidData
         | io::ErrorKind::InvalidInput
-        | io::ErrorKind::NotFound => StoreError::Corrupt {
-            path: path.to_path_buf(),
-            what: format!("cannot {action} it ({source})"),
-        },
+        | io::ErrorKind::NotFound => corrupt(&format!("cannot {action} it ({source})")),
         _ => StoreError::Io {
             action,
             path: path.to_path_buf(),

@@ -31,7 +31,7 @@ impl Engine {
 
     /// Verifies all tables. Blocks, and fails with [`StoreError::Closed`] if `pace` cancels it.
     pub fn scrub(&self, pace: &mut Pace<'_>) -> Result<Option<Damage>, StoreError> {
-        let Backend::Disk(Disk { shared, .. }) = &self.backend else {
+        let Some(shared) = self.shared() else {
             return Ok(None);
         };
         match shared.tables.verify(pace) {
@@ -43,7 +43,7 @@ impl Engine {
     /// Replaces the damaged files whose contents are also in memory, and returns their paths. A
     /// flush replaces the journal, and may replace the list of tables. Blocks.
     pub fn rewrite_damaged_files(&self) -> Result<Vec<PathBuf>, StoreError> {
-        let Backend::Disk(Disk { shared, .. }) = &self.backend else {
+        let Some(shared) = self.shared() else {
             return Ok(Vec::new());
         };
         let mut rewritten = shared.catalog().rewrite_damaged()?;
@@ -126,10 +126,8 @@ impl Engine {
         mut visit: impl FnMut((&str, u16), RowKey<'_>, &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let catalog = path.join("catalog.toml");
-        let names = Catalog::read_names(&catalog).ok_or_else(|| StoreError::Corrupt {
-            path: catalog,
-            what: "the services of the rows are unknown".into(),
-        })?;
+        let names = Catalog::read_names(&catalog)
+            .ok_or_else(|| StoreError::corrupt(catalog, "the services of the rows are unknown"))?;
         let mut visit = |place: PartitionKey, row: RowKey<'_>, object: &[u8]| {
             let service = names.get(usize::from(place.service));
             service.map_or(Ok(()), |name| visit((name, place.partition), row, object))

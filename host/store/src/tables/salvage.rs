@@ -64,10 +64,10 @@ fn copy_without(
     let mut is_empty = true;
     TableFile::open(&table.path)?.walk(|block| match block {
         Err(span) if damaged.contains(&span) => Ok(()),
-        Err(_) => Err(StoreError::Corrupt {
-            path: table.path.to_path_buf(),
-            what: "another block became unreadable during the repair".into(),
-        }),
+        Err(_) => Err(StoreError::corrupt(
+            table.path.as_path(),
+            "another block became unreadable during the repair",
+        )),
         Ok(block) => catch_panics("write", path, || {
             let entries = block.iter().map(|one| one.materialize(block.as_slice()));
             for entry in entries.filter(|entry| !is_lost(&entry.key.user_key)) {

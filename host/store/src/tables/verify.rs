@@ -158,10 +158,7 @@ fn evict(_: &File) {}
 
 /// Verifies the tables in which fjall keeps its settings, and which only a start reads.
 fn verify_settings(directory: &Path) -> Result<(), StoreError> {
-    let damaged = || StoreError::Corrupt {
-        path: directory.to_owned(),
-        what: "the settings of the tables cannot be read".into(),
-    };
+    let damaged = || StoreError::corrupt(directory, "the settings of the tables cannot be read");
     let tables = manifest::list(directory)?;
     for table in &tables {
         TableFile::open(table)?.walk(|block| block.map(drop).map_err(|_| damaged()))?;
