@@ -190,21 +190,17 @@ struct PendingReplyGuard<'a> {
 
 impl Drop for PendingReplyGuard<'_> {
     fn drop(&mut self) {
-        self.shared.waiting().replies.remove(&self.id);
+        self.shared.waiting.lock().replies.remove(&self.id);
     }
 }
 
 impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock()
-    }
-
     fn round_trip(&self) -> MutexGuard<'_, RoundTrip> {
         self.round_trip.lock()
     }
 
     fn expect_reply(&self) -> Result<(u64, oneshot::Receiver<Reply>), CallError> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         if let Some(ended) = &waiting.ended {
             return Err(CallError::NotSent(ended.clone()));
         }
@@ -220,14 +216,14 @@ impl Shared {
 
     fn answer(&self, id: u64, answer: Reply) {
         // If the caller has already timed out, its entry has been removed and the reply is dropped.
-        let waiting = self.waiting().replies.remove(&id);
+        let waiting = self.waiting.lock().replies.remove(&id);
         if let Some(caller) = waiting {
             let _ = caller.send(answer);
         }
     }
 
     fn end(&self, ended: &Ended) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.ended = Some(ended.clone());
         let callers = std::mem::take(&mut waiting.replies);
         drop(waiting);
@@ -238,7 +234,7 @@ impl Shared {
     }
 
     fn why_ended(&self) -> Ended {
-        self.waiting().ended.clone().unwrap_or(Ended::Closed)
+        self.waiting.lock().ended.clone().unwrap_or(Ended::Closed)
     }
 }
 
@@ -401,12 +397,8 @@ struct Outbox {
 }
 
 impl Outbox {
-    fn frames(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.frames.lock()
-    }
-
     fn put(&self, message: &Message<'_>) -> Result<(), EnqueueError> {
-        let mut frames = self.frames();
+        let mut frames = self.frames.lock();
         if frames.len() >= QUEUE_BYTES_MAX {
             return Err(EnqueueError::Busy);
         }
@@ -420,7 +412,7 @@ impl Outbox {
     async fn room(&self) {
         loop {
             let room = self.room.notified();
-            if self.frames().len() < QUEUE_BYTES_MAX {
+            if self.frames.lock().len() < QUEUE_BYTES_MAX {
                 return;
             }
             room.await;
@@ -431,7 +423,7 @@ impl Outbox {
     async fn write_to(&self, mut to: PeerStream<OwnedWriteHalf>) -> Ended {
         let mut batch = Vec::new();
         loop {
-            std::mem::swap(&mut *self.frames(), &mut batch);
+            std::mem::swap(&mut *self.frames.lock(), &mut batch);
             if batch.is_empty() {
                 self.more.notified().await;
                 // Yield so that other ready callers add their frames to the same write. With 64

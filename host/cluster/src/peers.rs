@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
@@ -162,7 +162,7 @@ impl Peers {
         if node == self.me.name() {
             return;
         }
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some(old) = known.get(node) {
             old.peer.move_to(address);
             return;
@@ -181,7 +181,7 @@ impl Peers {
 
     /// Removes a node. Its link closes once the calls in flight have finished.
     pub fn remove(&self, node: &NodeName) {
-        let removed = self.known().remove(node);
+        let removed = self.known.lock().remove(node);
         if let Some(removed) = removed {
             removed.peer.close("the node is no longer a member");
         }
@@ -190,7 +190,7 @@ impl Peers {
     /// The other nodes whose address is known.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeName> {
-        self.known().keys().cloned().collect()
+        self.known.lock().keys().cloned().collect()
     }
 
     /// Whether the link to the node is open.
@@ -213,7 +213,7 @@ impl Peers {
 
     /// The longest round-trip time of the open links.
     pub(crate) fn longest_round_trip(&self) -> Duration {
-        let known = self.known();
+        let known = self.known.lock();
         let links = known.values().filter_map(|known| known.peer.open_link());
         links
             .map(|link| link.round_trip())
@@ -290,12 +290,11 @@ impl Peers {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<NodeName, Known>> {
-        self.known.lock()
-    }
-
     fn peer(&self, node: &NodeName) -> Option<Arc<Peer>> {
-        self.known().get(node).map(|known| Arc::clone(&known.peer))
+        self.known
+            .lock()
+            .get(node)
+            .map(|known| Arc::clone(&known.peer))
     }
 }
 

@@ -28,7 +28,7 @@ use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
-use crate::rows::{group_by_range, make_durable, may_have_rows};
+use crate::rows::{group_by, make_durable, may_have_rows};
 use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
@@ -279,7 +279,7 @@ async fn copy(
     }
     let (size, mut pages) = (runtime.ring_size(), RowPages::new(runtime, service, source));
     while let Some(page) = pages.next_paced().await? {
-        for (range, rows) in group_by_range(size, Changes::new(&page)) {
+        for (range, rows) in group_by(Changes::new(&page), |hash| size.range_of(hash)) {
             for target in targets.iter().filter(|target| target.range == range) {
                 let to = To::Here(target.partition);
                 handoff

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
@@ -18,10 +17,11 @@ use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapChange, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, messages::HasApplied};
 use vnode_runtime::replication::anti_entropy::Pair;
-use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::replicas::To;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::{Runtime, join_all};
 
+use crate::rows::make_durable_at;
 use crate::survey::survey;
 use crate::{HandoffManager, trim};
 
@@ -201,6 +201,5 @@ async fn gather(
         };
         pair.push_all().await?;
     }
-    let confirmed = replicas::confirm(runtime, service, range, target, CommandArgs::default());
-    confirmed.await.map(drop)
+    make_durable_at(runtime, service, range, target).await
 }

@@ -57,12 +57,9 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
                 continue;
             }
             let (which, owner) = (hint.which(), view.ring().owner(hint.partition));
-            let now = handoff.runtime.clock.steady_ms();
+            let now = handoff.now_ms();
             if !view.is_up(owner) {
-                let total = Amount {
-                    objects: hint.objects,
-                    bytes: hint.bytes,
-                };
+                let total = size_of_hint(&hint);
                 let ends = (view.me(), owner);
                 handoff.transfers().await_up(which, ends, total, now);
                 continue;
@@ -80,28 +77,26 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
     .await;
 }
 
+pub(crate) fn size_of_hint(&Hint { objects, bytes, .. }: &Hint) -> Amount {
+    Amount { objects, bytes }
+}
+
 /// Sends the hints of one partition to its owner, page by page.
 async fn hand_back_one(
     handoff: &HandoffManager,
     hint: &Hint,
     owner: &NodeName,
 ) -> Result<(), Stop> {
-    let total = Amount {
-        objects: hint.objects,
-        bytes: hint.bytes,
-    };
-    if handoff.runtime.replica_state.has_rows_to_spread() {
+    let runtime = &handoff.runtime;
+    let total = size_of_hint(hint);
+    if runtime.replica_state.has_rows_to_spread() {
         return Err(Stop::Held(aliases::FILLING.into()));
     }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;
     // Do not remove rows of a partition that is being handed to this node. One check is enough,
     // because new incoming transfers are refused while this transfer runs.
-    if hints::is_incoming(&handoff.runtime, hint.partition)
-        || !handoff
-            .runtime
-            .view()
-            .ring()
-            .is_owner(owner, hint.partition)
+    if hints::is_incoming(runtime, hint.partition)
+        || !runtime.view().ring().is_owner(owner, hint.partition)
     {
         return Err(Stop::Held("the partition is changing owner".into()));
     }
@@ -109,12 +104,12 @@ async fn hand_back_one(
         Some(_) => Phase::Cleanup,
         None => Phase::Copying,
     });
-    let may_go_back = hints::may_go_back(&handoff.runtime);
-    let mut pages = RowPages::new(&handoff.runtime, &hint.service, hint.partition);
+    let may_go_back = hints::may_go_back(runtime);
+    let mut pages = RowPages::new(runtime, &hint.service, hint.partition);
     let mut count = 0;
     while let Some(rows) = pages.next().await? {
         if !rows.is_empty() {
-            let cell = handoff.runtime.scheduler.cells().lock(hint.seat);
+            let cell = runtime.scheduler.cells().lock(hint.seat);
             let kept = cell.is_some_and(|cell| VnodeCell::kept_until(&cell).is_some());
             let confirmed = send_to_owner(handoff, hint, owner, kept, &rows).await?;
             let (objects, bytes) = (confirmed.len() as u64 / 2, rows.len() as u64);
@@ -126,18 +121,17 @@ async fn hand_back_one(
         }
     }
     if may_go_back {
-        if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(hint.seat) {
+        if let Some(mut cell) = runtime.scheduler.cells().lock(hint.seat) {
             cell.keep_until(Instant::now());
         }
     } else if count > 0 && hint.kept_until.is_some() {
-        hooks::finish_handoff(&handoff.runtime, hint.seat).await;
-        drop(hooks::call_hook(&handoff.runtime, hint.seat, &Hook::Deleted).await);
-        handoff
-            .runtime
+        hooks::finish_handoff(runtime, hint.seat).await;
+        drop(hooks::call_hook(runtime, hint.seat, &Hook::Deleted).await);
+        runtime
             .scheduler
             .cells()
             .with(hint.seat, |vnode| vnode.rest());
-        handoff.runtime.scheduler.wake(hint.seat);
+        runtime.scheduler.wake(hint.seat);
     }
     Ok(())
 }
@@ -151,6 +145,7 @@ async fn send_to_owner(
     kept: bool,
     rows: &[u8],
 ) -> Result<CommandArgs, Failure> {
+    let runtime = &handoff.runtime;
     // Send to the owner itself, never to a fallback. The fallback could be this node, which would
     // then acknowledge its own rows and delete the only copy.
     let owner = To::Vnode(owner, hint.partition, Role::Primary);
@@ -173,16 +168,9 @@ async fn send_to_owner(
         false => rows.to_vec(),
     };
     if !lacking.is_empty() {
-        replicas::merge_durably(
-            &handoff.runtime,
-            &hint.service,
-            hint.partition,
-            owner,
-            &lacking,
-        )
-        .await?;
+        replicas::merge_durably(runtime, &hint.service, hint.partition, owner, &lacking).await?;
         let count = Changes::new(&lacking).count();
-        handoff.runtime.repairs.handed_back(count);
+        runtime.repairs.handed_back(count);
     }
     Ok(args)
 }
@@ -195,16 +183,9 @@ async fn remove(
     confirmed: CommandArgs,
 ) -> Result<(), Failure> {
     failpoint("owner-confirmed");
-    let here = To::Here(hint.partition);
-    replicas::request(
-        &handoff.runtime,
-        &hint.service,
-        hint.partition,
-        here,
-        Work::Forget,
-        confirmed,
-    )
-    .await?;
+    let (runtime, service, range) = (&handoff.runtime, &hint.service, hint.partition);
+    let here = To::Here(range);
+    replicas::request(runtime, service, range, here, Work::Forget, confirmed).await?;
     failpoint("rows-removed");
     Ok(())
 }

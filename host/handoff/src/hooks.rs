@@ -28,13 +28,8 @@ pub(crate) async fn request_handoff(
 ) -> Result<(), Stop> {
     let hook = Hook::HandoffStarting(to.to_string());
     let mut agreed = Vec::new();
-    for service in runtime.causal_services() {
-        if !service.has_lifecycle() {
-            continue;
-        }
-        let number = runtime
-            .scheduler
-            .cell(usize::from(service.index), partition);
+    for service in Vec::from_iter(runtime.causal_services().filter(|one| one.has_lifecycle())) {
+        let number = runtime.scheduler.cell(service.index.into(), partition);
         if let Err(why) = call_hook(runtime, number, &hook).await {
             let cancelled = Hook::HandoffCancelled(to.to_string());
             for number in agreed {
@@ -54,9 +49,7 @@ pub(crate) async fn request_handoff(
 pub(crate) async fn notify_guests(runtime: &Arc<Runtime>, partition: PartitionId, hook: &Hook) {
     for service in runtime.causal_services() {
         if service.has_lifecycle() {
-            let number = runtime
-                .scheduler
-                .cell(usize::from(service.index), partition);
+            let number = runtime.scheduler.cell(service.index.into(), partition);
             drop(call_hook(runtime, number, hook).await);
         }
     }

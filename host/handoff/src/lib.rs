@@ -89,6 +89,11 @@ impl HandoffManager {
         self.unfilled.load(Ordering::Relaxed)
     }
 
+    /// The time by which [`Transfers`] counts.
+    fn now_ms(&self) -> u64 {
+        self.runtime.clock.steady_ms()
+    }
+
     fn unserved(&self) -> Unserved {
         self.unserved_at_start.now(&self.runtime)
     }

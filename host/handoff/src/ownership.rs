@@ -12,10 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
@@ -33,6 +31,7 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_runtime::{Runtime, join_all};
 use vnode_wasm::Hook;
 
+use crate::rows::make_durable_at;
 use crate::sending::{Sending, Stop};
 use crate::transfers::Phase;
 use crate::{HandoffManager, hooks, partition_sizes};
@@ -115,7 +114,7 @@ impl HandoffManager {
         let mut due: Vec<_> = mine
             .map(|(partition, transfer)| (*partition, transfer.to.clone(), transfer.attempt))
             .collect();
-        let (now, mut slots) = (self.runtime.clock.steady_ms(), self.transfers());
+        let (now, mut slots) = (self.now_ms(), self.transfers());
         due.retain(|(partition, ..)| slots.is_due(TransferKey::ownership(*partition), now));
         let mut begun = Vec::new();
         for (partition, to, attempt) in due {
@@ -127,10 +126,6 @@ impl HandoffManager {
             }
         }
         begun
-    }
-
-    fn carried(&self) -> MutexGuard<'_, HandoffProgress> {
-        self.carried.lock()
     }
 
     /// Whether a partition is ready to be handed off to `to`: all rows except recent writes have
@@ -152,7 +147,7 @@ impl HandoffManager {
             .any(|service| service.has_lifecycle());
         let needs_copy =
             holds || has_hooks || vnodes::came_with_other_versions(&self.runtime, to, partition);
-        !needs_copy || self.carried().copied.get(&partition) == Some(to)
+        !needs_copy || self.carried.lock().copied.get(&partition) == Some(to)
     }
 
     /// Forgets handoffs that are no longer in the cluster map, so that a later handoff copies the
@@ -165,16 +160,10 @@ impl HandoffManager {
             transfer.is_some_and(|transfer| transfer.to == *to)
         };
         let stay: Vec<_> = {
-            let mut carried = self.carried();
+            let mut carried = self.carried.lock();
             carried.copied.retain(|partition, to| goes(partition, to));
-            let over = |(partition, to): (&PartitionId, &NodeName)| {
-                (!goes(partition, to)).then(|| (*partition, to.clone()))
-            };
-            let over: Vec<_> = carried.agreed.iter().filter_map(over).collect();
-            for (partition, _) in &over {
-                carried.agreed.remove(partition);
-            }
-            over
+            let agreed = &mut carried.agreed;
+            agreed.extract_if(.., |one, to| !goes(one, to)).collect()
         };
         for (partition, to) in stay {
             if view.owns(partition) {
@@ -197,7 +186,7 @@ impl HandoffManager {
         let which = TransferKey::ownership(partition);
         match self.try_handoff(which, to, attempt).await {
             Ok(()) => {
-                self.carried().copied.insert(partition, to.clone());
+                self.carried.lock().copied.insert(partition, to.clone());
                 self.transfers().explain(
                     which,
                     "all rows are copied; the ownership change comes next",
@@ -221,9 +210,9 @@ impl HandoffManager {
         let partition = which.partition;
         let total = partition_sizes::local_size(&self.runtime, partition);
         let mut sending = self.begin_sending(which, to, attempt, total).await?;
-        if self.carried().agreed.get(&partition) != Some(to) {
+        if self.carried.lock().agreed.get(&partition) != Some(to) {
             hooks::request_handoff(&self.runtime, partition, to).await?;
-            self.carried().agreed.insert(partition, to.clone());
+            self.carried.lock().agreed.insert(partition, to.clone());
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         sending.enter(Phase::Copying);
@@ -298,10 +287,7 @@ impl HandoffManager {
             return false;
         }
         let which = TransferKey::ownership(partition);
-        if self
-            .transfers()
-            .enter(which, Phase::Flip, self.runtime.clock.steady_ms())
-        {
+        if self.transfers().enter(which, Phase::Flip, self.now_ms()) {
             self.log_event(
                 which,
                 "the handoff entered the flip phase, in which the partition changes owner",
@@ -309,11 +295,7 @@ impl HandoffManager {
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         let occupied = self.runtime.causal_services().filter(|service| {
-            let cell = self
-                .runtime
-                .scheduler
-                .cells()
-                .lock(self.runtime.scheduler.cell(service.index.into(), partition));
+            let cell = self.runtime.scheduler.lock_cell(service.index, partition);
             cell.is_some_and(|cell| cell.figures().store.bytes > 0)
         });
         let pushes = occupied.map(|service| self.push_ranges(service, partition, next));
@@ -334,7 +316,7 @@ impl HandoffManager {
         };
         // Mark the partition as not copied, so that the next attempt repeats the background copy,
         // during which the partition keeps serving commands.
-        self.carried().copied.remove(&partition);
+        self.carried.lock().copied.remove(&partition);
         self.stopped(which, Stop::Failed(failed));
         false
     }
@@ -367,14 +349,7 @@ impl HandoffManager {
         for pushed in join_all(pushes.collect()).await {
             pushed?;
         }
-        let confirmed = replicas::confirm(
-            &self.runtime,
-            service,
-            partition,
-            next,
-            CommandArgs::default(),
-        );
-        confirmed.await.map(drop)
+        make_durable_at(&self.runtime, service, partition, next).await
     }
 
     /// Returns one `Pair` for each range that the partition replicates. Each pair compares the

@@ -66,12 +66,8 @@ pub(crate) fn range_size(runtime: &Runtime, service: &Service, partition: Partit
     let ranges = ownership::ranges_of(runtime, service, partition);
     let stored = ranges.filter(|range| !service.gaps.contains(partition, *range));
     let ranges = stored.count().max(1) as u64;
-    let cell = runtime.scheduler.cell(service.index.into(), partition);
-    let store = runtime
-        .scheduler
-        .cells()
-        .lock(cell)
-        .map(|cell| cell.figures().store);
+    let cell = runtime.scheduler.lock_cell(service.index, partition);
+    let store = cell.map(|cell| cell.figures().store);
     let store = store.unwrap_or_default();
     Amount {
         objects: store.live / ranges,
@@ -107,8 +103,7 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
 pub fn local_size(runtime: &Runtime, partition: PartitionId) -> Amount {
     let mut held = Amount::default();
     for service in runtime.causal_services() {
-        let number = runtime.scheduler.cell(service.index.into(), partition);
-        if let Some(cell) = runtime.scheduler.cells().lock(number) {
+        if let Some(cell) = runtime.scheduler.lock_cell(service.index, partition) {
             let store = &cell.figures().store;
             held.objects += store.live;
             held.bytes += store.bytes;

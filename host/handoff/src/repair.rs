@@ -112,13 +112,9 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     };
     // Register the transfer even if a limit keeps it from starting now. The task below retries it.
     let parties = (&first.node, me);
-    let begun = handoff.transfers().begin(
-        which,
-        parties,
-        0,
-        Amount::default(),
-        handoff.runtime.clock.steady_ms(),
-    );
+    let begun = handoff
+        .transfers()
+        .begin(which, parties, 0, Amount::default(), handoff.now_ms());
     drop(begun);
     handoff.transfers().rest(which);
     let this = Arc::clone(handoff);
@@ -129,9 +125,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
 async fn run_to_completion(handoff: &HandoffManager, which: TransferKey) {
     let mine = |view: &View| view.owns(which.partition);
     while mine(&handoff.runtime.view()) {
-        let due = handoff
-            .transfers()
-            .is_due(which, handoff.runtime.clock.steady_ms());
+        let due = handoff.transfers().is_due(which, handoff.now_ms());
         if due {
             match pull(handoff, which, &sources(handoff, which.partition)).await {
                 Ok(()) => return,
@@ -211,15 +205,9 @@ pub(crate) async fn merge<'a>(
         {
             let mut transfers = handoff.transfers();
             transfers
-                .begin(
-                    which,
-                    parties,
-                    0,
-                    Amount::default(),
-                    handoff.runtime.clock.steady_ms(),
-                )
+                .begin(which, parties, 0, Amount::default(), handoff.now_ms())
                 .map_err(Stop::Held)?;
-            transfers.enter(which, Phase::Copying, handoff.runtime.clock.steady_ms());
+            transfers.enter(which, Phase::Copying, handoff.now_ms());
             transfers.share(which, done, count);
         }
         let pair = Pair {
@@ -233,7 +221,7 @@ pub(crate) async fn merge<'a>(
             handoff.runtime.repairs.exchanged(amount.objects);
             handoff
                 .transfers()
-                .moved(which, amount, None, handoff.runtime.clock.steady_ms());
+                .moved(which, amount, None, handoff.now_ms());
             while !handoff.await_throttle().await.map_err(Interrupted::Other)? {}
             Ok::<(), Interrupted>(())
         };

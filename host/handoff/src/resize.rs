@@ -30,6 +30,7 @@ use vnode_runtime::replication::transfer::Amount;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::data_dir::DataDirError;
 
+use self::placement::cells_of_ring;
 use crate::{HandoffManager, aliases, partition_sizes};
 
 /// Interval between checks for resize work.
@@ -295,16 +296,14 @@ impl Resizer {
     /// since the last copy.
     async fn fill(&self, resize: &Resize, split: &Split) -> Result<(), Failure> {
         placement::place_vnodes(&self.runtime, resize.to)?;
-        for source in resize.from.partitions() {
-            for number in self.runtime.scheduler.cells_of(source) {
-                // Stop copying if the resize was cancelled, since the disk may be short of space.
-                // Also stop while the store may be a restored older copy that still contains
-                // deleted keys. The purge of those keys would miss the copied rows.
-                if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
-                    return Ok(());
-                }
-                self.copy_to_targets(number, source, split).await?;
+        for (number, source) in cells_of_ring(&self.runtime, resize.from) {
+            // Stop copying if the resize was cancelled, since the disk may be short of space.
+            // Also stop while the store may be a restored older copy that still contains
+            // deleted keys. The purge of those keys would miss the copied rows.
+            if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
+                return Ok(());
             }
+            self.copy_to_targets(number, source, split).await?;
         }
         Ok(())
     }
@@ -318,12 +317,9 @@ impl Resizer {
 
     /// Whether all rows have been copied, except for the latest changes.
     fn is_filled(&self, resize: &Resize) -> bool {
-        let mut sources = resize
-            .from
-            .partitions()
-            .flat_map(|one| self.runtime.scheduler.cells_of(one));
+        let mut sources = cells_of_ring(&self.runtime, resize.from);
         let resizing = self.resizing();
-        sources.all(|number| resizing.copied.contains(&number))
+        sources.all(|(number, _)| resizing.copied.contains(&number))
     }
 
     /// Copies the old ring's remaining rows to the resize targets, lets the targets serve, and
@@ -368,11 +364,9 @@ impl Resizer {
             }
         }
         failpoint("resize-inherited");
-        for source in from.partitions() {
-            for number in self.runtime.scheduler.cells_of(source) {
-                if !self.runtime.scheduler.cells().is_vacant(number) {
-                    self.remove_source(number, source, split).await?;
-                }
+        for (number, source) in cells_of_ring(&self.runtime, from) {
+            if !self.runtime.scheduler.cells().is_vacant(number) {
+                self.remove_source(number, source, split).await?;
             }
         }
         Ok(())
@@ -380,19 +374,13 @@ impl Resizer {
 
     /// Removes the copies made for a cancelled resize.
     async fn forget_copies(&self, resize: &Resize) -> Result<(), Failure> {
-        for number in resize
-            .from
-            .partitions()
-            .flat_map(|one| self.runtime.scheduler.cells_of(one))
-        {
+        for (number, _) in cells_of_ring(&self.runtime, resize.from) {
             vnodes::with_vnode(&self.runtime, number, Vnode::ignore_changes).await?;
         }
         placement::place_closed(&self.runtime, resize.to)?;
-        for partition in resize.to.partitions() {
-            for number in self.runtime.scheduler.cells_of(partition) {
-                if !self.runtime.scheduler.cells().is_vacant(number) {
-                    self.remove_vnode(number, partition).await?;
-                }
+        for (number, partition) in cells_of_ring(&self.runtime, resize.to) {
+            if !self.runtime.scheduler.cells().is_vacant(number) {
+                self.remove_vnode(number, partition).await?;
             }
         }
         Ok(())

@@ -17,7 +17,7 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Batch, Change, Changes, RowKey};
 
 use crate::HandoffManager;
-use crate::rows::{discard, group_by_range, make_durable};
+use crate::rows::{discard, group_by, make_durable};
 use crate::sending::Stop;
 use crate::survey::survey;
 
@@ -29,8 +29,9 @@ vnode_runtime::rpc! {
 /// Removes the outdated rows, including hints, of a store that was restored from an older copy.
 /// Then ends the store's quarantine.
 pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
-    let era = handoff.runtime.replica_state.era();
-    let Some(before_ms) = handoff.runtime.replica_state.suspect_before_ms() else {
+    let runtime = &handoff.runtime;
+    let era = runtime.replica_state.era();
+    let Some(before_ms) = runtime.replica_state.suspect_before_ms() else {
         return Ok(());
     };
     if let Some(service) = handoff.unserved().services().first() {
@@ -41,17 +42,11 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
     let size = survey.view.ring().size();
-    if handoff
-        .runtime
-        .scheduler
-        .cells()
-        .closed()
-        .any(|ring| ring != size)
-    {
+    if runtime.scheduler.cells().closed().any(|ring| ring != size) {
         return Err("rows are still being moved to the resized ring".into());
     }
     let mut dropped = 0;
-    for service in handoff.runtime.causal_services() {
+    for service in runtime.causal_services() {
         let purge = Purge {
             handoff,
             survey: &survey,
@@ -76,7 +71,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
         dropped,
         "removed outdated rows from the restored data directory"
     );
-    handoff.runtime.replica_state.lift_quarantine(era);
+    runtime.replica_state.lift_quarantine(era);
     Ok(())
 }
 
@@ -96,7 +91,8 @@ impl Purge<'_> {
         while let Some(rows) = pages.next().await? {
             let is_old = |object: ObjectRef<'_>| object.hlc().millis() < self.before_ms;
             let old = Changes::new(&rows).filter(|change| parse(change).is_some_and(is_old));
-            for (range, rows) in group_by_range(self.survey.view.ring().size(), old) {
+            let size = self.survey.view.ring().size();
+            for (range, rows) in group_by(old, |hash| size.range_of(hash)) {
                 let outdated = self.outdated(range, &rows).await.map_err(Stop::Held)?;
                 discard(runtime, service, partition, &outdated).await?;
                 dropped += outdated.len();
@@ -148,31 +144,26 @@ fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
 /// Reports to a restored node which of the given rows this node has. Returns `None` unless the
 /// local replica is complete and readable.
 pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
+    let runtime = &handoff.runtime;
     let Verify {
         partition, range, ..
     } = *request;
-    let service = handoff.runtime.registry.stored_as(&request.service)?;
+    let service = runtime.registry.stored_as(&request.service)?;
     let can_verify = || {
-        let is_complete = !service.gaps.contains(partition, range)
-            && !handoff.runtime.scheduler.is_filling(partition);
-        handoff.runtime.view().owns(partition) && is_complete
+        let is_complete =
+            !service.gaps.contains(partition, range) && !runtime.scheduler.is_filling(partition);
+        runtime.view().owns(partition) && is_complete
     };
     if !can_verify() {
         return None;
     }
-    let held = vnodes::with_vnode(
-        &handoff.runtime,
-        handoff
-            .runtime
-            .scheduler
-            .cell(service.index.into(), partition),
-        |vnode| {
-            let rows = request.rows.iter();
-            rows.map(|(hash, key, digest)| {
-                Some(vnode.digest(RowKey { hash: *hash, key }).ok()? == *digest)
-            })
-            .collect::<Option<Vec<bool>>>()
-        },
-    );
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let held = vnodes::with_vnode(runtime, cell, |vnode| {
+        let rows = request.rows.iter();
+        rows.map(|(hash, key, digest)| {
+            Some(vnode.digest(RowKey { hash: *hash, key }).ok()? == *digest)
+        })
+        .collect::<Option<Vec<bool>>>()
+    });
     held.await.ok()?.filter(|_| can_verify())
 }

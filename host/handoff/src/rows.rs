@@ -6,7 +6,7 @@ use std::sync::Arc;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_ring::{PartitionId, RingSize};
+use vnode_ring::PartitionId;
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::scheduler::vnodes;
@@ -14,25 +14,23 @@ use vnode_store::{Batch, Change};
 
 /// Returns `false` only if the local vnode of `partition` is known to be empty.
 pub(crate) fn may_have_rows(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
-    let cell = runtime.scheduler.cell(service.index.into(), partition);
-    let cell = runtime.scheduler.cells().lock(cell);
+    let cell = runtime.scheduler.lock_cell(service.index, partition);
     cell.is_none_or(|cell| cell.may_have_rows())
 }
 
-pub(crate) fn group_by_range<'a>(
-    size: RingSize,
+/// Groups rows by the partition that `target` returns for their hash.
+pub(crate) fn group_by<'a>(
     rows: impl Iterator<Item = Change<'a>>,
+    target: impl Fn(u64) -> PartitionId,
 ) -> BTreeMap<PartitionId, Batch> {
-    let mut ranges = BTreeMap::<_, Batch>::new();
+    let mut groups = BTreeMap::<_, Batch>::new();
     for Change { row, object, .. } in rows {
         if let Some(object) = object {
-            ranges
-                .entry(size.range_of(row.hash))
-                .or_default()
-                .pass_on(row, object);
+            let group = groups.entry(target(row.hash)).or_default();
+            group.pass_on(row, object);
         }
     }
-    ranges
+    groups
 }
 
 /// Removes `rows`, except those that have changed since they were read.
@@ -52,12 +50,16 @@ pub async fn make_durable(
     service: &Arc<Service>,
     partition: PartitionId,
 ) -> Result<(), Failure> {
-    let confirmed = replicas::confirm(
-        runtime,
-        service,
-        partition,
-        To::Here(partition),
-        CommandArgs::default(),
-    );
+    make_durable_at(runtime, service, partition, To::Here(partition)).await
+}
+
+/// Like [`make_durable`], for a vnode on any node.
+pub(crate) async fn make_durable_at(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    vnode: To<'_>,
+) -> Result<(), Failure> {
+    let confirmed = replicas::confirm(runtime, service, range, vnode, CommandArgs::default());
     confirmed.await.map(drop)
 }

@@ -54,13 +54,7 @@ impl HandoffManager {
     ) -> Result<Sending<'_>, Stop> {
         let view = self.runtime.view();
         self.transfers()
-            .begin(
-                which,
-                (view.me(), to),
-                attempt,
-                total,
-                self.runtime.clock.steady_ms(),
-            )
+            .begin(which, (view.me(), to), attempt, total, self.now_ms())
             .map_err(Stop::Held)?;
         let mut sending = Sending {
             handoff: self,
@@ -76,7 +70,7 @@ impl HandoffManager {
     /// changed limits take effect at once.
     pub(crate) async fn await_throttle(&self) -> Result<bool, Stop> {
         worker::progress();
-        let wait = self.transfers().wait(self.runtime.clock.steady_ms());
+        let wait = self.transfers().wait(self.now_ms());
         let wait = wait.map_err(Stop::Held)?;
         if !wait.is_zero() {
             tokio::time::sleep(wait.min(POLL_INTERVAL)).await;
@@ -87,13 +81,10 @@ impl HandoffManager {
     /// Marks an interrupted transfer as waiting, and records the reason for operators.
     pub(crate) fn stopped(&self, which: TransferKey, stop: Stop) {
         match stop {
-            Stop::Held(why) => self
-                .transfers()
-                .hold(which, why, self.runtime.clock.steady_ms()),
+            Stop::Held(why) => self.transfers().hold(which, why, self.now_ms()),
             Stop::Failed(why) => {
                 self.log_event(which, &format!("failed and will be retried: {why}"));
-                self.transfers()
-                    .fail(which, why, self.runtime.clock.steady_ms());
+                self.transfers().fail(which, why, self.now_ms());
             }
         }
     }
@@ -154,7 +145,7 @@ impl HandoffManager {
         }
         let slot = self
             .transfers()
-            .receive(&request.from, which, self.runtime.clock.steady_ms());
+            .receive(&request.from, which, self.now_ms());
         failpoint("place-given");
         slot
     }
@@ -177,11 +168,10 @@ impl HandoffManager {
 impl Sending<'_> {
     /// Moves the transfer to `phase`, and logs the change.
     pub(crate) fn enter(&self, phase: Phase) {
-        let changed = self.handoff.transfers().enter(
-            self.which,
-            phase,
-            self.handoff.runtime.clock.steady_ms(),
-        );
+        let changed = self
+            .handoff
+            .transfers()
+            .enter(self.which, phase, self.handoff.now_ms());
         if changed {
             let what = format!("entered the {} phase", phase.as_str());
             self.handoff.log_event(self.which, &what);
@@ -195,12 +185,9 @@ impl Sending<'_> {
         cursor: Option<(u16, Option<Vec<u8>>)>,
     ) -> Result<(), Stop> {
         let handoff = self.handoff;
-        handoff.transfers().moved(
-            self.which,
-            amount,
-            cursor,
-            handoff.runtime.clock.steady_ms(),
-        );
+        handoff
+            .transfers()
+            .moved(self.which, amount, cursor, handoff.now_ms());
         loop {
             if self
                 .renewed_at

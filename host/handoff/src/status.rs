@@ -13,7 +13,7 @@ use vnode_runtime::{Runtime, join_all};
 use crate::repair::repair;
 use crate::resize::Resizer;
 use crate::transfers::{Phase, Transfer};
-use crate::{HandoffManager, aliases, partition_sizes, trim};
+use crate::{HandoffManager, aliases, hinted, partition_sizes, trim};
 
 /// The first transfer id used for hinted handoffs.
 const HINT_IDS: u64 = 1 << 48;
@@ -251,10 +251,7 @@ impl<'a> TransferReport<'a> {
         all.extend(hints.map(|hint| {
             let (which, owner) = (hint.which(), view.ring().owner(hint.partition));
             let id = HINT_IDS + hint.seat as u64;
-            let held = Amount {
-                objects: hint.objects,
-                bytes: hint.bytes,
-            };
+            let held = hinted::size_of_hint(hint);
             let mut one = TransferStatus::waiting(id, which, (view.me(), owner)).with_size(held);
             one.service = Some(hint.service.name().to_owned());
             // Derive the reason from the view, because the hinted handoff task may not have

@@ -18,19 +18,8 @@ vnode_runtime::rpc! {
 /// Requests a report from every member that is up. Fails if any of them does not reply.
 pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
     let view = handoff.runtime.view();
-    let members: Vec<_> = view
-        .nodes()
-        .iter()
-        .filter(|one| view.is_up(one))
-        .cloned()
-        .collect();
-    let reports = join_all(
-        members
-            .iter()
-            .map(|member| report_of(handoff, member))
-            .collect(),
-    )
-    .await;
+    let members = Vec::from_iter(view.nodes().iter().filter(|one| view.is_up(one)).cloned());
+    let reports = join_all(members.iter().map(|one| report_of(handoff, one)).collect()).await;
     let reports: Vec<_> = reports.into_iter().collect::<Result<_, _>>()?;
     let reports = members.into_iter().zip(reports).collect();
     Ok(Survey { view, reports })

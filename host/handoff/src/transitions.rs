@@ -20,35 +20,27 @@ use crate::{HandoffManager, hooks};
 /// Switches to the resized ring. Commands for the old partitions are rerouted to the new vnodes,
 /// and wait there until those vnodes have received their rows.
 pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
+    let runtime = &handoff.runtime;
     let size = view.ring().size();
-    if let Err(error) = placement::open_cells(&handoff.runtime, size) {
+    if let Err(error) = placement::open_cells(runtime, size) {
         tracing::error!(%error, "cannot open the resized ring; no commands are served");
     }
-    for partition in size.partitions() {
-        let owned = view.owns(partition);
-        for mut cell in handoff
-            .runtime
-            .scheduler
-            .cells_of(partition)
-            .filter_map(|n| handoff.runtime.scheduler.cells().lock(n))
-        {
-            if owned {
+    for (number, partition) in placement::cells_of_ring(runtime, size) {
+        if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
+            if view.owns(partition) {
                 cell.own();
             }
             cell.set_filling(true);
         }
     }
     let map = Arc::clone(view.map());
-    handoff.runtime.router.publish(view);
-    registry::refresh_commands(&handoff.runtime, &map);
-    for number in old
-        .partitions()
-        .flat_map(|one| handoff.runtime.scheduler.cells_of(one))
-    {
-        if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(number) {
-            handoff.runtime.scheduler.send_all(number, cell.close());
+    runtime.router.publish(view);
+    registry::refresh_commands(runtime, &map);
+    for (number, _) in placement::cells_of_ring(runtime, old) {
+        if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
+            runtime.scheduler.send_all(number, cell.close());
         }
-        handoff.runtime.scheduler.wake(number);
+        runtime.scheduler.wake(number);
     }
     handoff.transfers().forget_all_but(size);
     failpoint("resize-flipped");

@@ -21,7 +21,7 @@ use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
-use crate::rows::group_by_range;
+use crate::rows::group_by;
 use crate::sending::Stop;
 use crate::survey::survey;
 use crate::{HandoffManager, aliases};
@@ -55,8 +55,7 @@ pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, Partition
 }
 
 fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
-    let cell = runtime.scheduler.cell(service.index.into(), partition);
-    let cell = runtime.scheduler.cells().lock(cell);
+    let cell = runtime.scheduler.lock_cell(service.index, partition);
     cell.is_some_and(|cell| cell.has_surplus())
 }
 
@@ -139,16 +138,14 @@ async fn trim(
     service: &Arc<Service>,
     partition: PartitionId,
 ) -> Result<(), Stop> {
+    let runtime = &handoff.runtime;
     let (size, n) = (view.ring().size(), service.n());
-    let cell = handoff
-        .runtime
-        .scheduler
-        .cell(service.index.into(), partition);
-    let mut pages = RowPages::new(&handoff.runtime, service, partition);
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let mut pages = RowPages::new(runtime, service, partition);
     while view.owns(partition) {
         while !handoff.await_throttle().await? {}
         let Some(page) = pages.next().await? else {
-            return Ok(vnodes::with_vnode(&handoff.runtime, cell, Vnode::check_surplus).await?);
+            return Ok(vnodes::with_vnode(runtime, cell, Vnode::check_surplus).await?);
         };
         // Returns the replicas that must have a range's rows before they are removed here. The list
         // is empty if the rows are not surplus.
@@ -159,21 +156,20 @@ async fn trim(
             }
             _ => Vec::new(),
         };
-        for (range, rows) in group_by_range(size, Changes::new(&page)) {
+        for (range, rows) in group_by(Changes::new(&page), |hash| size.range_of(hash)) {
             let replicas = holders_of(range);
             if replicas.is_empty() {
                 continue;
             }
             for &replica in &replicas {
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
-                replicas::merge_durably(&handoff.runtime, service, range, owner, rows.as_bytes())
-                    .await?;
+                replicas::merge_durably(runtime, service, range, owner, rows.as_bytes()).await?;
             }
             // With the vnode locked, check again that the partition does not need the rows. It may
             // have become responsible for storing the range in the meantime.
             let may_go = || holders_of(range) == replicas;
             let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
-            let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {
+            let Some(discarded) = vnodes::with_vnode(runtime, cell, discard).await? else {
                 return Ok(());
             };
             discarded?;
@@ -181,12 +177,9 @@ async fn trim(
                 objects: rows.len() as u64,
                 bytes: rows.as_bytes().len() as u64,
             };
-            handoff.transfers().moved(
-                transfer(service, partition),
-                amount,
-                None,
-                handoff.runtime.clock.steady_ms(),
-            );
+            handoff
+                .transfers()
+                .moved(transfer(service, partition), amount, None, handoff.now_ms());
         }
     }
     Ok(())

@@ -101,7 +101,8 @@ impl Scheduler {
 
     /// Locks a vnode's cell; see [`VnodeTable::lock`].
     #[inline]
-    pub(crate) fn lock_cell(
+    #[doc(hidden)]
+    pub fn lock_cell(
         &self,
         service: u16,
         partition: PartitionId,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
@@ -62,7 +62,7 @@ impl FeatureStore {
 
     /// This node's feature levels in `cluster`.
     pub(crate) fn levels(&self, cluster: Option<ClusterId>) -> Levels {
-        match *lock(&self.record) {
+        match *self.record.lock() {
             Some(record) if Some(record.cluster) == cluster => Levels {
                 supported: FeatureLevel::LATEST,
                 prepared: record.prepared,
@@ -79,17 +79,17 @@ impl FeatureStore {
             prepared: levels.prepared,
             active: levels.active,
         };
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         Frames::replace(&self.path, &encode("feature level", &record)?)?;
-        *lock(&self.record) = Some(record);
+        *self.record.lock() = Some(record);
         Ok(())
     }
 
     /// Rewrites the file if it is damaged, and returns its path in that case.
     pub(crate) fn rewrite_if_damaged(&self) -> Result<Option<PathBuf>, StandingError> {
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         let is_intact = has_frame(&self.path);
-        let Some(record) = lock(&self.record).filter(|_| !is_intact) else {
+        let Some(record) = self.record.lock().filter(|_| !is_intact) else {
             return Ok(None);
         };
         Frames::replace(&self.path, &encode("feature level", &record)?)?;
@@ -97,19 +97,15 @@ impl FeatureStore {
     }
 
     pub(super) fn version_of(&self, node: &NodeName) -> Option<String> {
-        lock(&self.versions).get(node).cloned()
+        self.versions.lock().get(node).cloned()
     }
 
     /// Records the reported versions. Members of `map` that did not answer keep their last version.
     pub(super) fn record_versions(&self, map: &ClusterMap, reports: &Reports) {
-        let mut versions = lock(&self.versions);
+        let mut versions = self.versions.lock();
         versions.retain(|node, _| map.members().contains_key(node));
         for (node, report) in reports {
             versions.insert(node.clone(), report.version.clone());
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 use vnode_ring::map::MEMBERS_MAX;
@@ -112,7 +112,7 @@ impl Discovery {
 
     /// Begins a round of probes. Any decision from an earlier round is discarded.
     pub fn begin_round(&self) -> Prober {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.decided = false;
         state.callers.retain(|_, at| at.elapsed() < CALLER_EXPIRY);
         Prober {
@@ -133,7 +133,7 @@ impl Discovery {
         {
             return Err(error);
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let quiet_since = state.quiet_since.take().unwrap_or(now);
         let decision = if let Some(target) = self.target(&survey) {
             Decision::Join(target)
@@ -197,7 +197,7 @@ impl Discovery {
     }
 
     fn answer(&self, request: &[u8]) -> Answer {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (Ok(ControlRequest::Introduce(caller)), false) =
             (ControlRequest::decode(request), state.decided)
         else {
@@ -235,10 +235,6 @@ impl Discovery {
                 has_ring: self.has_ring,
             },
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

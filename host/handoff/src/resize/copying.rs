@@ -7,9 +7,10 @@ use vnode_ring::strong::Page;
 use vnode_ring::{PartitionId, Split};
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::scheduler::vnodes;
-use vnode_store::{Batch, Changes, Commit, Verdict};
+use vnode_store::{Changes, Commit, Verdict};
 
 use crate::resize::Resizer;
+use crate::rows::group_by;
 
 /// Maximum number of pages of changes copied in one call from a vnode that still accepts writes.
 /// Without a limit, a high write rate could keep the copy from ever ending.
@@ -117,23 +118,7 @@ impl Resizer {
                 .await
                 .map(|()| None);
         }
-        let mut shares: Vec<(PartitionId, Batch)> = Vec::new();
-        for change in Changes::new(rows) {
-            let Some(object) = change.object else {
-                continue;
-            };
-            let successor = split.target(source, change.row.hash);
-            // Rows are ordered by hash, so a batch has few distinct targets and a linear search is
-            // enough.
-            match shares.iter_mut().find(|(other, _)| *other == successor) {
-                Some((_, share)) => share.pass_on(change.row, object),
-                None => {
-                    let mut share = Batch::new();
-                    share.pass_on(change.row, object);
-                    shares.push((successor, share));
-                }
-            }
-        }
+        let shares = group_by(Changes::new(rows), |hash| split.target(source, hash));
         let service = self.runtime.scheduler.cells().service_of(number);
         let mut last = None;
         for (successor, share) in &shares {
@@ -172,17 +157,16 @@ impl Resizer {
         number: usize,
         partition: PartitionId,
     ) -> Result<(), Failure> {
-        while !vnodes::with_vnode(&self.runtime, number, Vnode::drop_rows).await?? {
+        let runtime = &self.runtime;
+        while !vnodes::with_vnode(runtime, number, Vnode::drop_rows).await?? {
             tokio::task::yield_now().await;
         }
-        drop(self.runtime.scheduler.cells().remove(number));
-        let service = self
-            .runtime
-            .service_at(self.runtime.scheduler.cells().service_of(number));
+        drop(runtime.scheduler.cells().remove(number));
+        let service = runtime.service_at(runtime.scheduler.cells().service_of(number));
         let name = service
             .map(|service| service.storage_name())
             .unwrap_or_default();
-        let forgotten = self.runtime.engine.forget(name, partition.id());
+        let forgotten = runtime.engine.forget(name, partition.id());
         forgotten.map_err(|error| Failure::of_store(&error, partition))
     }
 

@@ -5,6 +5,15 @@ use vnode_ring::{PartitionId, RingSize};
 use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::vnodes;
 
+/// The cells of a ring, for all services, each with its partition.
+pub(crate) fn cells_of_ring(
+    runtime: &Runtime,
+    size: RingSize,
+) -> impl Iterator<Item = (usize, PartitionId)> {
+    let cells = move |one| runtime.scheduler.cells_of(one).map(move |cell| (cell, one));
+    size.partitions().flat_map(cells)
+}
+
 /// Creates the missing vnodes of the ring of this size.
 pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
@@ -20,10 +29,7 @@ pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Fail
 /// for each of that ring's partitions that exists in the store, so that its rows can be moved.
 pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
-    for number in size
-        .partitions()
-        .flat_map(|one| runtime.scheduler.cells_of(one))
-    {
+    for (number, _) in cells_of_ring(runtime, size) {
         if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
             runtime.scheduler.send_all(number, cell.close());
         }
@@ -51,12 +57,8 @@ fn place_at(
     size: RingSize,
     mut places: Vec<(usize, PartitionId)>,
 ) -> Result<(), Failure> {
-    places.retain(|(service, partition)| {
-        runtime
-            .scheduler
-            .cells()
-            .is_vacant(runtime.scheduler.cell(*service, *partition))
-    });
+    let cells = runtime.scheduler.cells();
+    places.retain(|&(service, one)| cells.is_vacant(runtime.scheduler.cell(service, one)));
     let named: Vec<(&str, u16)> = places
         .iter()
         .filter_map(|(service, partition)| {
@@ -68,10 +70,7 @@ fn place_at(
     for ((service, partition), store) in places.into_iter().zip(stores) {
         if let Some(of) = runtime.service_at(service) {
             let vnode = vnodes::create(runtime, of, (size, partition), store).map_err(failed)?;
-            runtime
-                .scheduler
-                .cells()
-                .place(runtime.scheduler.cell(service, partition), vnode);
+            cells.place(runtime.scheduler.cell(service, partition), vnode);
         }
     }
     Ok(())
