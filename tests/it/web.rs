@@ -6,6 +6,7 @@ mod clients;
 mod conduit;
 mod files;
 mod identity;
+mod limits;
 mod listener;
 mod live;
 mod operations;

@@ -106,7 +106,7 @@ pub fn guest(name: &str) -> PathBuf {
 
 /// The timeout for every wait. It is [`PATIENCE`], unless `TEST_PATIENCE` sets a number of seconds
 /// so that a failing test ends sooner.
-fn patience() -> Duration {
+pub fn patience() -> Duration {
     let seconds = std::env::var("TEST_PATIENCE").map(|text| text.parse().expect("seconds"));
     seconds.map_or(PATIENCE, Duration::from_secs)
 }

@@ -16,7 +16,6 @@ const Survey = z.object({
 
 const guest = app({
   name: 'site',
-  version: '1',
   routes: [
     route('survey', {
       method: 'CROSS_SITE_POST',

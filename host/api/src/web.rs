@@ -25,7 +25,7 @@ pub struct WebService {
     pub mount: String,
     /// The origins whose pages may call it.
     pub cors: BTreeSet<String>,
-    /// The audience that the tokens of each trusted issuer must have, by the issuer's URL.
+    /// The accepted audiences, one on each line, by the URL of a trusted issuer.
     pub issuers: BTreeMap<String, String>,
     /// The other services that its procedures may call once the cluster has users.
     pub may_call: BTreeSet<String>,
@@ -45,7 +45,7 @@ pub struct WebServiceChange {
     pub mount: Option<String>,
     /// Origins such as `https://app.example`, or `*` for all.
     pub cors: Option<BTreeSet<String>>,
-    /// The audience for each issuer's URL. It needs an admin.
+    /// The audiences, one on each line, for each issuer's URL. It needs an admin.
     pub issuers: Option<BTreeMap<String, String>>,
     /// Names of services. It needs an admin.
     pub may_call: Option<BTreeSet<String>>,

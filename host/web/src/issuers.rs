@@ -292,6 +292,20 @@ mod tests {
     }
 
     #[test]
+    fn a_token_selects_its_own_issuer_before_one_for_all_tenants() {
+        let (all, own) = ("https://id/common/v2", "https://id/own/v2/");
+        let trusted = [all, own].map(|url| (url.to_owned(), String::new())).into();
+        let found = |claimed| find(&trusted, claimed).map(|(url, _)| url.as_str());
+        let claimed = [
+            "https://id/own/v2",
+            "https://id/a/v2",
+            "https://id/a",
+            "https://b/a/v2",
+        ];
+        assert_eq!(claimed.map(found), [Some(own), Some(all), None, None]);
+    }
+
+    #[test]
     fn plain_http_is_allowed_only_on_loopback() {
         for url in [
             "https://id.example/realm",

@@ -61,6 +61,14 @@ fn files_are_served_by_every_node_and_outlive_their_version_by_one_rollout() {
             .text,
         script
     );
+    let part = site
+        .with("accept-encoding", "gzip")
+        .with("range", "bytes=4-5")
+        .get("/app-1.js");
+    assert_eq!(
+        (part.status, part.header("content-range"), &*part.text),
+        (206, "bytes 4-5/3500", "a;")
+    );
     assert_eq!(site.get("/docs?a").header("location"), "./docs/?a");
     assert_eq!(site.get("/docs/").text, "docs");
     assert_eq!(

@@ -90,10 +90,9 @@ fn an_own_token_signs_in_to_its_service_until_it_expires_or_the_key_is_removed()
             .text,
         "expired",
     );
-    assert_eq!(
-        site.signed_in("an-opaque-key").get("/counters/a").status,
-        200
-    );
+    for key in ["an-opaque-key", "SG.abc.def"] {
+        assert_eq!(site.signed_in(key).get("/counters/a").status, 200);
+    }
 
     deploy(&node, "desk", &["--as", "shop", "--mount", "/shop"]);
     assert_has(
@@ -133,6 +132,14 @@ fn tokens_of_a_trusted_issuer_are_verified_through_a_key_rotation() {
             "a",
         ],
         &["https://"],
+    );
+    host(
+        &node,
+        &format!("service set desk --issuer {url}/ --audience desk --audience mobile"),
+    );
+    assert_eq!(
+        me(json!({"claims": {"aud": "mobile"}})).json()["id"],
+        format!("{url}|ada")
     );
     host(
         &node,

@@ -77,6 +77,15 @@ fn a_route_sees_the_request_and_sets_status_headers_and_cookies() {
         response.header("set-cookie"),
         "flavour=a%3B%20b; Max-Age=60",
     );
+    let local = site.with("origin", &site.url).send("POST /echo/a", "");
+    assert_eq!(
+        [response, local].map(|one| one.header("set-cookie").contains("Secure")),
+        [true, false]
+    );
+    let long = format!("POST /echo/{}", "a".repeat(2000));
+    let compressed = site.with("accept-encoding", "gzip").send(&long, "");
+    assert!(compressed.header("content-encoding") == "gzip" && compressed.text.len() < 1000);
+    assert_eq!(site.send(&long, "").header("vary"), "Accept-Encoding");
     let head = site.send("HEAD /counters/a", "");
     assert_eq!(
         (head.status, head.header("content-length"), &*head.text),
@@ -118,6 +127,34 @@ fn clients_see_guest_errors_in_full_and_faults_only_as_a_request_id() {
                 .any(|line| line.contains(&id) && line.contains("1234")),
             "{logs}"
         );
+    }
+}
+
+#[test]
+fn an_error_route_shapes_the_refusals_of_the_host_under_its_path() {
+    let (node, site) = desk(&[]);
+    deploy(&node, "conduit", &[]);
+    for (request, status, start, (name, value)) in [
+        (
+            "GET /api/user",
+            401,
+            r#"{"errors":"#,
+            ("www-authenticate", "Bearer"),
+        ),
+        ("PUT /api/tags", 405, r#"{"errors":"#, ("allow", "GET")),
+        ("GET /api/none", 404, r#"{"errors":"#, ("allow", "")),
+        ("GET /none", 404, r#"{"error":"#, ("allow", "")),
+        ("GET /pages/a?b=c", 200, "text", ("b", "c")),
+        // Without a query, this error route fails.
+        ("GET /pages/a", 404, r#"{"error":"#, ("b", "")),
+    ] {
+        let response = site.send(request, "");
+        assert_eq!(
+            (response.status, response.header(name)),
+            (status, value),
+            "{request}"
+        );
+        assert_has(&response.text, start);
     }
 }
 
@@ -167,9 +204,8 @@ fn malformed_oversized_and_slow_requests_are_refused() {
         ("GET /header?content-length=1", "\r\n", 200),
     ] {
         let answer = exchange(&site, &request(line, rest));
-        let is_reset = answer.is_empty() && status == 431;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status}")) || is_reset,
+            answer.starts_with(&format!("HTTP/1.1 {status}")),
             "{line}: {answer}"
         );
         assert!(
@@ -225,10 +261,10 @@ fn an_address_has_a_limited_number_of_connections() {
     eventually("both to be counted", || {
         (node.metric("vnode_web_connections") == Some(2.0)).then_some(())
     });
-    assert!(site.try_send("GET /counters/a", "").is_none());
+    assert_eq!(site.get("/counters/a").status, 429);
     drop(open);
     eventually("room for a connection", || {
-        site.try_send("GET /counters/a", "")
+        (site.get("/counters/a").status == 200).then_some(())
     });
 }
 
@@ -253,6 +289,7 @@ fn other_origins_are_refused_until_the_service_names_them() {
     assert_eq!(preflight(app).status, 403);
     assert_eq!(from(app).get("/counters/a").header(allow), "");
     assert_eq!(from(app).send("POST /counters/a", "").status, 403);
+    assert!(!from(app).send("POST /webhook", "").text.contains("--cors"));
     // Over plain HTTP, a browser sends only the origin.
     assert_eq!(
         site.with("origin", app).send("POST /counters/a", "").status,
@@ -290,6 +327,9 @@ fn other_origins_are_refused_until_the_service_names_them() {
         json!([1, 2])
     );
     assert_eq!(preflight(other).status, 403);
+    for unknown in ["/none", "/_vnode/call/desk/none"] {
+        assert_eq!(from(app).get(unknown).header(allow), app);
+    }
 
     host(&node, "service set desk --cors *");
     assert_eq!(preflight(other).header(allow), "*");

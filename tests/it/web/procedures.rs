@@ -271,3 +271,22 @@ fn a_procedure_does_not_widen_its_callers_rights() {
     assert!(reader.run("ADD_VIA a 1").is_error("NOPERM"));
     assert!(reader.run("RELAY kv GET greeting").is_error("NOPERM"));
 }
+
+#[test]
+fn waiting_procedures_do_not_keep_others_from_the_private_instances() {
+    let (node, _) = desk(&[]);
+    let mut clients = [(); 12].map(|()| node.client());
+    for (count, client) in (1..).zip(&mut clients) {
+        // A trap sends the next calls of its procedure to private instances, of which there are 8.
+        assert_has(&error(&node, "FAIL trap"), "GUESTTRAP");
+        client.send(&line("FAIL late"));
+        await_count(&node, "late", count);
+    }
+    node.client().run("ADD late-gate 1");
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| client.reply().is_error("CONFLICT"))
+    );
+    await_count(&node, "late", 12);
+}

@@ -17,7 +17,8 @@ app! {
             POST "/echo/{*rest}" => echo for anyone,
             GET "/header" => header for anyone,
             GET "/me" => me,
-            POST "/webhook" => webhook for anyone,
+            CROSS_SITE_POST "/webhook" => webhook for anyone,
+            ERROR "/pages" => header,
         ])
         .statuses(&[("GONE", 410)]);
 
@@ -190,6 +191,11 @@ procedures! {
                 std::hint::black_box(());
             },
             "store" => store::put("key", "value"),
+            "late" => {
+                Counter("late".into()).add(1).await?;
+                Counter("late-gate".into()).await_count().await?;
+                Err(Error::conflict("too late"))
+            }
             "forever" => std::future::pending().await,
             code => Err(Error::new(code.to_owned(), "the combination is 1234")),
         }
