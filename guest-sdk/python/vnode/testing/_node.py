@@ -2,11 +2,13 @@
 
 import shlex
 from collections.abc import Awaitable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, TypeVar
 
 from .. import _json, migration
 from .._resp import read, resp
+from .._route import Route
 from .._runtime import Call
 from .._service import Service
 from .._signature import to_json
@@ -96,7 +98,7 @@ class TestNode(ProcedureNode):
         if token is not None:
             request.headers.append(("authorization", f"Bearer {token}"))
         try:
-            return self._answer(app, request, self._user_of(request))
+            return self._answer(app, request)
         except Error as error:
             return _routing.error_response(app, error)
 
@@ -170,17 +172,30 @@ class TestNode(ProcedureNode):
 
     def _user_of(self, request: Request) -> User | None:
         token = (request.header("authorization") or "").partition(" ")[2]
-        return self._tokens.verify(token, self.now_ms) if token.count(".") == 2 else self._user
+        # A credential that looks like neither a token of the kit nor a JWT is left to the guest.
+        is_token = token.count(".") == 2 and token.startswith(("test.", "ey"))
+        return self._tokens.verify(token, self.now_ms) if is_token else self._user
 
-    def _answer(self, app: App, request: Request, user: User | None) -> Response:
+    def _answer(self, app: App, request: Request) -> Response:
         name = request.path.removeprefix(f"/_vnode/call/{app.name}/")
         if name != request.path:
-            return self._call_public(app, name.upper(), request, user)
+            return self._call_public(app, name.upper(), request, self._user_of(request))
         found = _routing.find_route(app, request)
-        if found is None:
-            return _routing.file_response(app, request)
-        route, params = found
-        _require_user(user, route.anonymous)
+        try:
+            if found is None:
+                return _routing.file_response(app, request)
+            user = self._user_of(request)
+            _require_user(user, found[0].anonymous)
+        except Error as refusal:
+            if shaping := _routing.find_error_route(app, request, refusal):
+                with suppress(Error):
+                    return self._run_route(app, *shaping, replace(request, body=b""), None)
+            raise
+        return self._run_route(app, *found, request, user)
+
+    def _run_route(
+        self, app: App, route: Route, params: dict[str, str], request: Request, user: User | None
+    ) -> Response:
         response = self._run_procedure(
             app.name,
             user,
