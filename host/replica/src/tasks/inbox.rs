@@ -70,8 +70,8 @@ impl Ticket {
 
 impl Tasks<'_> {
     /// Returns the result to send for a delivery attempt that must not run: the stored result for a
-    /// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt has
-    /// to run. `hash` is the hash of the receiver's tag.
+    /// duplicate, or an error if a later message has overtaken it. Returns `None` if the attempt
+    /// has to run. `hash` is the hash of the receiver's tag.
     ///
     /// `T` is `()` for a message, and the reply for the call of a workflow.
     pub fn earlier_receipt<T: Decode<()>>(
