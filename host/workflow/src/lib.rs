@@ -29,6 +29,10 @@ pub use self::replay::check;
 pub const SENSITIVE: &str =
     "a workflow cannot call a sensitive command, because its calls are stored";
 
+/// Why a workflow cannot start in a service that is out of storage.
+#[doc(hidden)]
+pub const NO_ROOM: &str = "the service has no room for a workflow";
+
 /// A RESP error.
 pub fn error(code: &str, message: &str) -> Vec<u8> {
     let mut reply = Vec::new();

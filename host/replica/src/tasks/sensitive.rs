@@ -26,6 +26,10 @@ impl Invocation {
             .unwrap_or(&self.command)
     }
 
+    fn is_encrypted(&self) -> bool {
+        self.command.ends_with(ENCRYPTED)
+    }
+
     /// Converts all arguments but the key, or none if one fails. `cipher` also gets a context.
     fn convert(&mut self, cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>) -> Option<()> {
         let (key, rest) = self.args.split_first()?;
@@ -55,7 +59,7 @@ impl Action {
         let Some((service, run)) = command_of(self) else {
             return false;
         };
-        let is_withheld = run.command.ends_with(ENCRYPTED) || is_sensitive(service, &run.command);
+        let is_withheld = run.is_encrypted() || is_sensitive(service, &run.command);
         if is_withheld {
             run.command = run.name().into();
             run.args.truncate(1);
@@ -80,9 +84,7 @@ impl Action {
 
     /// The secrets key that the arguments need. Its id follows the first byte of a ciphertext.
     pub(super) fn secrets_key(&self) -> Option<KeyId> {
-        let run = self
-            .invocation()
-            .filter(|run| run.command.ends_with(ENCRYPTED))?;
+        let run = self.invocation().filter(|run| run.is_encrypted())?;
         Some(KeyId::from_be_bytes(
             *run.args.get(1)?.get(1..)?.first_chunk()?,
         ))
@@ -95,10 +97,7 @@ impl Action {
         cipher: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>,
     ) -> Option<Cow<'_, Action>> {
         let mut action = Cow::Borrowed(self);
-        if self
-            .invocation()
-            .is_some_and(|run| run.command.ends_with(ENCRYPTED))
-        {
+        if self.invocation().is_some_and(Invocation::is_encrypted) {
             let (_, run) = command_of(action.to_mut())?;
             run.convert(cipher)?;
             run.command = run.name().into();

@@ -123,13 +123,12 @@ async fn call(
 /// own errors, and a receipt does not record who has refused, so the message decides.
 fn lacks_room(result: &[u8]) -> bool {
     let refusals = [
-        "-OOM the service has reached its storage quota",
-        "-OOM the service has no room for a workflow",
-        "-OOM the memory store is full",
+        "the service has reached its storage quota",
+        vnode_workflow::NO_ROOM,
+        "the memory store is full",
     ];
-    refusals
-        .iter()
-        .any(|one| result.starts_with(one.as_bytes()))
+    let why = result.strip_prefix(b"-OOM ").unwrap_or_default();
+    refusals.iter().any(|one| why.starts_with(one.as_bytes()))
 }
 
 /// Checks a call of `receiver`, whose `command` may not exist. An error means that it must wait.

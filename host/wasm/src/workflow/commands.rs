@@ -165,10 +165,7 @@ impl Serving<'_> {
             .replica()
             .has_room(RowKey { hash: 0, key: b"" }, bytes)
         {
-            return Err(Stop::Refused(
-                "OOM",
-                "the service has no room for a workflow".into(),
-            ));
+            return Err(Stop::Refused("OOM", vnode_workflow::NO_ROOM.into()));
         }
         let mut seed = [0; 32];
         for part in seed.chunks_exact_mut(8) {
