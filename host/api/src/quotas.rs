@@ -42,3 +42,16 @@ pub struct QuotaChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands_per_second: Option<u64>,
 }
+
+/// The limits on a service's HTTP requests. Null means the default. In a change, null keeps a
+/// limit, and 0 resets it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct HttpQuota {
+    /// The default and maximum time of a request, in milliseconds.
+    pub timeout_ms: Option<u64>,
+    /// The default and maximum size of a response's body, in bytes.
+    pub response_bytes: Option<u64>,
+    /// How many requests of effects and workflows a node sends to one endpoint at once.
+    pub concurrency: Option<u64>,
+}

@@ -3,6 +3,7 @@
 pub mod end_user;
 pub mod files;
 pub mod pattern;
+pub mod request_options;
 pub mod sections;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +88,10 @@ pub struct Manifest {
     pub routes: Vec<Route>,
     /// The routes for the host's refusals, which [`Manifest::finish`] takes out of `routes`.
     pub error_routes: Vec<Route>,
+    /// Whether the guest imports `operations`, so that its procedures may fetch and stream.
+    pub has_operations: bool,
+    /// The handlers that stream their request's body, with its maximum size.
+    pub uploads: BTreeMap<String, u64>,
     /// The static files.
     pub files: Files,
     /// The HTTP status of each error code.
@@ -151,6 +156,10 @@ impl Manifest {
             return Err(format!(
                 "the error {code:?} has the HTTP status {status}; use one from 400 to 599"
             ));
+        }
+        let has_route = |name: &String| self.routes.iter().any(|one| one.procedure == *name);
+        if let Some(name) = self.uploads.keys().find(|name| !has_route(name)) {
+            return Err(format!("{name:?} takes uploads, but handles no route"));
         }
         if self.routes.len() > ROUTES_MAX {
             return Err(format!("a guest may have at most {ROUTES_MAX} routes"));

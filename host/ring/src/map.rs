@@ -20,6 +20,8 @@ mod event;
 pub mod former_grants;
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod http_limits;
 mod id;
 mod late_rollbacks;
 pub mod leases;

@@ -33,6 +33,7 @@ mod limits;
 mod module_order;
 mod node_info;
 pub mod observe;
+mod outbound;
 mod outbox;
 pub mod peer;
 pub mod pubsub;

@@ -32,6 +32,7 @@ pub struct ServiceRegistry {
     request_timeout: Duration,
     /// The size limits of requests to a guest that asks for large limits.
     large_requests: OnceLock<codec::Limits>,
+    outbound: vnode_outbound::Client,
 }
 
 impl ServiceRegistry {
@@ -48,7 +49,14 @@ impl ServiceRegistry {
             initial: services,
             request_timeout,
             large_requests: OnceLock::new(),
+            outbound: vnode_outbound::Client::default(),
         }
+    }
+
+    /// The HTTP client that all services share.
+    #[doc(hidden)]
+    pub fn outbound(&self) -> &vnode_outbound::Client {
+        &self.outbound
     }
 
     /// The services that the node started with.

@@ -167,7 +167,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         monitoring { liveness, readiness, metrics, status, openapi }
         observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
         plan { plan, commit_plan }
-        quotas { list_quotas, change_quota }
+        quotas { list_quotas, change_quota, show_http_quota, change_http_quota }
         ring { ring, preflist }
         rollouts { start_rollout(component), current_rollout, list_writes, control_rollout }
         scrub { show_scrub, start_scrub }

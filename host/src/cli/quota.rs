@@ -1,6 +1,8 @@
 //! `host quota`: lists and changes what each service may use of each node.
 
-use vnode_api::quotas::{QuotaChange, Quotas, ServiceQuota};
+use std::time::Duration;
+
+use vnode_api::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
 use vnode_api::routes;
 
 use super::args;
@@ -10,10 +12,10 @@ use super::table::{Table, optional, size};
 
 pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let (body, services) = match command {
+    let (body, table) = match command {
         args::Quota::List => {
             let (Quotas { services }, body) = client.call(routes::list_quotas())?;
-            (body, services)
+            (body, table(&services))
         }
         args::Quota::Set {
             service,
@@ -27,10 +29,28 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
                 commands_per_second: *rate,
             };
             let (quota, body) = client.call(routes::change_quota(service, &change))?;
-            (body, vec![quota])
+            (body, table(&[quota]))
+        }
+        args::Quota::Http {
+            service,
+            timeout,
+            response,
+            concurrency,
+        } => {
+            let rounded_up = |time: Duration| u64::try_from(time.as_nanos().div_ceil(1_000_000));
+            let change = HttpQuota {
+                timeout_ms: timeout.map(|time| rounded_up(time).unwrap_or(u64::MAX)),
+                response_bytes: response.map(|size| size.as_u64()),
+                concurrency: *concurrency,
+            };
+            let (quota, body) = match change == HttpQuota::default() {
+                true => client.call(routes::show_http_quota(service))?,
+                false => client.call(routes::change_http_quota(service, &change))?,
+            };
+            (body, http_table(&quota))
         }
     };
-    session.print_either(&body, &table(&services).to_string())
+    session.print_either(&body, &table.to_string())
 }
 
 fn table(quotas: &[ServiceQuota]) -> Table {
@@ -44,5 +64,17 @@ fn table(quotas: &[ServiceQuota]) -> Table {
             size(quota.stored_bytes),
         ]);
     }
+    table
+}
+
+fn http_table(quota: &HttpQuota) -> Table {
+    let time = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
+    let limits = [
+        quota.timeout_ms.map(time),
+        quota.response_bytes.map(size),
+        quota.concurrency.map(|count| count.to_string()),
+    ];
+    let mut table = Table::new(&[">TIMEOUT", ">RESPONSE", ">CONCURRENCY"]);
+    table.row(limits.map(|limit| limit.unwrap_or_else(|| "default".into())));
     table
 }

@@ -8,11 +8,16 @@ mod comparison;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Context, Input, ProcedureInstance, Step};
+use vnode_wasm::app::{Call, Context, Cursor, Input, Operation, ProcedureInstance, Progress, Step};
+use vnode_wasm::{Budget, GuestError};
 
 pub use self::comparison::Candidate;
 use crate::guest_version::GuestVersion;
+
+/// A replay lets its executor do other work after this time.
+const REPLAY_SLICE: Duration = Duration::from_millis(2);
+/// A procedure whose rounds each take less than this is fit for a shared instance.
+const LIGHT_ROUND: Duration = Duration::from_millis(15);
 
 /// Everything that determines a procedure's next step.
 #[derive(Clone)]
@@ -25,38 +30,77 @@ pub struct Log {
     pub input: Input,
     /// Its time, randomness and caller.
     pub context: Arc<Context>,
-    /// The calls of each finished round, with their results.
-    pub rounds: Vec<(Vec<Call>, Vec<Vec<u8>>)>,
+    /// The finished rounds, except those that were dropped.
+    pub rounds: Vec<Round>,
+    /// The number of dropped rounds.
+    pub dropped: usize,
+}
+
+/// What a procedure has asked for in one round, and what it was resumed with.
+#[derive(Clone, Default)]
+pub struct Round {
+    /// The operations that it has begun.
+    pub operations: Vec<Operation>,
+    /// The calls that it has made.
+    pub calls: Vec<Call>,
+    /// The results for its next round.
+    pub results: Vec<Vec<u8>>,
 }
 
 impl Log {
-    /// Runs round `round`, which counts from 0, in an instance that has run the earlier ones.
+    /// Whether the procedure can be replayed.
+    pub fn is_whole(&self) -> bool {
+        self.dropped == 0
+    }
+
+    /// Frees the rounds. From then on, the procedure depends on its instance.
+    pub fn drop_rounds(&mut self) {
+        self.dropped += std::mem::take(&mut self.rounds).len();
+    }
+
+    fn check_whole(&self) -> Result<(), GuestError> {
+        let why = "another procedure has failed in its instance, and it is too long to replay";
+        self.is_whole()
+            .then_some(())
+            .ok_or_else(|| GuestError::Contract(why.into()))
+    }
+
+    /// Runs the round at `cursor`. Returns `None` if that was the replay of a finished round.
     fn run(
         &self,
         instance: &mut ProcedureInstance,
-        round: usize,
+        cursor: &mut Cursor,
+        budget: Duration,
         is_quiet: bool,
-    ) -> Result<Step, GuestError> {
-        match round.checked_sub(1).and_then(|last| self.rounds.get(last)) {
-            None => instance.start((self.id, &self.name), &self.input, is_quiet),
-            Some((_, results)) => instance.resume((self.id, round), results, is_quiet),
-        }
-    }
-
-    /// Brings an instance that does not know the procedure to the end of the last finished round.
-    fn replay(&self, instance: &mut ProcedureInstance, budget: Duration) -> Result<(), GuestError> {
-        for (round, (logged, _)) in self.rounds.iter().enumerate() {
-            instance.enter(&self.context, budget);
-            let step = self.run(instance, round, true)?;
-            if !matches!(&step, Step::Waiting(calls) if comparison::are_alike(calls, logged)) {
-                return Err(GuestError::Contract(format!(
-                    "{} made other calls when it was replayed; a procedure must not depend on \
-                     global variables or on the order of a hash map",
-                    self.name
-                )));
+    ) -> Result<Option<Progress>, GuestError> {
+        let round = |back| {
+            self.rounds
+                .get(cursor.rounds().checked_sub(self.dropped + back)?)
+        };
+        let (previous, logged): (Option<&Round>, Option<&Round>) = (round(1), round(0));
+        let is_quiet = is_quiet || logged.is_some();
+        instance.enter(&self.context, budget);
+        let progress = match previous {
+            None => instance.start((self.id, &self.name), &self.input, cursor, is_quiet)?,
+            Some(round) => instance.resume(self.id, &round.results, cursor, is_quiet)?,
+        };
+        match (logged, &progress.step) {
+            (None, _) => Ok(Some(progress)),
+            (Some(logged), Step::Waiting(calls))
+                if comparison::are_alike(calls, &logged.calls)
+                    && comparison::are_operations_alike(
+                        &progress.operations,
+                        &logged.operations,
+                    ) =>
+            {
+                Ok(None)
             }
+            _ => Err(GuestError::Contract(format!(
+                "{} made other calls when it was replayed; a procedure must not depend on global \
+                 variables or on the order of a hash map",
+                self.name
+            ))),
         }
-        Ok(())
     }
 }
 
@@ -66,6 +110,9 @@ pub struct Execution {
     /// Whether the guest's log lines are dropped.
     is_quiet: bool,
     place: Place,
+    cursor: Cursor,
+    /// Whether a round in an instance of its own has exceeded [`LIGHT_ROUND`].
+    is_heavy: bool,
 }
 
 /// Where a procedure is suspended.
@@ -73,8 +120,8 @@ enum Place {
     /// It has not started, has finished, or has lost its instance.
     Nowhere,
     Shared {
-        executor: usize,
-        /// Tells the executor's current instance from its earlier ones.
+        slot: usize,
+        /// Tells the slot's current instance from its earlier ones.
         generation: u64,
         id: u64,
         context: Arc<Context>,
@@ -89,6 +136,8 @@ impl Execution {
             version,
             is_quiet: false,
             place: Place::Nowhere,
+            cursor: Cursor::default(),
+            is_heavy: false,
         }
     }
 
@@ -97,70 +146,100 @@ impl Execution {
         &self.version
     }
 
-    /// Runs the next round within `budget`, in the instance that the procedures of an executor
-    /// share.
+    /// Whether the procedure has begun an operation.
+    pub fn is_concurrent(&self) -> bool {
+        self.cursor.is_concurrent()
+    }
+
+    /// Whether an instance holds the procedure, so that its next round needs no replay.
+    pub fn is_suspended(&self) -> bool {
+        !matches!(self.place, Place::Nowhere)
+    }
+
+    /// The memory of the procedure's own instance, if it has one.
+    pub fn private_bytes(&self) -> Option<usize> {
+        match &self.place {
+            Place::Private(instance) => Some(instance.memory_bytes()),
+            _ => None,
+        }
+    }
+
+    /// Runs the next round within `budget`, in the shared instance of a slot of the pool. Returns
+    /// `None` if it has only replayed a part of the log, and must be called again.
     ///
     /// # Errors
     /// If the guest fails, which another procedure in the instance may have caused.
     pub fn step_shared(
         &mut self,
         log: &Log,
-        executor: usize,
+        slot: usize,
         budget: Duration,
-    ) -> Result<Step, GuestError> {
+    ) -> Result<Option<Progress>, GuestError> {
         let (version, was) = (
             &self.version,
             std::mem::replace(&mut self.place, Place::Nowhere),
         );
-        let slot = version.procedures.slot(executor);
-        let mut slot = slot.ok_or_else(|| GuestError::Contract("no such executor".into()))?;
-        let mut instance = match slot.instance.take() {
+        let shared = version.procedures.slot(slot);
+        let mut shared = shared.ok_or_else(|| GuestError::Contract("no such executor".into()))?;
+        shared.generation += u64::from(shared.instance.is_none());
+        if !matches!(was, Place::Shared { generation, .. } if generation == shared.generation) {
+            log.check_whole()?;
+            self.cursor = Cursor::default();
+        }
+        let mut instance = match shared.instance.take() {
             Some(instance) => instance,
-            None => {
-                slot.generation += 1;
-                Box::new(ProcedureInstance::new(&version.guest, 0, budget)?)
+            None => Box::new(ProcedureInstance::new(&version.guest, 0, budget)?),
+        };
+        let slice = Budget::new(REPLAY_SLICE);
+        let progress = loop {
+            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet)?;
+            if progress.is_some() || slice.left().is_none() {
+                break progress;
             }
         };
-        if !matches!(was, Place::Shared { generation, .. } if generation == slot.generation) {
-            log.replay(&mut instance, budget)?;
-        }
-        instance.enter(&log.context, budget);
-        let step = log.run(&mut instance, log.rounds.len(), self.is_quiet)?;
         version.note_shared_memory(instance.memory_bytes());
-        slot.instance = Some(instance);
-        if matches!(step, Step::Waiting(_)) {
+        shared.instance = Some(instance);
+        if progress.as_ref().is_none_or(Progress::is_waiting) {
             self.place = Place::Shared {
-                executor,
-                generation: slot.generation,
+                slot,
+                generation: shared.generation,
                 id: log.id,
                 context: Arc::clone(&log.context),
             };
         }
-        Ok(step)
+        Ok(progress)
     }
 
-    /// Runs the next round with the budget of a command, in an instance of its own.
+    /// Runs the next round with the budget of a command, in an instance of its own. A concurrent
+    /// procedure may wait for long, so it then leaves that instance if it can return to `slot`.
     ///
     /// # Errors
     /// If the guest fails.
-    pub fn step_private(&mut self, log: &Log) -> Result<Step, GuestError> {
+    pub fn step_private(&mut self, log: &Log, slot: Option<usize>) -> Result<Progress, GuestError> {
         let budget = self.version.guest.limits().command_budget;
         let mut instance = match self.leave() {
             Some(instance) => instance,
             None => {
-                let guest = &self.version.guest;
-                let mut instance = Box::new(ProcedureInstance::new(guest, 0, budget)?);
-                log.replay(&mut instance, budget)?;
-                instance
+                log.check_whole()?;
+                self.cursor = Cursor::default();
+                Box::new(ProcedureInstance::new(&self.version.guest, 0, budget)?)
             }
         };
-        instance.enter(&log.context, budget);
-        let step = log.run(&mut instance, log.rounds.len(), self.is_quiet)?;
-        match matches!(step, Step::Waiting(_)) {
-            true => self.place = Place::Private(instance),
-            false => self.version.procedures.offer(instance),
+        let progress = loop {
+            let light = Budget::started(LIGHT_ROUND);
+            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet)?;
+            self.is_heavy |= light.left().is_none();
+            if let Some(progress) = progress {
+                break progress;
+            }
+        };
+        let can_return = self.is_concurrent() && slot.is_some() && !self.is_heavy && log.is_whole();
+        if progress.is_waiting() && !can_return {
+            self.place = Place::Private(instance);
+        } else if !progress.is_waiting() || instance.cancel(log.id).is_ok() {
+            self.version.procedures.offer(instance, slot);
         }
-        Ok(step)
+        Ok(progress)
     }
 
     /// Frees the procedure's memory in the guest. Its next step replays its log.
@@ -176,12 +255,12 @@ impl Execution {
             Place::Nowhere => None,
             Place::Private(instance) => Some(instance),
             Place::Shared {
-                executor,
+                slot,
                 generation,
                 id,
                 context,
             } => {
-                let mut slot = self.version.procedures.slot(executor)?;
+                let mut slot = self.version.procedures.slot(slot)?;
                 let is_current = slot.generation == generation;
                 slot.instance.take_if(|instance| {
                     is_current && {

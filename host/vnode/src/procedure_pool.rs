@@ -27,12 +27,13 @@ const GROUPS: usize = 256;
 
 /// See the module's description.
 pub struct ProcedurePool {
-    /// One for each executor.
+    /// Two for each executor. The second is for procedures that have been concurrent: a long stream
+    /// cannot be replayed, so the failures of other procedures must not discard its instance.
     slots: Vec<Mutex<Slot>>,
     private: Arc<Semaphore>,
     clients: Lanes,
-    /// Until when each procedure, by number, gets an instance of its own.
-    isolated: Mutex<BTreeMap<u16, Instant>>,
+    /// What is known about each procedure, by number.
+    habits: Mutex<BTreeMap<u16, Habits>>,
     usage: Arc<Usage>,
 }
 
@@ -47,6 +48,13 @@ impl Usage {
     fn of(&self, group: u8) -> &AtomicUsize {
         &self.groups[usize::from(group)]
     }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Habits {
+    /// Until when the procedure gets an instance of its own.
+    isolated_until: Option<Instant>,
+    is_concurrent: bool,
 }
 
 #[derive(Default)]
@@ -67,11 +75,11 @@ impl ProcedurePool {
     pub(crate) fn new(executors: usize) -> ProcedurePool {
         ProcedurePool {
             slots: std::iter::repeat_with(Mutex::default)
-                .take(executors)
+                .take(2 * executors)
                 .collect(),
             private: Arc::new(Semaphore::new(PRIVATE_MAX)),
             clients: Lanes::default(),
-            isolated: Mutex::default(),
+            habits: Mutex::default(),
             usage: Arc::new(Usage {
                 all: AtomicUsize::new(0),
                 groups: [const { AtomicUsize::new(0) }; GROUPS],
@@ -79,14 +87,16 @@ impl ProcedurePool {
         }
     }
 
-    pub(crate) fn slot(&self, executor: usize) -> Option<MutexGuard<'_, Slot>> {
-        self.slots.get(executor).map(Mutex::lock)
+    pub(crate) fn slot(&self, slot: usize) -> Option<MutexGuard<'_, Slot>> {
+        self.slots.get(slot).map(Mutex::lock)
     }
 
-    /// Gives an idle instance to an executor that has none. Starting one may take longer than an
+    /// Gives an idle instance to a slot that has none. Starting one may take longer than an
     /// executor can wait.
-    pub(crate) fn offer(&self, instance: Box<ProcedureInstance>) {
-        let mut slots = self.slots.iter().filter_map(Mutex::try_lock);
+    pub(crate) fn offer(&self, instance: Box<ProcedureInstance>, preferred: Option<usize>) {
+        let preferred = preferred.and_then(|slot| self.slots.get(slot));
+        let slots = preferred.into_iter().chain(self.slots.iter().step_by(2));
+        let mut slots = slots.filter_map(Mutex::try_lock);
         if let Some(mut slot) = slots.find(|slot| slot.instance.is_none()) {
             slot.generation += 1;
             slot.instance = Some(instance);
@@ -107,17 +117,30 @@ impl ProcedurePool {
     /// Keeps a procedure away from the shared instances for a while, so that one that is slow or
     /// traps neither blocks the executors nor makes the other procedures replay.
     pub fn isolate(&self, number: u16) {
-        self.isolated
-            .lock()
-            .insert(number, Instant::now() + ISOLATED_FOR);
+        self.habits.lock().entry(number).or_default().isolated_until =
+            Some(Instant::now() + ISOLATED_FOR);
     }
 
-    /// Whether a procedure must run in an instance of its own.
-    pub fn is_isolated(&self, number: u16) -> bool {
-        let isolated = self.isolated.lock();
-        isolated
-            .get(&number)
-            .is_some_and(|until| Instant::now() < *until)
+    /// Records that a procedure has begun an operation.
+    pub fn note_concurrent(&self, number: u16) {
+        self.habits.lock().entry(number).or_default().is_concurrent = true;
+    }
+
+    /// A procedure's slot on an executor, and whether it must start in an instance of its own.
+    pub fn place(&self, number: u16, executor: usize) -> (usize, bool) {
+        let habits = self.habits.lock().get(&number).copied().unwrap_or_default();
+        let is_isolated = habits
+            .isolated_until
+            .is_some_and(|until| Instant::now() < until);
+        (
+            2 * executor + usize::from(habits.is_concurrent),
+            is_isolated,
+        )
+    }
+
+    /// Whether procedures should give up the memory that they can do without.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.usage.all.load(Relaxed) > BYTES_MAX / 4
     }
 
     /// An empty reservation, for a web client if it has an address.
@@ -134,6 +157,16 @@ impl ProcedurePool {
 }
 
 impl Reservation {
+    /// An empty reservation for the same client.
+    #[must_use]
+    pub fn another(&self) -> Reservation {
+        Reservation {
+            usage: Arc::clone(&self.usage),
+            group: self.group,
+            bytes: 0,
+        }
+    }
+
     /// The reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -146,6 +179,20 @@ impl Reservation {
         let own = self.usage.of(self.group).fetch_add(bytes, Relaxed) + bytes;
         let spare = if own <= LITTLE_BYTES { SPARE_BYTES } else { 0 };
         self.usage.all.fetch_add(bytes, Relaxed) + bytes <= BYTES_MAX + spare
+    }
+
+    /// Sets the reservation. Returns false if it has grown, and the procedures now hold too much.
+    #[must_use]
+    pub fn resize(&mut self, bytes: usize) -> bool {
+        if bytes > self.bytes {
+            return self.grow(bytes - self.bytes);
+        }
+        self.usage
+            .of(self.group)
+            .fetch_sub(self.bytes - bytes, Relaxed);
+        self.usage.all.fetch_sub(self.bytes - bytes, Relaxed);
+        self.bytes = bytes;
+        true
     }
 }
 

@@ -11,6 +11,8 @@ use wasmtime::Store;
 
 use crate::guest::{interface, types};
 use crate::imports::Scratch;
+use crate::imports::operations::Collected;
+pub use crate::imports::operations::Operation;
 pub use crate::imports::procedure::Context;
 pub use crate::imports::request::watch_identity;
 pub use crate::optional_exports::app_types::{
@@ -22,10 +24,6 @@ use crate::optional_exports::{
 use crate::{
     Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal, signatures, workflow,
 };
-
-/// The header `vnode-secret-authorization: KEY Bearer ` of a guest's HTTP request is sent as
-/// `authorization: Bearer VALUE`, where `VALUE` is that of the secret `KEY`.
-pub const SECRET_HEADER: &str = "vnode-secret-";
 
 /// A guest's manifest, and its exports if it has procedures or workflows.
 #[derive(Default)]
@@ -55,6 +53,7 @@ impl App {
                 has_export(interface::SIGNATURES).then(|| SignaturesExportIndices::new(pre));
             let typed = typed.transpose().map_err(types)?;
             let mut store = Scratch::store(engine, engine.load_budget());
+            store.data_mut().collected.declarations = Some(Vec::new());
             let described = pre.instantiate(&mut store).and_then(|instance| {
                 let exports = exports.load(&mut store, &instance)?;
                 let manifest = exports.vnode_host_app().call_describe_app(&mut store)?;
@@ -72,6 +71,7 @@ impl App {
                 });
                 Ok((manifest, workflows.transpose()?, types.transpose()?))
             });
+            let declarations = store.data_mut().collected.declarations.take();
             let (manifest, workflows, types) = described.map_err(|error| {
                 let stderr = store.into_data().into_stderr();
                 LoadError::Describe(GuestError::from_wasmtime(&error, stderr))
@@ -82,6 +82,14 @@ impl App {
                 Ok(manifest)
             });
             app.manifest = converted.map_err(LoadError::Invalid)?;
+            let declarations = declarations.into_iter().flatten();
+            app.manifest.uploads = declarations
+                .filter_map(|(name, one)| Some((name, one.upload?)))
+                .collect();
+            let component = pre.component().component_type();
+            app.manifest.has_operations = component
+                .imports(engine.wasmtime())
+                .any(|(name, _)| name.starts_with(interface::OPERATIONS));
         }
         (app.manifest.files.insert_appended(component)).map_err(LoadError::Invalid)?;
         app.manifest = app
@@ -140,6 +148,61 @@ fn convert(described: wit::Manifest, descriptor: &mut Descriptor) -> Result<Mani
     Ok(manifest)
 }
 
+/// What a procedure has done in one round.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Progress {
+    /// The operations that it has begun. There are none if it has finished.
+    pub operations: Vec<Operation>,
+    /// Where it has stopped.
+    pub step: Step,
+}
+
+impl Progress {
+    /// Whether the procedure has not finished.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.step, Step::Waiting(_))
+    }
+}
+
+/// How far a procedure has come in one instance.
+#[derive(Clone, Copy, Default)]
+pub struct Cursor {
+    rounds: usize,
+    last_operation: u32,
+    /// The next round's stream of random numbers, and its position in that.
+    random: (u64, u64),
+}
+
+impl Cursor {
+    /// The number of rounds that it has run.
+    pub fn rounds(self) -> usize {
+        self.rounds
+    }
+
+    /// Whether it has begun an operation.
+    pub fn is_concurrent(self) -> bool {
+        self.last_operation > 0
+    }
+
+    fn advance(&mut self, operations: &[Operation], drawn: u64) -> Result<(), GuestError> {
+        for Operation { id, .. } in operations {
+            if std::mem::replace(&mut self.last_operation, *id) >= *id {
+                return Err(GuestError::Contract(
+                    "the ids of operations must increase".into(),
+                ));
+            }
+        }
+        self.rounds += 1;
+        // Timing decides how many rounds a concurrent procedure takes, but a client's retry must
+        // draw the same numbers.
+        self.random = match self.is_concurrent() {
+            true => (self.random.0, drawn),
+            false => (self.rounds as u64, 0),
+        };
+        Ok(())
+    }
+}
+
 /// An instance that runs procedures. It is unusable after a failed call.
 pub struct ProcedureInstance {
     store: Store<Scratch>,
@@ -185,26 +248,28 @@ impl ProcedureInstance {
         &mut self,
         (id, name): (u64, &str),
         input: &Input,
+        cursor: &mut Cursor,
         is_quiet: bool,
-    ) -> Result<Step, GuestError> {
-        self.store.data_mut().begin_round(0, is_quiet);
+    ) -> Result<Progress, GuestError> {
+        self.begin_round(cursor.random, is_quiet);
         let step = (self.exports.vnode_host_app()).call_start(&mut self.store, id, name, input);
-        self.checked(step)
+        self.end_round(step, cursor)
     }
 
-    /// Resumes the entered procedure for round `round`, which counts from 1.
+    /// Resumes the entered procedure.
     ///
     /// # Errors
     /// If the guest fails, or its step is invalid.
     pub fn resume(
         &mut self,
-        (id, round): (u64, usize),
+        id: u64,
         results: &[Vec<u8>],
+        cursor: &mut Cursor,
         is_quiet: bool,
-    ) -> Result<Step, GuestError> {
-        self.store.data_mut().begin_round(round as u64, is_quiet);
+    ) -> Result<Progress, GuestError> {
+        self.begin_round(cursor.random, is_quiet);
         let step = (self.exports.vnode_host_app()).call_resume(&mut self.store, id, results);
-        self.checked(step)
+        self.end_round(step, cursor)
     }
 
     /// Drops the entered procedure, which is waiting.
@@ -212,7 +277,7 @@ impl ProcedureInstance {
     /// # Errors
     /// If the guest fails.
     pub fn cancel(&mut self, id: u64) -> Result<(), GuestError> {
-        self.store.data_mut().begin_round(u64::MAX, true);
+        self.begin_round((u64::MAX, 0), true);
         let cancelled = self
             .exports
             .vnode_host_app()
@@ -220,9 +285,33 @@ impl ProcedureInstance {
         cancelled.map_err(|error| failure(&mut self.store, &error))
     }
 
-    fn checked(&mut self, step: wasmtime::Result<Step>) -> Result<Step, GuestError> {
+    fn begin_round(&mut self, (stream, drawn): (u64, u64), is_quiet: bool) {
+        let state = self.store.data_mut();
+        state.begin_round(stream, is_quiet);
+        *state.drawn_mut() = drawn;
+        state.collected = Collected::default();
+        state.collected.operations = Some(Vec::new());
+    }
+
+    fn end_round(
+        &mut self,
+        step: wasmtime::Result<Step>,
+        cursor: &mut Cursor,
+    ) -> Result<Progress, GuestError> {
         let step = step.map_err(|error| failure(&mut self.store, &error))?;
-        self.store.data_mut().end_call();
+        let state = self.store.data_mut();
+        state.end_call();
+        let operations = state.collected.operations.take();
+        let mut operations = operations
+            .filter(|_| matches!(step, Step::Waiting(_)))
+            .unwrap_or_default();
+        operations.shrink_to_fit();
+        cursor.advance(&operations, *state.drawn_mut())?;
+        let step = self.checked(step, cursor.is_concurrent())?;
+        Ok(Progress { operations, step })
+    }
+
+    fn checked(&self, step: Step, is_concurrent: bool) -> Result<Step, GuestError> {
         let max = self.reply_limits.bytes_max;
         let too_big = || {
             GuestError::TooBig(format!(
@@ -230,7 +319,7 @@ impl ProcedureInstance {
             ))
         };
         match step {
-            Step::Waiting(calls) if calls.is_empty() => {
+            Step::Waiting(calls) if calls.is_empty() && !is_concurrent => {
                 Err(GuestError::Contract("a procedure waits for no call".into()))
             }
             Step::Responded(response) if response.body.len() > max => Err(too_big()),

@@ -42,6 +42,7 @@ pub mod interface {
     pub(crate) const SIGNATURES: &str = "vnode:host/signatures@0.1.0";
     pub(super) const SOURCE: &str = "vnode:host/source@0.1.0";
     pub(super) const OUTBOUND: &str = "vnode:host/outbound@0.1.";
+    pub(crate) const OPERATIONS: &str = "vnode:host/operations@0.1.";
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
@@ -50,7 +51,8 @@ pub mod interface {
     pub(crate) const SERVER: &str = "vnode:host/server@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
-    pub(super) const OFFERED: [&str; 11] = [
+    pub(super) const OFFERED: [&str; 12] = [
+        OPERATIONS,
         SOURCE,
         OUTBOUND,
         EFFECTS,
@@ -93,7 +95,8 @@ pub enum LoadError {
         "the guest imports {import:?}, which this host does not offer; a guest may import \
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
-         vnode:host/source, vnode:host/keyspace, wasi:config/store and what the standard library needs"
+         vnode:host/operations, vnode:host/source, vnode:host/keyspace, wasi:config/store and \
+         what the standard library needs"
     )]
     Import {
         /// The name of the import.

@@ -4,6 +4,7 @@
 mod effects;
 mod expiry;
 mod keyspace;
+pub(crate) mod operations;
 mod output;
 pub(crate) mod procedure;
 mod ranges;
@@ -20,7 +21,7 @@ use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::engine::Limits;
-use super::optional_exports::{self, keyspace_import, outbound_import};
+use super::optional_exports::{self, keyspace_import, operations_import, outbound_import};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
@@ -47,6 +48,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
 
 pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::Result<()> {
     optional_exports::request::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
+    operations_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     contract::caller::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     contract::log::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)
 }

@@ -40,6 +40,14 @@ mod outbound {
     });
 }
 
+mod operations {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world operations-import { import vnode:host/operations@0.1.0; }",
+        imports: { default: trappable },
+    });
+}
+
 mod keyspace {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -102,6 +110,7 @@ pub(super) use keyspace::vnode::host::keyspace as keyspace_import;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;
 pub(super) use migration::{MigrationExport, MigrationExportIndices};
+pub(super) use operations::vnode::host::operations as operations_import;
 pub(super) use outbound::vnode::host::outbound as outbound_import;
 pub(super) use server::ServerExportIndices;
 pub(super) use server::exports::vnode::host::server as server_types;

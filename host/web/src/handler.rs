@@ -23,10 +23,11 @@ use crate::limits::Limit;
 use crate::live::Question;
 use crate::refusal::{Refusal, Shown, json_response};
 use crate::sites::{Found, Lookup};
+use crate::streaming::{Departure, Remainder};
 use crate::watch::{Client, Watch};
 use crate::{
     Response, Site, Sites, Web, compression, cookies, events, exchange, files, identity, path,
-    proxies, socket,
+    proxies, socket, streaming,
 };
 
 /// The connection on which a request has arrived.
@@ -54,6 +55,9 @@ struct Handler<'a> {
     is_file: bool,
     /// Whether the guest has been called, so that a refusal may be its own.
     has_run: bool,
+    /// The request's body, if its route streams it.
+    upload: Option<vnode_outbound::Body>,
+    departure: Option<Departure>,
     sequel: Sequel,
 }
 
@@ -61,6 +65,8 @@ struct Handler<'a> {
 pub(crate) enum Sequel {
     /// An ordinary body.
     Body,
+    /// A body that a procedure is still producing.
+    Stream(Box<Remainder>),
     /// A WebSocket.
     Socket(Box<(Client, Option<Place>)>),
     /// The events of a live query.
@@ -81,6 +87,7 @@ pub(crate) async fn handle(
     web: &Arc<Web>,
     source: Source,
     request: Request<Incoming>,
+    departure: Departure,
 ) -> (Response, Sequel) {
     let ((request, body), sites) = (request.into_parts(), web.sites());
     let mut handler = Handler {
@@ -94,11 +101,13 @@ pub(crate) async fn handle(
         grant: Grant::default(),
         is_file: false,
         has_run: false,
+        upload: None,
+        departure: Some(departure),
         sequel: Sequel::Body,
     };
     let responded = handler.respond(body).await;
     let mut response = responded.unwrap_or_else(|refusal| handler.refuse(refusal).0);
-    if request.method == Method::HEAD {
+    if request.method == Method::HEAD && !matches!(handler.sequel, Sequel::Stream(_)) {
         let length = std::mem::take(response.body_mut()).len();
         response
             .headers_mut()
@@ -138,6 +147,9 @@ impl<'a> Handler<'a> {
             Err(refusal) => Box::pin(self.shape(refusal)).await,
         };
         if !matches!(self.sequel, Sequel::Body) {
+            if let Sequel::Stream(remainder) = &mut self.sequel {
+                remainder.ticket = Some(ticket);
+            }
             return Ok(response);
         }
         if !self.is_file {
@@ -341,13 +353,25 @@ impl<'a> Handler<'a> {
         (body, ticket): (Incoming, &mut Ticket),
     ) -> Result<Response, Refusal> {
         let caller = self.authenticate(site, route.is_anonymous, ticket).await?;
-        let body = exchange::read_body(body, &self.web.settings, ticket).await?;
+        let settings = &self.web.settings;
+        let body = match site.manifest().uploads.get(&route.procedure) {
+            Some(max) => {
+                self.upload = Some(streaming::upload(
+                    body,
+                    *max,
+                    settings.read_timeout,
+                    ticket,
+                )?);
+                Vec::new()
+            }
+            None => exchange::read_body(body, settings, ticket).await?,
+        };
         self.has_run = true;
         self.call_route(site, (route, params), body, caller).await
     }
 
     async fn call_route(
-        &self,
+        &mut self,
         site: &Site,
         (route, params): (&Route, Vec<(String, String)>),
         body: Vec<u8>,
@@ -375,7 +399,7 @@ impl<'a> Handler<'a> {
     }
 
     async fn run_public(
-        &self,
+        &mut self,
         site: &Site,
         (target, visibility): (GuestCommand, Visibility),
         (body, ticket): (Incoming, &mut Ticket),
@@ -407,7 +431,7 @@ impl<'a> Handler<'a> {
     }
 
     async fn invoke(
-        &self,
+        &mut self,
         site: &Site,
         target: GuestCommand,
         input: Input,
@@ -421,21 +445,24 @@ impl<'a> Handler<'a> {
             token,
             executor: Some(self.source.executor),
             liveness: Liveness::None,
+            exchange: None,
         };
         let trace = self
             .request
             .headers
             .get(spans::HEADER)
             .map(HeaderValue::as_bytes);
-        exchange::respond(
-            spans::continuing_untrusted(
-                &self.web.runtime,
-                trace,
-                procedure::serve(&self.web.runtime, invoke),
-            )
-            .await,
-            site.manifest(),
-        )
+        let (runtime, manifest) = (&self.web.runtime, site.manifest());
+        let Some(departure) = self.departure.take_if(|_| manifest.has_operations) else {
+            let serving =
+                spans::continuing_untrusted(runtime, trace, procedure::serve(runtime, invoke));
+            return exchange::respond(serving.await, manifest);
+        };
+        let running = streaming::run(runtime, invoke, trace, self.upload.take(), departure);
+        let (outcome, remainder) = Box::pin(running).await?;
+        let response = exchange::respond(outcome, manifest)?;
+        self.sequel = remainder.map_or(Sequel::Body, Sequel::Stream);
+        Ok(response)
     }
 
     fn add_slash(&self) -> Result<Response, Refusal> {
@@ -454,7 +481,7 @@ impl<'a> Handler<'a> {
     }
 
     /// Lets an error route answer in place of the host's own 401, 404 or 405.
-    async fn shape(&self, refusal: Refusal) -> Response {
+    async fn shape(&mut self, refusal: Refusal) -> Response {
         let (own, shown) = self.refuse(refusal);
         let may_shape =
             matches!(own.status().as_u16(), 401 | 404 | 405) && !self.has_run && !self.is_forged();

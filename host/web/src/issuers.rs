@@ -9,9 +9,9 @@ use http::{StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
-use ureq::Agent;
-use ureq::tls::TlsConfig;
 use vnode_access::app::tokens::{self, Expected, KeySet, TokenError, Verified};
+use vnode_outbound::{Client, Limits, Policy, Request};
+use vnode_protocol::app::request_options::Redirect;
 
 use crate::Web;
 use crate::refusal::Refusal;
@@ -24,8 +24,11 @@ const FRESH_FOR: Duration = Duration::from_secs(60);
 const USABLE_FOR: Duration = Duration::from_secs(3600);
 /// The least time between two fetches, however many tokens name an unknown key.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-const DOCUMENT_BYTES_MAX: u64 = 256 << 10;
+const LIMITS: Limits = Limits {
+    timeout_ms: 5000,
+    response_bytes: 256 << 10,
+    redirect: Redirect::Error,
+};
 
 /// Checks that keys may be fetched from a URL: it must use HTTPS, unless it is on loopback.
 ///
@@ -159,8 +162,9 @@ impl Issuers {
         let arrived = Instant::now();
         let issuer = Arc::clone(self.0.lock().entry(url.to_owned()).or_default());
         let refresh = |turn| {
+            let client = web.runtime.registry.outbound().clone();
             web.control
-                .spawn(Arc::clone(&issuer).refresh(url.to_owned(), arrived, turn))
+                .spawn(Arc::clone(&issuer).refresh(client, url.to_owned(), arrived, turn))
         };
         if let Some((keys, age)) = issuer.usable_keys() {
             if age > REFRESH_AFTER
@@ -203,6 +207,7 @@ impl Issuer {
     /// Fetches the keys, unless a fetch has begun since `wanted`.
     async fn refresh(
         self: Arc<Self>,
+        client: Client,
         url: String,
         wanted: Instant,
         _turn: tokio::sync::OwnedMutexGuard<()>,
@@ -214,9 +219,9 @@ impl Issuer {
             None => {}
         }
         self.state.lock().attempted = Some(Instant::now());
-        let fetched = vnode_runtime::blocking::run_blocking(move || fetch_keys(&url)).await;
+        let fetched = fetch_keys(&client, &url).await;
         let mut state = self.state.lock();
-        match fetched.unwrap_or_else(|error| Err(error.to_string())) {
+        match fetched {
             Ok(keys) => {
                 (state.keys, state.failure) = (Some((Arc::new(keys), Instant::now())), None)
             }
@@ -225,29 +230,36 @@ impl Issuer {
     }
 }
 
-/// Follows OpenID Connect Discovery to the issuer's keys. Blocks the thread.
-fn fetch_keys(issuer: &str) -> Result<KeySet, String> {
-    let ring = rustls::crypto::ring::default_provider().into();
-    let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
-        .max_redirects(0)
-        .proxy(None)
-        .timeout_global(Some(FETCH_TIMEOUT));
-    let agent = Agent::new_with_config(config.build());
-    let get = |url: &str| -> Result<Value, String> {
-        let body = agent.get(url).call().and_then(|mut response| {
-            response
-                .body_mut()
-                .with_config()
-                .limit(DOCUMENT_BYTES_MAX)
-                .read_to_vec()
-        });
-        let body = body.map_err(|error| format!("{url}: {error}"))?;
-        serde_json::from_slice(&body).map_err(|_| format!("{url} does not answer with JSON"))
-    };
+/// Allows the URLs that pass [`check_issuer`].
+struct Secure;
+
+impl Policy for Secure {
+    fn allows(&self, url: &str) -> bool {
+        check_issuer(url).is_ok()
+    }
+
+    fn secret(&self, _: &str) -> Result<String, String> {
+        Err("an issuer gets no secrets".into())
+    }
+}
+
+async fn get(client: &Client, url: &str) -> Result<Value, String> {
+    let failed = |error: vnode_outbound::Error| format!("{url}: {error}");
+    let response = client
+        .send(Request::get(url), LIMITS, &Secure)
+        .await
+        .map_err(failed)?;
+    if response.status >= 300 {
+        return Err(format!("{url}: http status: {}", response.status));
+    }
+    let body = response.bytes().await.map_err(failed)?;
+    serde_json::from_slice(&body).map_err(|_| format!("{url} does not answer with JSON"))
+}
+
+/// Follows OpenID Connect Discovery to the issuer's keys.
+async fn fetch_keys(client: &Client, issuer: &str) -> Result<KeySet, String> {
     let base = issuer.trim_end_matches('/');
-    let discovery = get(&format!("{base}/.well-known/openid-configuration"))?;
+    let discovery = get(client, &format!("{base}/.well-known/openid-configuration")).await?;
     let text = |name| discovery.get(name).and_then(Value::as_str);
     let published = text("issuer").unwrap_or_default();
     if !stands_for(issuer, published, |tenant| tenant == tokens::ANY_TENANT) {
@@ -260,7 +272,8 @@ fn fetch_keys(issuer: &str) -> Result<KeySet, String> {
     if issuer.starts_with("https:") && !keys_url.starts_with("https:") {
         return Err("its jwks_uri does not use HTTPS".into());
     }
-    KeySet::parse(&get(keys_url)?, published).ok_or_else(|| format!("{keys_url} is not a key set"))
+    KeySet::parse(&get(client, keys_url).await?, published)
+        .ok_or_else(|| format!("{keys_url} is not a key set"))
 }
 
 #[cfg(test)]

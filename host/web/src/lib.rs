@@ -9,6 +9,8 @@
 //! 4. answers with a static file (`files`, `conditional`), or reads the body and runs a procedure
 //!    or a command (`exchange`, `compression`).
 //!
+//! `streaming` connects a procedure that streams its request or its response.
+//!
 //! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
 //! one of the node's `live` queries, which may admit it to a `channel`. `openapi` describes a
 //! service to its clients.
@@ -40,6 +42,7 @@ mod proxies;
 mod refusal;
 mod sites;
 mod socket;
+mod streaming;
 mod transport;
 mod watch;
 

@@ -1,7 +1,6 @@
 //! Accepts connections, and serves each on an executor.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
@@ -12,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::server::conn::{http1, http2};
@@ -21,7 +20,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -32,6 +31,7 @@ use vnode_runtime::scheduler::load::first_with_time;
 use crate::clients::Place;
 use crate::handler::{self, Sequel, Source};
 use crate::limits::Limit;
+use crate::streaming::{self, Departure, Remainder};
 use crate::transport::Transport;
 use crate::watch::Client;
 use crate::{Web, clients, events, proxies, socket};
@@ -54,8 +54,8 @@ const GROUP_SIZE: usize = 4;
 
 /// Becomes true when the listener stops. Each connection holds one until it has closed.
 type Stop = watch::Receiver<bool>;
-type Events = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, Infallible>>>>;
-type Body = Either<Full<Bytes>, StreamBody<Events>>;
+type Frames = Pin<Box<dyn Stream<Item = io::Result<Frame<Bytes>>>>>;
+type Body = Either<Full<Bytes>, StreamBody<Frames>>;
 
 /// How long a client may take to read this many bytes.
 pub(crate) fn time_to_read(bytes: usize) -> Duration {
@@ -175,8 +175,11 @@ impl Connection {
         let is_admitted = self.source.exceeded.is_none();
         let seen = Rc::clone(&activity);
         // A task of its own lets a procedure finish even if its client leaves.
-        let service =
-            service_fn(move |request| spawn_local(self.clone().respond(request, seen.begin())));
+        let service = service_fn(move |request| {
+            let (presence, departure) = oneshot::channel();
+            let responding = self.clone().respond(request, seen.begin(), departure);
+            spawn_local(responding).inspect(move |_| drop(presence))
+        });
         let stream = TokioIo::new(stream);
         if is_http2 {
             let mut builder = http2::Builder::new(LocalExecutor);
@@ -208,12 +211,29 @@ impl Connection {
         self,
         mut request: http::Request<Incoming>,
         busy: Busy,
+        departure: Departure,
     ) -> http::Response<Body> {
+        let is_head = request.method() == http::Method::HEAD;
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-        let (response, sequel) = handler::handle(&self.web, self.source, request).await;
+        let (response, sequel) = handler::handle(&self.web, self.source, request, departure).await;
         busy.0.expect_to_send(response.body().len());
         match sequel {
             Sequel::Body => {}
+            Sequel::Stream(remainder) => {
+                let Remainder {
+                    body,
+                    procedure,
+                    ticket,
+                } = *remainder;
+                spawn_local(procedure.map(move |_| {
+                    busy.0.expect_to_send(0);
+                    drop((busy, ticket));
+                }));
+                if !is_head && !matches!(response.status().as_u16(), 204 | 304) {
+                    let frames: Frames = Box::pin(streaming::frames(body));
+                    return response.map(|_| Either::Right(StreamBody::new(frames)));
+                }
+            }
             Sequel::Socket(client) => busy.0.upgrade.set(upgrade.map(|upgrade| (client, upgrade))),
             Sequel::Events(watched) => {
                 // Only its events keep the connection open, so it closes if they are not read.
@@ -224,7 +244,7 @@ impl Connection {
                     Ok(Frame::data(event))
                 });
                 return response
-                    .map(|_| Either::Right(StreamBody::new(Box::pin(events) as Events)));
+                    .map(|_| Either::Right(StreamBody::new(Box::pin(events) as Frames)));
             }
         }
         response.map(|body| Either::Left(Full::new(body)))

@@ -299,6 +299,7 @@ impl Query {
             address: Some(address),
             token: None,
             executor: Some(executor),
+            exchange: None,
             liveness: Liveness::Query(Arc::clone(&run)),
         };
         web.live.runs.fetch_add(1, Relaxed);

@@ -23,6 +23,8 @@ const HOST_ERRORS: [(&[&str], StatusCode, &str); 5] = [
     (&["IDREUSED"], StatusCode::UNPROCESSABLE_ENTITY,
         "this Idempotency-Key was used for another request, or its first attempt made other changes"),
 ];
+/// The errors of a fetch, whose messages name URLs and secrets.
+const FETCH_ERRORS: [&str; 4] = ["FETCHDENIED", "FETCHFAILED", "FETCHTIMEOUT", "FETCHTOOBIG"];
 /// The errors that mean a fault in the guest or the host, unless the guest gives them a status.
 const INTERNAL_ERRORS: [&str; 5] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT", "INDEXING"];
 
@@ -155,6 +157,14 @@ impl Refusal {
         }
         let declared = manifest.statuses.get(code).filter(|_| code != "GUESTTRAP");
         let status = match declared.and_then(|status| StatusCode::from_u16(*status).ok()) {
+            None if manifest.has_operations && FETCH_ERRORS.contains(&code) => {
+                let status = match code {
+                    "FETCHTIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
+                    _ => StatusCode::BAD_GATEWAY,
+                };
+                let shown = "a request to another server has failed";
+                return Refusal::new(status, code.to_owned(), shown).because(text.to_owned());
+            }
             None if INTERNAL_ERRORS.contains(&code) => return Refusal::internal(text.to_owned()),
             declared => declared.unwrap_or(StatusCode::BAD_REQUEST),
         };
@@ -173,7 +183,8 @@ impl Refusal {
 
     /// The cause that is hidden from the client, and whether it is a fault rather than an overload.
     fn hidden_cause(&self) -> Option<(&str, bool)> {
-        let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR;
+        let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR
+            || FETCH_ERRORS.contains(&&*self.0.code);
         Some((self.0.detail.as_deref()?, is_fault))
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -90,6 +91,7 @@ where
         client,
         watches: BTreeMap::new(),
         calls: JoinSet::new(),
+        links: Vec::new(),
         replies: VecDeque::new(),
     };
     let end = socket.run(&mut stop).await.err().unwrap_or(End::Stopping);
@@ -108,6 +110,8 @@ struct Socket<S> {
     client: Client,
     watches: BTreeMap<Id, Box<Watch<Reply>>>,
     calls: JoinSet<Reply>,
+    /// Dropping these aborts the fetches of the calls.
+    links: Vec<oneshot::Receiver<vnode_operations::Streamed>>,
     /// The unsent replies. A watch delays one by holding a reference to it.
     replies: VecDeque<Rc<Reply>>,
 }
@@ -255,7 +259,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let token = self.client.token.as_deref().filter(|_| !is_anonymous);
         let permitted = self.client.permit_as(token, &sites, &question).await?;
         let may_have_written = !sites.is_read(permitted.target);
-        let invoke = Invoke {
+        let mut invoke = Invoke {
             target: permitted.target,
             caller: identity::admit(permitted.user.as_ref(), &ticket)?,
             input: Input::Args(question.args),
@@ -263,8 +267,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             token: key.filter(|_| may_have_written),
             executor: Some(self.client.executor),
             liveness: Liveness::Watched,
+            exchange: None,
         };
         let guest = Arc::clone(&permitted.site.guest);
+        if guest.manifest().has_operations {
+            self.links
+                .retain_mut(|link| matches!(link.try_recv(), Err(TryRecvError::Empty)));
+            self.links
+                .push(crate::streaming::connect(&mut invoke, None));
+        }
         self.calls.spawn_local(async move {
             let value = exchange::value(
                 procedure::serve(&web.runtime, invoke).await,

@@ -472,7 +472,7 @@ impl Log {
             _ if result == ERASED_REPLY => Phase::failed(result.to_vec()),
             true => Phase::Attempted {
                 result: result.to_vec(),
-                retry_after_ms: Some(retry_after_ms),
+                retry_after_ms: Some(retry_after_ms).filter(|ms| *ms != crate::tasks::NO_RETRY),
             },
             false => Phase::failed(
                 format!("{UNSTORED}, but the log is limited to {STORED_BYTES_MAX} bytes\r\n")

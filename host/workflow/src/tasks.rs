@@ -173,6 +173,10 @@ impl<'a> Attempt<'a> {
     }
 }
 
+/// The delay of [`Attempt::ended`] that makes a failure final. It needs feature level 4.
+#[doc(hidden)]
+pub const NO_RETRY: u64 = u64::MAX;
+
 /// Applies the arguments that follow the id in the command of [`Attempt::ended`].
 pub fn record(log: &mut Log, args: &[&[u8]]) -> Option<()> {
     let [at, attempt, result, retry_after_ms] = *args else {

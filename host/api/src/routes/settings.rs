@@ -2,7 +2,7 @@
 
 use super::media::{Bytes, Object};
 use super::{NO_SERVICE, NOT_UPGRADED};
-use crate::quotas::{QuotaChange, Quotas, ServiceQuota};
+use crate::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
 use crate::web::{Secrets, Web, WebService, WebServiceChange};
 
 routes! {
@@ -21,6 +21,22 @@ fn list_quotas() -> Quotas {
 PATCH "/v1/services/{service}/quota" needs Cluster(Admin);
 fn change_quota(service) body(QuotaChange) -> ServiceQuota {
     200: "The new quota; every live node has it",
+    404: NO_SERVICE,
+    409: NOT_UPGRADED,
+    422: "A limit is out of range",
+}
+
+/// Show the limits on a service's HTTP requests
+GET "/v1/services/{service}/quota/http" needs Cluster(Read);
+fn show_http_quota(service) -> HttpQuota {
+    200: "The limits",
+    404: NO_SERVICE,
+}
+
+/// Change the limits on a service's HTTP requests
+PATCH "/v1/services/{service}/quota/http" needs Cluster(Admin);
+fn change_http_quota(service) body(HttpQuota) -> HttpQuota {
+    200: "The new limits",
     404: NO_SERVICE,
     409: NOT_UPGRADED,
     422: "A limit is out of range",

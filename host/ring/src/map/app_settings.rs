@@ -72,6 +72,8 @@ impl AppSettings {
         map.change_app(service, |current| {
             current.secrets.retain(|_, value| value.is_some());
             app.secrets.append(&mut current.secrets);
+            current.http.apply(app.http);
+            app.http = current.http;
             *current = app;
         });
         Ok(())

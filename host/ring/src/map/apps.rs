@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::error::refused;
+use super::http_limits::HttpLimits;
 use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
@@ -27,6 +28,8 @@ pub struct App {
     /// The services that it once could call, in lower case. Its workflows' calls to them wait while
     /// they are not allowed.
     pub suspended_calls: BTreeSet<String>,
+    /// The limits on its HTTP requests.
+    pub http: HttpLimits,
 }
 
 /// A change of one service. New variants go at the end.
@@ -46,6 +49,8 @@ pub enum AppEvent {
     CallsSuspended(BTreeSet<String>),
     /// The import with this lease begins to write at this time. No token is valid until it ends.
     Importing(u64, u64),
+    /// Changes [`App::http`].
+    HttpLimited(HttpLimits),
 }
 
 /// The states by service name, in lower case.
@@ -75,6 +80,13 @@ impl ClusterMap {
         let mut apps = self.level4.apps.0.iter();
         let found = apps.find(|(name, _)| name.eq_ignore_ascii_case(service));
         found.map(|(_, app)| &**app)
+    }
+
+    /// The limits on a service's HTTP requests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn http_limits(&self, service: &str) -> HttpLimits {
+        self.app(service).map(|app| app.http).unwrap_or_default()
     }
 
     /// The event that must precede a change of the services that `service` may call. Calls to those
@@ -115,6 +127,7 @@ impl ClusterMap {
             AppEvent::Rewound(rewind) => {
                 self.change_app(service, |app| app.sessions.rewind(rewind))
             }
+            AppEvent::HttpLimited(change) => self.change_app(service, |app| app.http.apply(change)),
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);
             }

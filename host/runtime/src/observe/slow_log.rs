@@ -298,7 +298,11 @@ impl SlowTimer {
 
     /// Records the command if it was slow.
     pub fn stop(self, runtime: &Runtime, address: &str, client_name: &str) {
-        let (log, took) = (&runtime.observations.slow_log, self.begun.elapsed());
+        let log = &runtime.observations.slow_log;
+        let took = match self.spent.has_waited {
+            true => self.spent.procedure,
+            false => self.begun.elapsed(),
+        };
         if let Some(words) = self.words.filter(|_| took >= log.threshold()) {
             let words = shorten(words.iter(), words.len());
             let time = (runtime.clock.now_ms(), took);

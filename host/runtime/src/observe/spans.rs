@@ -32,6 +32,8 @@ pub(crate) struct Spent {
     pub(crate) requests: smallvec::SmallVec<[u64; 2]>,
     /// The time in which a procedure took steps.
     pub(crate) procedure: Duration,
+    /// Whether a procedure has fetched, streamed or slept, which does not make it slow.
+    pub(crate) has_waited: bool,
 }
 
 impl Spent {
@@ -40,6 +42,7 @@ impl Spent {
         Spent {
             requests: smallvec::smallvec![id],
             procedure: Duration::ZERO,
+            has_waited: false,
         }
     }
 }
@@ -130,6 +133,11 @@ pub(crate) fn note_step(runtime: &Runtime, begun: Instant) {
             .tracer()
             .finish(span, (begun, now), || Label::internal("procedure"));
     }
+}
+
+/// Records that this task's procedure may wait for long on purpose.
+pub(crate) fn note_long_wait() {
+    _ = SPENT.try_with(|spent| spent.borrow_mut().has_waited = true);
 }
 
 impl Runtime {

@@ -209,6 +209,7 @@ async fn run_procedure(
         token: call.token,
         executor: call.client.executor,
         liveness: procedure::Liveness::None,
+        exchange: None,
     };
     match procedure::run(runtime, invoke).await? {
         procedure::Outcome::Reply(reply) => Ok(Reply::Whole(reply)),

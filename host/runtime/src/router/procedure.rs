@@ -2,6 +2,7 @@
 //! repeats that until it has a result. A waiting procedure holds no vnode and no thread.
 
 mod calls;
+mod concurrent;
 mod idempotency;
 mod keys;
 mod query;
@@ -10,20 +11,22 @@ mod stepper;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
-use vnode::procedure::{Candidate, Execution, Log};
+use vnode::procedure::{Candidate, Execution, Log, Round};
 use vnode::procedure_pool::Reservation;
 use vnode::runaways::{self, Ending, Verdict};
 use vnode::service::Service;
 use vnode::service::traffic::outcome_of;
+use vnode_operations::Exchange;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Context, Invocation, Step};
+use vnode_wasm::app::{Call, Context, Invocation, Progress, Step};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
 use self::calls::Calls;
@@ -36,7 +39,7 @@ use crate::observe::spans;
 use crate::router::once::Token;
 use crate::router::{reply, retry, route};
 
-/// The limits of one procedure.
+/// The limits of one procedure, until it is concurrent.
 const ROUNDS_MAX: usize = 256;
 const CALLS_MAX: usize = 4096;
 const LOG_BYTES_MAX: usize = 16 << 20;
@@ -62,6 +65,8 @@ pub struct Invoke {
     pub executor: Option<usize>,
     /// What it has to do with live queries.
     pub liveness: Liveness,
+    /// The link to its web client, if the guest can stream.
+    pub exchange: Option<Exchange>,
 }
 
 /// What a call has to do with live queries.
@@ -130,15 +135,24 @@ pub(super) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
         }
         route::check_membership(runtime)?;
         let deadline = Instant::now() + TIME_MAX;
-        let finished = timeout_at(deadline, begin(runtime, invoke)).await;
-        finished.unwrap_or(Err(Failure::Timeout {
-            within: TIME_MAX,
-            limit: "the time limit of a procedure",
-        }))
+        let is_concurrent = AtomicBool::new(false);
+        let mut running = pin!(begin(runtime, invoke, &is_concurrent));
+        match timeout_at(deadline, &mut running).await {
+            Ok(finished) => finished,
+            Err(_) if is_concurrent.load(Relaxed) => running.await,
+            Err(_) => Err(Failure::Timeout {
+                within: TIME_MAX,
+                limit: "the time limit of a procedure",
+            }),
+        }
     })
 }
 
-async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failure> {
+async fn begin(
+    runtime: &Arc<Runtime>,
+    invoke: Invoke,
+    is_concurrent: &AtomicBool,
+) -> Result<Outcome, Failure> {
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
     let (service, spec) = found.ok_or_else(route::no_such_command)?;
@@ -161,7 +175,7 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         caller: invoke.caller,
         log: Arc::clone(&service.log),
     });
-    let mut calls = Calls::new(
+    let calls = Calls::new(
         runtime,
         service,
         &context,
@@ -198,9 +212,10 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         input: invoke.input,
         context: Arc::clone(&context),
         rounds: Vec::new(),
+        dropped: 0,
     };
     // A procedure is never probed, because it may have written before it is cut short.
-    let permit = version.runaways.admit(number, || digest_of(&log));
+    let mut permit = version.runaways.admit(number, || digest_of(&log));
     if permit
         .as_ref()
         .is_some_and(|one| one.verdict() == Verdict::Refuse)
@@ -217,7 +232,23 @@ async fn begin(runtime: &Arc<Runtime>, invoke: Invoke) -> Result<Outcome, Failur
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         log: Arc::new(log),
     };
-    let outcome = procedure.finish(&mut calls).await;
+    let outcome = match procedure.run_rounds(&calls).await {
+        Ok(Next::Finished(outcome)) => Ok(outcome),
+        Ok(Next::Round(_)) if matches!(invoke.liveness, Liveness::Query(_)) => {
+            Err(query::refusal("it fetches, streams or sleeps"))
+        }
+        Ok(Next::Round(round)) => {
+            is_concurrent.store(true, Relaxed);
+            version.procedures.note_concurrent(number);
+            spans::note_long_wait();
+            // Other calls must not wait for the end of a stream.
+            if let Some(permit) = permit.take() {
+                permit.end(Ending::Returned(procedure.serving.time_in_guest()));
+            }
+            Box::pin(procedure.finish_concurrently(&calls, round, invoke.exchange)).await
+        }
+        Err(failure) => Err(failure),
+    };
     if let Some(permit) = permit.filter(|_| outcome.is_ok()) {
         permit.end(Ending::Returned(procedure.serving.time_in_guest()));
     }
@@ -263,39 +294,61 @@ struct Procedure<'a> {
     candidate: Option<(Stepper<'a>, Candidate)>,
 }
 
+/// What follows a step of the guest.
+enum Next {
+    /// A round that has no results yet.
+    Round(Round),
+    Finished(Outcome),
+}
+
 impl Procedure<'_> {
-    async fn finish(&mut self, host: &mut Calls<'_>) -> Result<Outcome, Failure> {
+    async fn step(&mut self, host: &Calls<'_>) -> Result<Next, Failure> {
+        let begun = Instant::now();
+        let progress = self.serving.step(&self.log).await;
+        if self.log.dropped + self.log.rounds.len() <= ROUNDS_MAX {
+            spans::note_step(self.runtime, begun);
+        }
+        let progress = progress.map_err(|error| self.report(error))?;
+        if self.candidate.is_some() {
+            Box::pin(self.compare(&progress)).await;
+        }
+        Ok(match progress.step {
+            Step::Waiting(calls) => Next::Round(Round {
+                operations: progress.operations,
+                calls,
+                results: Vec::new(),
+            }),
+            // A client library would retry this error, and repeat the writes so far.
+            Step::Replied(reply) if retry::invites_retry(&reply) && host.has_written() => {
+                Next::Finished(Outcome::Reply(retry::uncertain(&reply)))
+            }
+            Step::Replied(reply) => Next::Finished(Outcome::Reply(reply)),
+            Step::Responded(response) => Next::Finished(Outcome::Response(response)),
+        })
+    }
+
+    /// Runs the procedure until it finishes or begins an operation.
+    async fn run_rounds(&mut self, host: &Calls<'_>) -> Result<Next, Failure> {
         self.hold(BASE_BYTES + size_of_input(&self.log.input))?;
         let mut calls_made = 0;
         loop {
-            let begun = Instant::now();
-            let step = self.serving.step(&self.log).await;
-            spans::note_step(self.runtime, begun);
-            let step = step.map_err(|error| self.report(error))?;
-            if self.candidate.is_some() {
-                Box::pin(self.compare(&step)).await;
-            }
-            let calls = match step {
-                Step::Waiting(calls) => calls,
-                // A client library would retry this error, and repeat the writes so far.
-                Step::Replied(reply) if retry::invites_retry(&reply) && host.has_written() => {
-                    return Ok(Outcome::Reply(retry::uncertain(&reply)));
-                }
-                Step::Replied(reply) => return Ok(Outcome::Reply(reply)),
-                Step::Responded(response) => return Ok(Outcome::Response(response)),
+            let mut round = match self.step(host).await? {
+                Next::Round(round) if round.operations.is_empty() => round,
+                other => return Ok(other),
             };
+            let Round { calls, results, .. } = &mut round;
             calls_made += calls.len();
             if calls_made > CALLS_MAX || self.log.rounds.len() >= ROUNDS_MAX {
                 return Err(self.too_big(&format!("{CALLS_MAX} calls or {ROUNDS_MAX} rounds")));
             }
             self.hold(calls.iter().map(size_of_call).sum())?;
-            let mut results = Vec::with_capacity(calls.len());
+            results.reserve_exact(calls.len());
             for some in calls.chunks(CALLS_AT_ONCE) {
                 let replies = self.wait_for(pin!(host.run(some))).await;
                 self.hold(replies.iter().map(Vec::len).sum())?;
                 results.extend(replies);
             }
-            Arc::make_mut(&mut self.log).rounds.push((calls, results));
+            Arc::make_mut(&mut self.log).rounds.push(round);
         }
     }
 
@@ -303,7 +356,9 @@ impl Procedure<'_> {
     async fn wait_for<T>(&mut self, mut calls: impl Future<Output = T> + Unpin) -> T {
         let candidate = self.candidate.as_mut().map(|(stepper, _)| stepper);
         for stepper in [Some(&mut self.serving), candidate] {
-            if let Some(stepper) = stepper.filter(|one| one.has_own_instance()) {
+            if let Some(stepper) =
+                stepper.filter(|one| one.has_own_instance() && self.log.is_whole())
+            {
                 tokio::select! {
                     biased;
                     results = &mut calls => return results,
@@ -315,13 +370,13 @@ impl Procedure<'_> {
     }
 
     /// Lets the new version take the same step, before any of the old version's calls is made.
-    async fn compare(&mut self, old: &Step) {
+    async fn compare(&mut self, old: &Progress) {
         let Some((mut stepper, candidate)) = self.candidate.take() else {
             return;
         };
         match stepper.step(&self.log).await {
             Err(error) => candidate.failed(&error),
-            Ok(new) if new == *old && matches!(new, Step::Waiting(_)) => {
+            Ok(new) if new == *old && new.is_waiting() => {
                 self.candidate = Some((stepper, candidate));
             }
             Ok(new) if new == *old => candidate.agreed(),
@@ -346,13 +401,17 @@ impl Procedure<'_> {
         if fits {
             return Ok(());
         }
+        // `BUSY` promises that nothing has happened, which holds only before the first call.
+        Err(self.overloaded(if is_first { "BUSY" } else { "TIMEOUT" }))
+    }
+
+    fn overloaded(&self, code: &str) -> Failure {
         self.runtime
             .note_overload(Cause::Procedures(self.service.index));
         let name = self.service.name();
         let message = format!("too many procedures of {name} are running on this node");
-        // `BUSY` promises that nothing has happened, which holds only before the first call.
-        let code = if is_first { "BUSY" } else { "TIMEOUT" }.into();
-        Err(Failure::Refused { code, message })
+        let code = code.into();
+        Failure::Refused { code, message }
     }
 
     fn too_big(&self, limit: &str) -> Failure {

@@ -53,6 +53,8 @@ pub(super) struct Taken {
 pub(super) enum Failed {
     /// The task itself, its command or its HTTP endpoint caused the failure.
     Rejected(String),
+    /// Like `Rejected`, but another attempt would fail too.
+    Final(String),
     /// The endpoint failed, and requested this many milliseconds of delay before the next attempt.
     Postponed(String, u64),
     /// The request waits for an operator, and is checked again after this many milliseconds.
@@ -80,6 +82,13 @@ pub(super) async fn run(
         attempts_max.try_into().unwrap_or(u32::MAX)
     });
     let is_last = task.rejections + 1 >= attempts_max;
+    let attempting = pin!(attempt(runtime, service, taken, (is_repeat, is_last)));
+    let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());
+    let attempted = spans::within(runtime, taken.trace, attempting, describe).await;
+    let (is_last, attempts_max) = match attempted {
+        Err(Failed::Final(_)) => (true, 1),
+        _ => (is_last, attempts_max),
+    };
     let reject = |why: String, delay_ms| {
         let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
         if is_last {
@@ -94,16 +103,13 @@ pub(super) async fn run(
         (TaskOutcome::Deferred, Some(failed), delay_ms)
     };
     let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
-    let attempting = pin!(attempt(runtime, service, taken, (is_repeat, is_last)));
-    let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());
-    let attempted = spans::within(runtime, taken.trace, attempting, describe).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => defer(failure.to_string(), 0),
         Err(Failed::Blocked(why, delay_ms)) => defer(why, delay_ms),
         // As a dead letter, it would halt its workflow or let a step apply twice.
         Err(Failed::Rejected(why)) if is_of_workflow() => defer(why, 0),
-        Err(Failed::Rejected(why)) => reject(why, 0),
+        Err(Failed::Rejected(why) | Failed::Final(why)) => reject(why, 0),
         Err(Failed::Postponed(why, delay_ms)) => reject(why, delay_ms),
     };
     service.tasks.count(version.id.kind, outcome);
@@ -134,7 +140,7 @@ fn describe(action: &Action, failed: Option<&Failed>) -> Label {
     let error = failed.map(|failed| match failed {
         Failed::Deferred(failure) => failure.code().into(),
         Failed::Blocked(..) => "BLOCKED".into(),
-        Failed::Rejected(_) | Failed::Postponed(..) => "REJECTED".into(),
+        Failed::Rejected(_) | Failed::Final(_) | Failed::Postponed(..) => "REJECTED".into(),
     });
     Label { name, kind, error }
 }
@@ -195,18 +201,22 @@ async fn attempt(
         } => {
             let stream = stream_of(runtime, service, (id.hash, id.queue));
             let key = format!("{stream:016x}{:016x}", id.nonce);
-            let response = http::send(runtime, service, request, key).await;
-            let reports_failure = is_last && id.queue != named::queue_of_url(&request.url);
+            let is_named = id.queue != named::queue_of_url(&request.url);
+            let reports_failure = is_last && is_named;
             // On the last attempt, a 409 is final.
             let is_final =
                 |status| reports_failure || !http::is_transient(status, is_repeat && !is_last);
-            let (run, status, body) = match (on_response, response) {
-                (Some(run), Ok(response)) if is_final(response.status) => {
-                    (run, response.status, response.body)
-                }
+            let wants_body = |status| on_response.is_some() && is_final(status);
+            let response = http::send(runtime, service, request, key, wants_body).await;
+            let (run, response) = match (on_response, response) {
+                (Some(run), Ok(response)) if is_final(response.status) => (run, response),
                 (Some(run), Err(Unanswered::Failed(why))) if reports_failure => {
-                    (run, 0, why.into_bytes())
+                    (run, http::Response::missing(request, why))
                 }
+                (Some(run), Err(Unanswered::Final(_, why))) if is_named => {
+                    (run, http::Response::missing(request, why))
+                }
+                (_, Err(Unanswered::Final(_, why))) => return Err(Failed::Final(why)),
                 (None, Ok(response)) if (200..300).contains(&response.status) => {
                     return Ok(Some(Settlement::Succeeded));
                 }
@@ -222,7 +232,9 @@ async fn attempt(
                 (_, Err(Unanswered::Failed(why))) => return Err(Failed::Rejected(why)),
             };
             let mut run = run.clone();
-            run.args.extend([status.to_string().into_bytes(), body]);
+            run.args
+                .extend([response.status.to_string().into_bytes(), response.body]);
+            run.args.extend(response.headers);
             complete(&run).await
         }
     }

@@ -1,61 +1,49 @@
-//! Checks a guest's HTTP request just before it is sent, and puts its secrets in, so that no row
-//! holds them. A request that lacks something which an operator can supply waits for it, and so
-//! do messages and the calls of workflows.
+//! Checks a guest's HTTP request just before it is sent. A request that lacks something which an
+//! operator can supply waits for it, and so do messages and the calls of workflows.
 
 use std::borrow::Cow;
 
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
+use vnode_outbound::{Denial, Policy, authorize};
 use vnode_replica::tasks::{Action, HttpRequest};
-use vnode_wasm::app::SECRET_HEADER;
 
 use super::attempt::Failed;
 use crate::Runtime;
+use crate::outbound::Sender;
 use crate::router::permissions;
-use crate::secrets::{self, Unusable};
 
+const NOT_ALLOWED: &str =
+    "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`";
 const NO_KEY: &str = "the arguments need a key that is not in the node's --secrets-key-file";
 
 /// Why a request has no response.
 pub(super) enum Unanswered {
     /// The attempt has failed.
     Failed(String),
+    /// Another attempt would fail too. It has an error code and a message.
+    Final(&'static str, String),
     /// No attempt was made. The request is to be checked again after this many milliseconds.
     Blocked(String, u64),
 }
 
-/// The request as it is to be sent.
+/// Checks that a request may be sent.
 pub(super) fn clear(
     runtime: &Runtime,
     service: &Service,
     request: &HttpRequest,
-) -> Result<HttpRequest, Unanswered> {
+) -> Result<(), Unanswered> {
     let blocked = |why, obstacle| {
         Unanswered::Blocked(why, service.blocked.note(obstacle, runtime.clock.now_ms()))
     };
-    if !service.settings().endpoints.allows(&request.url) {
-        let why =
-            "the URL is not on the service's HTTP allowlist; see `host service set --allow-http`";
-        return Err(match suspended_prefix(runtime, service, &request.url) {
-            Some(prefix) => blocked(why.into(), Obstacle::Endpoint(prefix)),
-            None => Unanswered::Failed(why.into()),
-        });
+    match authorize(&Sender { runtime, service }, &request.url, &request.headers) {
+        Ok(_) => Ok(()),
+        Err(Denial::Secret(name, why)) => Err(blocked(why, Obstacle::Secret(name))),
+        Err(Denial::Url(_)) => Err(match suspended_prefix(runtime, service, &request.url) {
+            Some(prefix) => blocked(NOT_ALLOWED.into(), Obstacle::Endpoint(prefix)),
+            None => Unanswered::Failed(NOT_ALLOWED.into()),
+        }),
     }
-    let mut request = request.clone();
-    for (name, value) in &mut request.headers {
-        let Some(header) = name.strip_prefix(SECRET_HEADER) else {
-            continue;
-        };
-        let (key, lead) = value.split_once(' ').unwrap_or((value, ""));
-        let secret = header_secret(runtime, service, key).map_err(|why| {
-            blocked(
-                why.describe(service.name(), key),
-                Obstacle::Secret(format!("{key:.64}")),
-            )
-        })?;
-        (*name, *value) = (header.to_owned(), format!("{lead}{secret}"));
-    }
-    Ok(request)
 }
 
 /// Decrypts a task's sensitive arguments, or makes the task wait for their key.
@@ -94,8 +82,8 @@ fn describe(runtime: &Runtime, own: &Service, obstacle: &Obstacle) -> Option<Str
     let view = runtime.view();
     match obstacle {
         Obstacle::Secret(name) => {
-            let why = header_secret(runtime, own, name).err()?;
-            Some(why.describe(own.name(), name))
+            let service = own;
+            Sender { runtime, service }.secret(name).err()
         }
         Obstacle::SecretsKey => Some(NO_KEY.into()),
         Obstacle::Endpoint(prefix) if own.settings().endpoints.allows(prefix) => None,
@@ -138,10 +126,4 @@ fn suspended_prefix(runtime: &Runtime, service: &Service, url: &str) -> Option<S
         .prefix_of(url)
         .filter(|_| suspended.allows(url))
         .map(str::to_owned)
-}
-
-fn header_secret(runtime: &Runtime, service: &Service, name: &str) -> Result<String, Unusable> {
-    let text = String::from_utf8(secrets::read_for_guest(runtime, service.name(), name)?.0).ok();
-    text.filter(|text| !text.contains(char::is_control))
-        .ok_or(Unusable::NotText)
 }

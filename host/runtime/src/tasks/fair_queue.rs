@@ -56,6 +56,10 @@ impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
         }
     }
 
+    pub(super) fn set_shares(&mut self, shares: Shares) {
+        self.shares = shares;
+    }
+
     /// The number of tasks that wait or are in progress.
     pub(super) fn len(&self) -> usize {
         self.known.len()

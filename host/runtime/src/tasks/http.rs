@@ -1,33 +1,43 @@
 //! Makes the HTTP request of a task.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use ureq::Agent;
-use ureq::http::header::{DATE, RETRY_AFTER};
-use ureq::http::{HeaderMap, Request};
-use ureq::tls::TlsConfig;
+use http::HeaderMap;
+use http::header::{DATE, RETRY_AFTER};
 use vnode::service::Service;
+use vnode_outbound::{Error, Limits, Payload, Request};
+use vnode_protocol::app::request_options::RequestOptions;
 use vnode_replica::tasks::HttpRequest;
 
 use super::clearance::{self, Unanswered};
 use crate::Runtime;
-use crate::blocking::run_on_own_thread;
-use crate::observe::spans;
+use crate::outbound::Sender;
 
-/// Timeout for a request and its whole response.
-const TIMEOUT: Duration = Duration::from_secs(10);
-const BODY_BYTES_MAX: u64 = 1024 * 1024;
 /// The longest `Retry-After` delay that is honoured.
 const RETRY_AFTER_MAX_MS: u64 = 3_600_000;
 
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
+    /// The headers in JSON, if the request asks for them.
+    pub(super) headers: Option<Vec<u8>>,
     /// The delay that `Retry-After` requests; 0 if none.
     pub(super) retry_after_ms: u64,
 }
 
 impl Response {
+    /// Stands in for the response to a request that has failed.
+    pub(super) fn missing(request: &HttpRequest, why: String) -> Response {
+        let has_headers = RequestOptions::split(&request.headers)
+            .is_ok_and(|(options, _)| options.reports_headers);
+        Response {
+            status: 0,
+            body: why.into_bytes(),
+            headers: has_headers.then(|| b"[]".to_vec()),
+            retry_after_ms: 0,
+        }
+    }
+
     /// Describes the response as the failure of an attempt.
     pub(super) fn failure(&self) -> String {
         format!("the endpoint returned HTTP {}", self.status)
@@ -40,64 +50,50 @@ pub(super) fn is_transient(status: u16, is_repeat: bool) -> bool {
     matches!(status, 408 | 429 | 500..) || status == 409 && is_repeat
 }
 
-/// Sends a request of `service`, if its operator allows that.
+/// Sends a request of `service`, if its operator allows that. `wants_body` decides by the status
+/// whether the body is read.
 pub(super) async fn send(
     runtime: &Runtime,
     service: &Service,
     request: &HttpRequest,
     idempotency_key: String,
+    wants_body: impl FnOnce(u16) -> bool,
 ) -> Result<Response, Unanswered> {
-    let mut request = clearance::clear(runtime, service, request)?;
-    if !request
-        .headers
-        .iter()
-        .any(|(name, _)| name.eq_ignore_ascii_case(spans::HEADER))
-    {
-        let trace = spans::current().map(|context| (spans::HEADER.into(), context.to_string()));
-        request.headers.extend(trace);
-    }
-    let now_ms = runtime.clock.now_ms();
-    let exchange = move || exchange(request, &idempotency_key, now_ms);
-    let sent = run_on_own_thread(("http-request", None), exchange).await;
-    let response = sent.map_err(|error| Unanswered::Failed(error.to_string()))?;
-    response.map_err(|error| Unanswered::Failed(format!("the request failed: {error}")))
-}
-
-/// Sends the request and reads the response. Blocks the thread.
-fn exchange(
-    request: HttpRequest,
-    idempotency_key: &str,
-    now_ms: u64,
-) -> Result<Response, ureq::Error> {
-    // Disable redirects and proxies, which could send the request to an endpoint that is not on the
-    // allowlist.
-    let ring = rustls::crypto::ring::default_provider().into();
-    let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
-        .max_redirects(0)
-        .proxy(None)
-        .http_status_as_error(false)
-        .timeout_global(Some(TIMEOUT))
-        .user_agent(concat!("vnode-host/", env!("CARGO_PKG_VERSION")));
-    let agent = Agent::new_with_config(config.build());
-    let mut head = Request::builder()
-        .method(request.method.as_str())
-        .uri(request.url)
-        .header("Idempotency-Key", format!("\"{idempotency_key}\""));
-    for (name, value) in request.headers {
-        head = head.header(name, value);
-    }
-    let takes_body = matches!(request.method.as_str(), "POST" | "PUT" | "PATCH");
-    let mut response = match takes_body {
-        true => agent.run(head.body(request.body)?)?,
-        false => agent.run(head.body(())?)?,
+    clearance::clear(runtime, service, request)?;
+    let unanswered = |error: Error| match error {
+        Error::ResponseTooBig(_) => Unanswered::Final(error.code(), error.to_string()),
+        Error::Denied(_) | Error::Redirect(_) => {
+            // The operator may just have withdrawn something that the request can wait for.
+            let obstacle = clearance::clear(runtime, service, request).err();
+            obstacle.unwrap_or_else(|| Unanswered::Final("FETCHDENIED", error.to_string()))
+        }
+        _ => Unanswered::Failed(error.to_string()),
     };
-    let body = response.body_mut().with_config().limit(BODY_BYTES_MAX);
+    let (options, headers) = RequestOptions::split(&request.headers).map_err(Unanswered::Failed)?;
+    let outgoing = Request {
+        method: request.method.clone(),
+        url: request.url.clone(),
+        headers: headers.into_iter().cloned().collect(),
+        payload: Payload::Whole(request.body.clone().into()),
+    };
+    let sender = Sender { runtime, service };
+    let limits = Limits::of_stored(options, sender.limits());
+    let response = sender
+        .send(outgoing, limits, &idempotency_key)
+        .await
+        .map_err(unanswered)?;
     Ok(Response {
-        body: body.read_to_vec()?,
-        status: response.status().as_u16(),
-        retry_after_ms: retry_after_ms(response.headers(), now_ms).unwrap_or(0),
+        status: response.status,
+        headers: options.reports_headers.then(|| {
+            serde_json::json!(response.header_pairs())
+                .to_string()
+                .into()
+        }),
+        retry_after_ms: retry_after_ms(&response.headers, runtime.clock.now_ms()).unwrap_or(0),
+        body: match wants_body(response.status) {
+            true => response.bytes().await.map_err(unanswered)?,
+            false => Vec::new(),
+        },
     })
 }
 

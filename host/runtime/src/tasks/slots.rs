@@ -24,7 +24,7 @@ const COMMANDS: Shares = Shares {
     each: 128,
     all: 256,
 };
-/// The limits on concurrent HTTP requests.
+/// The default limits on concurrent HTTP requests.
 const REQUESTS: Shares = Shares { each: 32, all: 128 };
 /// The limit on the timers or messages that wait for one tag. A range that has more stops polling.
 const WAITING_MAX: usize = 4096;
@@ -126,6 +126,10 @@ impl Slots {
         while may_block && self.queue.lock().is_full() {
             self.has_freed.notified().await;
         }
+        if self.kind == Kind::Http {
+            // The operator may have changed the limit.
+            self.pass_on(|_| {});
+        }
         let mut queue = self.queue.lock();
         let is_kept = queue.would_start(&target)
             || queue.len() < KEPT_TASKS_MAX && is_small(&taken.stored.task.action);
@@ -202,10 +206,24 @@ impl Slots {
         });
     }
 
+    fn shares_of_requests(&self) -> Shares {
+        let limits = self.runtime.view().map().http_limits(self.service.name());
+        let each = limits
+            .concurrency
+            .and_then(|each| usize::try_from(each).ok());
+        each.map_or(REQUESTS, |each| Shares {
+            each,
+            all: REQUESTS.all.max(each.saturating_mul(2)),
+        })
+    }
+
     /// Starts the waiting tasks for which `free` makes room.
     fn pass_on(self: &Arc<Self>, free: impl FnOnce(&mut Queue)) {
         let mut queue = self.queue.lock();
         free(&mut queue);
+        if self.kind == Kind::Http {
+            queue.set_shares(self.shares_of_requests());
+        }
         while let Some(next) = queue.start_next() {
             self.spawn(next);
         }

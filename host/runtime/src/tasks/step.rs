@@ -13,7 +13,7 @@ use vnode_protocol::resp::write;
 use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation, Ticket};
 use vnode_ring::service::Mode;
 use vnode_workflow::commands::Command;
-use vnode_workflow::tasks::Attempt;
+use vnode_workflow::tasks::{Attempt, NO_RETRY};
 use vnode_workflow::{Call, Entry, SENSITIVE, error};
 
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
@@ -43,6 +43,10 @@ pub(super) async fn run(
             match send(runtime, service, (request, attempt), is_repeat).await {
                 Ok(answer) => answer,
                 Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
+                Err(Unanswered::Final(code, why)) if runtime.is_at_level_4() => {
+                    (error(code, &why), NO_RETRY)
+                }
+                Err(Unanswered::Final(_, why)) => (error("HTTPFAILED", &why), 0),
                 Err(Unanswered::Blocked(why, delay_ms)) if runtime.is_at_level_4() => {
                     return Ok(Some(attempt.unsent(&why, delay_ms)));
                 }
@@ -54,7 +58,9 @@ pub(super) async fn run(
         _ => match call(runtime, service, (taken, attempt), is_repeat).await {
             Ok(result) => (result, 0),
             Err(failed @ (Failed::Deferred(_) | Failed::Blocked(..))) => return Err(failed),
-            Err(Failed::Rejected(why) | Failed::Postponed(why, _)) => (error("ERR", &why), 0),
+            Err(Failed::Rejected(why) | Failed::Final(why) | Failed::Postponed(why, _)) => {
+                (error("ERR", &why), 0)
+            }
         },
     };
     Ok(Some(attempt.ended(result, retry_after_ms)))
@@ -212,15 +218,19 @@ async fn send(
 ) -> Result<(Vec<u8>, u64), Unanswered> {
     let stream = stream_of(runtime, service, (0, 0));
     let key = format!("{stream:016x}{}", attempt.key().escape_ascii());
-    let response = http::send(runtime, service, request, key).await?;
-    if http::is_transient(response.status, is_repeat) {
+    let is_final = |status| !http::is_transient(status, is_repeat);
+    let response = http::send(runtime, service, request, key, is_final).await?;
+    if !is_final(response.status) {
         let failure = error("HTTPFAILED", &response.failure());
         return Ok((failure, response.retry_after_ms));
     }
     let mut result = Vec::new();
-    write::array(&mut result, 2);
+    write::array(&mut result, 2 + usize::from(response.headers.is_some()));
     write::int(&mut result, response.status.into());
     write::bulk(&mut result, &response.body);
+    if let Some(headers) = &response.headers {
+        write::bulk(&mut result, headers);
+    }
     Ok((result, 0))
 }
 

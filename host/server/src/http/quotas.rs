@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use vnode::service::Service;
-use vnode_api::quotas::{QuotaChange, Quotas, ServiceQuota};
+use vnode_api::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
+use vnode_ring::map::apps::AppEvent;
+use vnode_ring::map::http_limits::HttpLimits;
 use vnode_ring::map::quotas::Quota;
 use vnode_runtime::Runtime;
 use vnode_runtime::quotas::stored_bytes;
@@ -33,6 +35,41 @@ pub(super) async fn change_quota(
     let changed = node.rollouts().change_quota(service.name(), change).await;
     changed.map_err(deploys::refused)?;
     Ok(Json(describe(node.runtime(), service)))
+}
+
+pub(super) async fn show_http_quota(
+    State(node): Node,
+    Path(name): Path<String>,
+) -> Result<Json<HttpQuota>, Problem> {
+    let service = node.runtime().registry.service(&name);
+    let service = service.ok_or_else(|| services::not_found(&node, &name))?;
+    let limits = node.runtime().view().map().http_limits(service.name());
+    Ok(Json(HttpQuota {
+        timeout_ms: limits.timeout_ms,
+        response_bytes: limits.response_bytes,
+        concurrency: limits.concurrency,
+    }))
+}
+
+pub(super) async fn change_http_quota(
+    State(node): Node,
+    Path(name): Path<String>,
+    JsonBody(change): JsonBody<HttpQuota>,
+) -> Result<Json<HttpQuota>, Problem> {
+    let service = node.runtime().registry.service(&name);
+    let service = service.ok_or_else(|| services::not_found(&node, &name))?;
+    let change = HttpLimits {
+        timeout_ms: change.timeout_ms,
+        response_bytes: change.response_bytes,
+        concurrency: change.concurrency,
+    };
+    change.check().map_err(Problem::invalid)?;
+    let changed = node
+        .rollouts()
+        .change_app(service.name(), AppEvent::HttpLimited(change))
+        .await;
+    changed.map_err(deploys::refused)?;
+    show_http_quota(State(node), Path(name)).await
 }
 
 fn describe(runtime: &Runtime, service: &Service) -> ServiceQuota {

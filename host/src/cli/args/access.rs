@@ -1,11 +1,13 @@
 //! The arguments of `host user`, `secret` and `quota`.
 
+use std::time::Duration;
+
 use bytesize::ByteSize;
 use clap::builder::PossibleValuesParser;
 use clap::{ArgGroup, Args, Subcommand};
 use vnode_ring::access::{Role, check_name};
 
-use super::values::service_name;
+use super::values::{duration, service_name};
 
 /// Subcommands of `host user`.
 #[derive(Debug, Subcommand)]
@@ -124,6 +126,21 @@ pub(crate) enum Quota {
         /// Commands per second that a node accepts from its clients; further ones answer BUSY
         #[arg(long, value_name = "N", group = "limit")]
         rate: Option<u64>,
+    },
+    /// Show or change the limits on a service's HTTP requests; 0 resets a limit
+    Http {
+        /// Name of the service
+        #[arg(value_parser = service_name)]
+        service: String,
+        /// Default and maximum time of a request, up to 15m
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        timeout: Option<Duration>,
+        /// Default and maximum size of a response, such as 4MiB
+        #[arg(long, value_name = "SIZE")]
+        response: Option<ByteSize>,
+        /// Requests of effects and workflows that a node sends to one endpoint at once
+        #[arg(long, value_name = "N")]
+        concurrency: Option<u64>,
     },
 }
 

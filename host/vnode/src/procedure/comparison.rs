@@ -11,7 +11,7 @@ use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_ring::service::Guarding;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, ProcedureInstance, Step};
+use vnode_wasm::app::{Call, Cursor, Operation, ProcedureInstance, Progress, Step};
 
 use crate::guard::{Guard, Role};
 use crate::guest_version::GuestVersion;
@@ -77,7 +77,7 @@ impl Candidate {
     }
 
     /// Records differing steps, if that needs no diagnosis. Otherwise returns false.
-    pub fn record_known(&self, log: &Log, old: &Step, new: &Step) -> bool {
+    pub fn record_known(&self, log: &Log, old: &Progress, new: &Progress) -> bool {
         let cause = match self.guard.known(self.number) {
             (noise, _) if distance(old, new) <= noise => Cause::Nondeterminism(noise),
             (_, true) => Cause::Versions,
@@ -89,20 +89,21 @@ impl Candidate {
 
     /// Replays the procedure to find out whether its steps differ because the versions do, and
     /// records the result. Blocks the thread.
-    pub fn diagnose(&self, log: &Log, old: &Step, new: &Step) {
+    pub fn diagnose(&self, log: &Log, old: &Progress, new: &Progress) {
         let cause = diagnose((old, new), distance, |probe| self.probe(log, probe));
         self.record(cause.unwrap_or(Cause::Versions), log, old, new);
     }
 
-    fn probe(&self, log: &Log, probe: Probe) -> Option<Step> {
+    fn probe(&self, log: &Log, probe: Probe) -> Option<Progress> {
         let guest = &if probe.new { &self.new } else { &self.old }.guest;
         let budget = guest.limits().command_budget;
         let mut instance = ProcedureInstance::new(guest, probe.hash_seed, budget).ok()?;
         let mut once = || {
-            log.replay(&mut instance, budget).ok()?;
-            instance.enter(&log.context, budget);
-            let step = log.run(&mut instance, log.rounds.len(), true).ok()?;
-            instance.cancel(log.id).ok().and(Some(step))
+            let (mut cursor, mut progress) = (Cursor::default(), None);
+            while progress.is_none() {
+                progress = log.run(&mut instance, &mut cursor, budget, true).ok()?;
+            }
+            instance.cancel(log.id).ok().and(progress)
         };
         if probe.warm {
             once()?;
@@ -110,7 +111,7 @@ impl Candidate {
         once()
     }
 
-    fn record(&self, cause: Cause, log: &Log, old: &Step, new: &Step) {
+    fn record(&self, cause: Cause, log: &Log, old: &Progress, new: &Progress) {
         match cause {
             Cause::Nondeterminism(Distance::Different) => {
                 self.guard.tolerate(self.number, Distance::Different);
@@ -153,15 +154,30 @@ pub(super) fn are_alike(calls: &[Call], others: &[Call]) -> bool {
     calls.len() == others.len() && calls.iter().zip(others).all(is_alike)
 }
 
+/// Like [`are_alike`], for operations.
+pub(super) fn are_operations_alike(operations: &[Operation], others: &[Operation]) -> bool {
+    let essence = |one: &Operation| {
+        let bytes = [one.options.as_bytes(), &one.data].concat();
+        (one.id, one.name.clone(), sorted(bytes))
+    };
+    operations == others
+        || operations
+            .iter()
+            .map(essence)
+            .eq(others.iter().map(essence))
+}
+
 fn sorted(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.sort_unstable();
     bytes
 }
 
-fn distance(one: &Step, other: &Step) -> Distance {
-    let is_reordered = match (one, other) {
+fn distance(one: &Progress, other: &Progress) -> Distance {
+    let is_reordered = match (&one.step, &other.step) {
         _ if one == other => return Distance::Same,
-        (Step::Waiting(calls), Step::Waiting(others)) => are_alike(calls, others),
+        (Step::Waiting(calls), Step::Waiting(others)) => {
+            are_alike(calls, others) && are_operations_alike(&one.operations, &other.operations)
+        }
         (Step::Replied(reply), Step::Replied(other)) => {
             sorted(reply.clone()) == sorted(other.clone())
         }
@@ -179,17 +195,14 @@ fn distance(one: &Step, other: &Step) -> Distance {
 
 /// Describes a step, with the JSON fields that `other` lacks. It has no values, which may be
 /// passwords or tokens.
-fn describe(step: &Step, other: &Step) -> String {
+fn describe(progress: &Progress, other: &Progress) -> String {
+    let (step, names) = (&progress.step, names_of(progress));
     let text = match step {
-        Step::Waiting(calls) => {
-            let names = |calls: &[Call]| Vec::from_iter(calls.iter().map(name_of)).join(", ");
-            match other {
-                Step::Waiting(others) if names(others) == names(calls) => {
-                    format!("by calling {} with its own arguments", names(calls))
-                }
-                _ => format!("by calling {}", names(calls)),
-            }
+        Step::Waiting(_) if names.is_empty() => "by waiting".into(),
+        Step::Waiting(_) if names == names_of(other) => {
+            format!("by calling {names} with its own arguments")
         }
+        Step::Waiting(_) => format!("by calling {names}"),
         Step::Replied(reply) if reply.starts_with(b"-") => {
             let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
             format!(
@@ -205,12 +218,20 @@ fn describe(step: &Step, other: &Step) -> String {
             response.body.len()
         ),
     };
-    let own = Vec::from_iter(&fields_of(step) - &fields_of(other)).join(", ");
+    let own = Vec::from_iter(&fields_of(step) - &fields_of(&other.step)).join(", ");
     let text = match own.is_empty() {
         true => text,
         false => format!("{text}, and only it has the fields {own}"),
     };
     text.escape_debug().take(DESCRIPTION_CHARS_MAX).collect()
+}
+
+fn names_of(progress: &Progress) -> String {
+    let mut names = Vec::from_iter(progress.operations.iter().map(|one| one.name.as_str()));
+    if let Step::Waiting(calls) = &progress.step {
+        names.extend(calls.iter().map(name_of));
+    }
+    names.join(", ")
 }
 
 fn name_of(call: &Call) -> &str {
@@ -261,12 +282,14 @@ mod tests {
 
     use super::*;
 
-    fn response(body: &str) -> Step {
-        Step::Responded(HttpResponse {
+    fn response(body: &str) -> Progress {
+        let step = Step::Responded(HttpResponse {
             status: 200,
             headers: Vec::new(),
             body: body.into(),
-        })
+        });
+        let operations = Vec::new();
+        Progress { operations, step }
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(super) struct Procedures {
     /// The procedure that is running or ran last.
     pub(super) context: Option<Arc<Context>>,
     round: u64,
+    /// The position in the random stream of `round`.
+    pub(super) drawn: u64,
     is_quiet: bool,
     /// The random numbers of this round, once the guest has asked for one.
     generator: Option<Box<ChaCha12Rng>>,
@@ -45,6 +47,7 @@ impl Procedures {
             hash_seed,
             context: None,
             round: 0,
+            drawn: 0,
             is_quiet: false,
             generator: None,
         }
@@ -52,6 +55,7 @@ impl Procedures {
 
     pub(super) fn begin_round(&mut self, round: u64, is_quiet: bool) {
         (self.round, self.is_quiet, self.generator) = (round, is_quiet, None);
+        self.drawn = 0;
     }
 
     /// The next random number; `None` while the instance starts.
@@ -60,8 +64,10 @@ impl Procedures {
         let generator = self.generator.get_or_insert_with(|| {
             let mut generator = ChaCha12Rng::from_seed(seed);
             generator.set_stream(round);
+            generator.set_word_pos(2 * u128::from(self.drawn));
             Box::new(generator)
         });
+        self.drawn += 1;
         Some(generator.next_u64())
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::operations::Collected;
 use super::output::{GuestOutput, Origin};
 use super::procedure::{Context, Procedures};
 use super::{Level, MemoryLimiter, contract};
@@ -20,6 +21,7 @@ pub(crate) struct Scratch {
     drawn: u64,
     budget: Budget,
     pub(super) procedures: Option<Box<Procedures>>,
+    pub(crate) collected: Collected,
 }
 
 impl Scratch {
@@ -32,6 +34,7 @@ impl Scratch {
             drawn: 0,
             budget: Budget::new(budget),
             procedures: None,
+            collected: Collected::default(),
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
@@ -78,6 +81,14 @@ impl Scratch {
     pub(crate) fn begin_round(&mut self, round: u64, is_quiet: bool) {
         if let Some(procedures) = &mut self.procedures {
             procedures.begin_round(round, is_quiet);
+        }
+    }
+
+    /// How many numbers of the round's random stream are used up.
+    pub(crate) fn drawn_mut(&mut self) -> &mut u64 {
+        match &mut self.procedures {
+            Some(procedures) => &mut procedures.drawn,
+            None => &mut self.drawn,
         }
     }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use vnode_protocol::app::request_options::{RequestOptions, SECRET_HEADER};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
@@ -15,7 +16,6 @@ use vnode_store::{Commit, StoreError};
 
 use super::Transaction;
 use crate::Refusal;
-use crate::app::SECRET_HEADER;
 
 /// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
@@ -142,7 +142,7 @@ pub(crate) fn check_url(url: &str) -> Result<(), EffectError> {
     )))
 }
 
-pub(crate) fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
+pub(crate) fn check_request(request: &HttpRequest) -> Result<RequestOptions, EffectError> {
     if !METHODS.contains(&request.method.as_str()) {
         let why = format!("the method must be one of {}", METHODS.join(", "));
         return Err(EffectError::Invalid(why));
@@ -162,7 +162,8 @@ pub(crate) fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
             )));
         }
     }
-    Ok(())
+    let (options, _) = RequestOptions::split(&request.headers).map_err(EffectError::Invalid)?;
+    Ok(options)
 }
 
 /// Checks the running command's effects, and adds them to its transaction.
@@ -244,10 +245,10 @@ impl Effects<'_> {
         if !self.txn.guest().endpoints().allows(&request.url) {
             return Err(EffectError::Endpoint(request.url).into());
         }
-        check_request(&request)?;
+        let options = check_request(&request)?;
         let mut bytes = request_bytes(&request);
         if let Some(run) = &on_response {
-            self.check_own(run, 2)?;
+            self.check_own(run, 2 + usize::from(options.reports_headers))?;
             bytes += invocation_bytes(run);
         }
         let queue = name.map_or_else(|| named::queue_of_url(&request.url), named::queue_of_name);

@@ -250,7 +250,8 @@ impl Code for Run<'_> {
                 invocation_bytes(run) + service.as_ref().map_or(0, String::len)
             }
             Action::Http(request) => {
-                let checked = check_url(&request.url).and_then(|()| check_request(request));
+                let checked =
+                    check_url(&request.url).and_then(|()| check_request(request).map(drop));
                 checked.map_err(|why| error("ERR", &why.to_string()))?;
                 request_bytes(request)
             }

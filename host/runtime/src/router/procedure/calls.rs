@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -14,7 +17,9 @@ use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
 use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
 use vnode_cluster::features::FeatureLevel;
+use vnode_outbound::{Error, Limits, Policy, Request, Response};
 use vnode_protocol::app::end_user::own_issuer;
+use vnode_protocol::app::request_options::RequestOptions;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::map::sessions::Stamp;
@@ -22,6 +27,7 @@ use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
 use super::{Liveness, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
+use crate::outbound::Sender;
 use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
 use crate::router::{call, permissions, reply, retry};
@@ -43,8 +49,9 @@ pub(super) struct Calls<'a> {
     may_run_again: bool,
     liveness: &'a Liveness,
     /// How often each write command has been called on each key.
-    writes: BTreeMap<[u8; 32], u32>,
-    has_written: bool,
+    writes: Mutex<BTreeMap<[u8; 32], u32>>,
+    has_written: AtomicBool,
+    sender: Sender<'a>,
     /// The era of the service's tokens when the procedure began, before it read any user's id.
     era: u64,
 }
@@ -91,8 +98,9 @@ impl<'a> Calls<'a> {
             executor,
             may_run_again,
             liveness,
-            writes: BTreeMap::new(),
-            has_written: false,
+            writes: Mutex::default(),
+            has_written: AtomicBool::new(false),
+            sender: Sender { runtime, service },
             era: runtime
                 .view()
                 .map()
@@ -101,19 +109,23 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Whether a write command has been sent.
+    /// Whether a write command or an unsafe request has been sent.
     pub(super) fn has_written(&self) -> bool {
-        self.has_written
+        self.has_written.load(Relaxed)
+    }
+
+    /// The approximate memory that the counts of writes occupy.
+    pub(super) fn bytes(&self) -> usize {
+        self.writes.lock().len() * 64
     }
 
     /// Runs calls concurrently, and returns one RESP3 value for each.
-    pub(super) async fn run(&mut self, calls: &[Call]) -> Vec<Vec<u8>> {
+    pub(super) async fn run(&self, calls: &[Call]) -> Vec<Vec<u8>> {
         let ready = Vec::from_iter(calls.iter().map(|call| self.ready(call)));
-        let this = &*self;
         let running = ready.into_iter().map(|ready| async move {
             let result = match ready {
-                Ok(Ready::Command(command)) => Ok(this.run_command(command).await),
-                Ok(Ready::Function(function)) => Box::pin(this.run_function(function)).await,
+                Ok(Ready::Command(command)) => Ok(self.run_command(command).await),
+                Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
                 Err(failure) => Err(failure),
             };
             result.unwrap_or_else(|failure| reply::encode(&failure))
@@ -121,7 +133,7 @@ impl<'a> Calls<'a> {
         join_all(running.collect()).await
     }
 
-    fn ready<'c>(&mut self, call: &'c Call) -> Result<Ready<'c>, Failure> {
+    fn ready<'c>(&self, call: &'c Call) -> Result<Ready<'c>, Failure> {
         Ok(Ready::Function(match call {
             Call::Command(invocation) => return self.prepare(invocation).map(Ready::Command),
             _ if matches!(self.liveness, Liveness::Query(_)) => {
@@ -145,7 +157,7 @@ impl<'a> Calls<'a> {
         }))
     }
 
-    fn prepare(&mut self, call: &Invocation) -> Result<Prepared, Failure> {
+    fn prepare(&self, call: &Invocation) -> Result<Prepared, Failure> {
         let (runtime, table) = (self.runtime, self.runtime.registry.command_table());
         let service = match &call.service {
             None => self.service,
@@ -188,7 +200,7 @@ impl<'a> Calls<'a> {
         if self.may_run_again && spec.writes() {
             Token::check(service, spec)?;
         }
-        self.has_written |= spec.writes();
+        self.has_written.fetch_or(spec.writes(), Relaxed);
         let applies_once = spec.writes() && !spec.covers() && service.is_strong();
         let key = table.keys(target, spec, &words).next().unwrap_or_default();
         let token = applies_once
@@ -214,15 +226,16 @@ impl<'a> Calls<'a> {
 
     /// The token of the next write of a command to a key. It does not depend on the other calls,
     /// because a client's retry may read newer state and take another path to the same write.
-    fn token_for(&mut self, write: [&[u8]; 3]) -> Result<Token, Failure> {
+    fn token_for(&self, write: [&[u8]; 3]) -> Result<Token, Failure> {
         let write = derive(&self.context.seed, write);
-        let count = self.writes.entry(write).or_default();
+        let mut writes = self.writes.lock();
+        let count = writes.entry(write).or_default();
         *count += 1;
         Token::new(&[&write[..], &count.to_le_bytes()].concat())
     }
 
     /// The salt of the next password. A client's retry gets the same, so it writes the same hash.
-    fn salt(&mut self) -> Result<Token, Failure> {
+    fn salt(&self) -> Result<Token, Failure> {
         self.token_for([b"", b"salt", b""])
     }
 
@@ -394,6 +407,32 @@ impl<'a> Calls<'a> {
         let stamp = self.stamp(once).await?;
         tokens::sign(&key.0, expected, claims, token.lifetime_seconds, stamp)
             .map_err(Failure::Usage)
+    }
+}
+
+impl vnode_operations::Host for Calls<'_> {
+    fn policy(&self) -> &dyn Policy {
+        &self.sender
+    }
+
+    fn fetch(
+        &self,
+        request: Request,
+        options: RequestOptions,
+    ) -> BoxFuture<'_, Result<Response, Error>> {
+        let is_safe = matches!(&*request.method, "GET" | "HEAD" | "OPTIONS");
+        self.has_written.fetch_or(!is_safe, Relaxed);
+        let token = self.token_for([b"", request.method.as_bytes(), request.url.as_bytes()]);
+        Box::pin(async move {
+            let token = token.map_err(|failure| Error::Invalid(failure.to_string()))?;
+            let key = String::from_iter(token.bytes().iter().map(|byte| format!("{byte:02x}")));
+            let limits = Limits::of_fetch(options, self.sender.limits());
+            self.sender.send(request, limits, &key).await
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.runtime.clock.now_ms()
     }
 }
 

@@ -12,9 +12,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::{Execution, Log};
+use vnode::procedure_pool::Reservation;
 use vnode::service::Service;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Step, watch_identity};
+use vnode_wasm::app::{Progress, watch_identity};
 
 use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 
@@ -22,6 +23,8 @@ use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
 /// How long a waiting procedure keeps an instance of its own that others need, at least.
 const KEEP_FOR: Duration = Duration::from_millis(50);
+/// A procedure that has failed this often in a shared instance does not return to it.
+const FAILURES_MAX: u8 = 2;
 
 /// Takes the steps of one guest version.
 pub(super) struct Stepper<'a> {
@@ -29,13 +32,17 @@ pub(super) struct Stepper<'a> {
     number: u16,
     /// The address of a web client.
     address: Option<IpAddr>,
-    /// The executor whose shared instance may be used.
-    executor: Option<usize>,
+    /// The slot of the pool whose shared instance may be used.
+    slot: Option<usize>,
+    is_private: bool,
+    failures: u8,
     version: Arc<GuestVersion>,
     /// `None` while another thread has it.
     execution: Option<Execution>,
     /// Held while the procedure or its thread has an instance of its own.
     permit: Option<Arc<OwnedSemaphorePermit>>,
+    /// Stands in for the permit while a concurrent procedure waits in an instance of its own.
+    instance_memory: Option<Reservation>,
     time_in_guest: Duration,
     /// Whether the guest has asked who its user is.
     is_personal: bool,
@@ -49,20 +56,24 @@ impl<'a> Stepper<'a> {
         execution: Execution,
     ) -> Stepper<'a> {
         let version = Arc::clone(execution.version());
+        let place = executor.map(|executor| version.procedures.place(number, executor));
         Stepper {
             service,
             number,
             address,
-            executor: executor.filter(|_| !version.procedures.is_isolated(number)),
+            slot: place.map(|(slot, _)| slot),
+            is_private: place.is_none_or(|(_, is_isolated)| is_isolated),
+            failures: 0,
             version,
             execution: Some(execution),
             permit: None,
+            instance_memory: None,
             time_in_guest: Duration::ZERO,
             is_personal: false,
         }
     }
 
-    pub(super) fn version(&self) -> &GuestVersion {
+    pub(super) fn version(&self) -> &Arc<GuestVersion> {
         &self.version
     }
 
@@ -74,18 +85,27 @@ impl<'a> Stepper<'a> {
         self.is_personal
     }
 
+    pub(super) fn is_suspended(&self) -> bool {
+        self.execution.as_ref().is_some_and(Execution::is_suspended)
+    }
+
     /// Runs the next round, and then waits if the service has used up its CPU quota.
-    pub(super) async fn step(&mut self, log: &Arc<Log>) -> Result<Step, GuestError> {
-        let done = match self.step_shared(log) {
-            Some(done) => done,
-            None => Box::pin(self.step_private(log)).await?,
-        };
-        self.time_in_guest += done.took;
-        self.is_personal |= done.is_personal;
-        if let Some(until) = done.throttled_until {
-            sleep_until(until).await;
+    pub(super) async fn step(&mut self, log: &Arc<Log>) -> Result<Progress, GuestError> {
+        loop {
+            let done = match self.step_shared(log) {
+                Some(done) => done,
+                None => Box::pin(self.step_private(log)).await?,
+            };
+            self.time_in_guest += done.took;
+            self.is_personal |= done.is_personal;
+            if let Some(until) = done.throttled_until {
+                sleep_until(until).await;
+            }
+            match done.step? {
+                Some(progress) => return Ok(progress),
+                None => tokio::task::yield_now().await,
+            }
         }
-        done.step
     }
 
     pub(super) fn has_own_instance(&self) -> bool {
@@ -106,34 +126,56 @@ impl<'a> Stepper<'a> {
     }
 
     fn step_shared(&mut self, log: &Log) -> Option<Metered> {
-        let (executor, execution) = (self.executor?, self.execution.as_mut()?);
+        let (slot, execution) = (
+            self.slot.filter(|_| !self.is_private)?,
+            self.execution.as_mut()?,
+        );
         let budget = INLINE_BUDGET.min(self.version.guest.limits().command_budget);
-        let done = metered(self.service, || {
-            execution.step_shared(log, executor, budget)
-        });
-        if done.step.is_err() {
-            self.version.procedures.isolate(self.number);
-            self.executor = None;
+        let done = metered(self.service, || execution.step_shared(log, slot, budget));
+        if done.step.is_ok() || !log.is_whole() {
+            return Some(done);
         }
-        self.executor.map(|_| done)
+        self.version.procedures.isolate(self.number);
+        (self.is_private, self.failures) = (true, self.failures + 1);
+        None
     }
 
     async fn step_private(&mut self, log: &Arc<Log>) -> Result<Metered, GuestError> {
         let execution = self.execution.take();
         let mut execution = execution.unwrap_or_else(|| Execution::new(Arc::clone(&self.version)));
         let (log, service) = (Arc::clone(log), Arc::clone(self.service));
+        let slot = self.slot.filter(|_| self.failures < FAILURES_MAX);
         let work = move || {
             (
-                metered(&service, || execution.step_private(&log)),
+                metered(&service, || execution.step_private(&log, slot).map(Some)),
                 execution,
             )
         };
         let (done, execution) = self.on_own_thread(work).await?;
+        if execution.is_concurrent() {
+            self.release_permit(execution.private_bytes());
+        }
         self.execution = Some(execution);
         if done.step.is_err() || done.took > INLINE_BUDGET {
             self.version.procedures.isolate(self.number);
         }
         Ok(done)
+    }
+
+    /// Lets others have the permit during a long wait, unless there is no memory for more instances.
+    fn release_permit(&mut self, instance_bytes: Option<usize>) {
+        let pool = &self.version.procedures;
+        self.is_private = instance_bytes.is_some();
+        if self.is_private && self.instance_memory.is_none() && pool.is_short_of_memory() {
+            return;
+        }
+        let memory = self
+            .instance_memory
+            .get_or_insert_with(|| pool.reserve(self.address));
+        match memory.resize(instance_bytes.unwrap_or(0)) {
+            true => self.permit = None,
+            false => self.instance_memory = None,
+        }
     }
 
     /// Runs guest code off the executor. The pool bounds the number of such threads.
@@ -157,14 +199,17 @@ impl<'a> Stepper<'a> {
 
 /// A step, and what was observed while the guest took it.
 struct Metered {
-    step: Result<Step, GuestError>,
+    step: Result<Option<Progress>, GuestError>,
     took: Duration,
     /// Until when the service's CPU quota delays the procedure.
     throttled_until: Option<Instant>,
     is_personal: bool,
 }
 
-fn metered(service: &Service, step: impl FnOnce() -> Result<Step, GuestError>) -> Metered {
+fn metered(
+    service: &Service,
+    step: impl FnOnce() -> Result<Option<Progress>, GuestError>,
+) -> Metered {
     let (timer, begun) = (service.quota().start_timer(|| true), Instant::now());
     let ((step, is_personal), now) = (watch_identity(step), Instant::now());
     Metered {

@@ -283,6 +283,7 @@ fn differences(name: &str, backup: &AppSettings, present: &AppSettings) -> Vec<S
 /// Checks the texts that the cluster map takes on trust.
 fn check(AppSettings { web, app, .. }: &AppSettings) -> Result<(), String> {
     Mount::parse(&web.mount)?;
+    app.http.check()?;
     web.cors
         .iter()
         .try_for_each(|origin| parse_origin(origin).map(drop))?;

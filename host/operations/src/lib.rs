@@ -1,0 +1,36 @@
+//! Carries out the operations of a procedure: fetches, streamed bodies and sleeps. The contract is
+//! wit/operations.wit.
+//!
+//! [`Operations`] holds what one procedure has open. It spawns nothing, so dropping it aborts
+//! everything. `action` decodes an operation, `bodies` tracks who holds each `body`, and `fetch`
+//! and `exchange` connect bodies to an endpoint and to the procedure's own client.
+
+mod action;
+mod bodies;
+mod body;
+mod exchange;
+mod fetch;
+mod operations;
+
+use futures_util::future::BoxFuture;
+use vnode_outbound::{Error, Policy, Request, Response};
+use vnode_protocol::app::request_options::RequestOptions;
+
+pub use self::exchange::{Exchange, Streamed};
+pub use self::operations::Operations;
+
+/// What operations need from the node.
+pub trait Host: Sync {
+    /// What the procedure's service may reach.
+    fn policy(&self) -> &dyn Policy;
+
+    /// Sends a request within the service's limits.
+    fn fetch(
+        &self,
+        request: Request,
+        options: RequestOptions,
+    ) -> BoxFuture<'_, Result<Response, Error>>;
+
+    /// The time in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+}

@@ -1,0 +1,47 @@
+//! Decides whether a request may be sent, and fills in its secrets.
+
+use vnode_protocol::app::request_options::SECRET_HEADER;
+
+use crate::Headers;
+
+/// What a sender may reach. The answers may change at any time.
+pub trait Policy: Sync {
+    /// Whether a URL may be requested.
+    fn allows(&self, url: &str) -> bool;
+
+    /// The value of a secret, or why it cannot be used.
+    fn secret(&self, name: &str) -> Result<String, String>;
+}
+
+/// Why a policy refuses a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    /// The URL is not allowed. Its query is left out, because that may hold a credential.
+    #[error("{0:.200} is not on the service's HTTP allowlist; see `host service set --allow-http`")]
+    Url(String),
+    /// The secret of this name cannot be used, for this reason.
+    #[error("{1}")]
+    Secret(String, String),
+}
+
+/// Checks one hop of a request, and returns the headers to send.
+pub fn authorize(
+    policy: &dyn Policy,
+    url: &str,
+    headers: &[(String, String)],
+) -> Result<Headers, Denial> {
+    if !policy.allows(url) {
+        return Err(Denial::Url(url.split('?').next().unwrap_or(url).into()));
+    }
+    let fill = |(name, value): &(String, String)| {
+        let Some(name) = name.strip_prefix(SECRET_HEADER) else {
+            return Ok((name.clone(), value.clone()));
+        };
+        let (key, lead) = value.split_once(' ').unwrap_or((value, ""));
+        match policy.secret(key) {
+            Ok(secret) => Ok((name.to_owned(), format!("{lead}{secret}"))),
+            Err(why) => Err(Denial::Secret(format!("{key:.64}"), why)),
+        }
+    };
+    headers.iter().map(fill).collect()
+}

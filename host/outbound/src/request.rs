@@ -1,0 +1,176 @@
+//! A request, and how a redirect changes it. This module does no I/O.
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use http::header::{ACCEPT, CONTENT_LENGTH, USER_AGENT};
+use http::{HeaderName, HeaderValue};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
+use url::Url;
+use vnode_protocol::app::request_options::SECRET_HEADER;
+
+use crate::{Body, Error, Headers, Policy, authorize};
+
+/// The headers that would change where or how a request is sent.
+const DROPPED_HEADERS: [&str; 7] = [
+    "connection",
+    "expect",
+    "host",
+    "keep-alive",
+    "proxy-connection",
+    "transfer-encoding",
+    "upgrade",
+];
+const CREDENTIALS: [&str; 3] = ["authorization", "cookie", "proxy-authorization"];
+const AGENT: &str = concat!("vnode-host/", env!("CARGO_PKG_VERSION"));
+
+pub(crate) type Outgoing = UnsyncBoxBody<Bytes, Error>;
+
+/// A request whose secrets are not filled in yet.
+pub struct Request {
+    /// The HTTP method.
+    pub method: String,
+    /// The URL.
+    pub url: String,
+    /// The headers.
+    pub headers: Headers,
+    /// The body.
+    pub payload: Payload,
+}
+
+/// The body of a request.
+pub enum Payload {
+    /// Bytes that a redirect can send again.
+    Whole(Bytes),
+    /// A stream; `None` once it has been sent.
+    Streamed(Option<Body>),
+}
+
+impl Request {
+    /// A `GET` request without headers.
+    pub fn get(url: &str) -> Request {
+        Request {
+            method: "GET".into(),
+            url: url.into(),
+            headers: Vec::new(),
+            payload: Payload::Whole(Bytes::new()),
+        }
+    }
+
+    /// Adds a header, unless the request has one of this name.
+    pub fn set_default(&mut self, name: &str, value: String) {
+        if !self
+            .headers
+            .iter()
+            .any(|(one, _)| one.eq_ignore_ascii_case(name))
+        {
+            self.headers.push((name.into(), value));
+        }
+    }
+
+    /// The message for the present hop, if `policy` allows it.
+    pub(crate) fn message(
+        &mut self,
+        policy: &dyn Policy,
+    ) -> Result<http::Request<Outgoing>, Error> {
+        let authorized = authorize(policy, &self.url, &self.headers)?;
+        let body = match &mut self.payload {
+            Payload::Whole(bytes) => Full::new(bytes.clone())
+                .map_err(|never| match never {})
+                .boxed_unsync(),
+            Payload::Streamed(body) => {
+                let body = body
+                    .take()
+                    .ok_or(Error::Redirect("a streamed body cannot be sent again"))?;
+                StreamBody::new(body.map_ok(Frame::data)).boxed_unsync()
+            }
+        };
+        let message = http::Request::builder()
+            .method(&*self.method)
+            .uri(&self.url)
+            .body(body);
+        let mut message =
+            message.map_err(|why| Error::Invalid(format!("the request is malformed: {why}")))?;
+        let headers = message.headers_mut();
+        headers
+            .try_reserve(authorized.len() + 3)
+            .map_err(|_| Error::TooBig("the request has too many headers".into()))?;
+        for (name, value) in authorized {
+            let parsed = HeaderName::try_from(&name)
+                .ok()
+                .zip(HeaderValue::try_from(value).ok());
+            let (name, value) = parsed
+                .ok_or_else(|| Error::Invalid(format!("the header {name:.64} is malformed")))?;
+            if !DROPPED_HEADERS.contains(&name.as_str()) {
+                headers.append(name, value);
+            }
+        }
+        if let Payload::Whole(bytes) = &self.payload {
+            headers.remove(CONTENT_LENGTH);
+            // hyper omits a length of 0, without which some servers refuse these methods.
+            if matches!(&*self.method, "POST" | "PUT" | "PATCH") {
+                headers.insert(CONTENT_LENGTH, bytes.len().into());
+            }
+        }
+        for (name, value) in [(USER_AGENT, AGENT), (ACCEPT, "*/*")] {
+            headers
+                .entry(name)
+                .or_insert(HeaderValue::from_static(value));
+        }
+        Ok(message)
+    }
+
+    /// Moves on to the next hop, by the rules of the Fetch standard.
+    pub(crate) fn redirect(&mut self, status: u16, location: &str) -> Result<(), Error> {
+        let invalid = |_| Error::Redirect("its location is not a valid URL");
+        let from = Url::parse(&self.url).map_err(invalid)?;
+        let mut to = from.join(location).map_err(invalid)?;
+        to.set_fragment(None);
+        let becomes_get = match status {
+            301 | 302 => self.method == "POST",
+            303 => self.method != "HEAD",
+            _ => false,
+        };
+        if becomes_get {
+            (self.method, self.payload) = ("GET".into(), Payload::Whole(Bytes::new()));
+        }
+        let is_foreign = to.origin() != from.origin();
+        self.headers.retain(|(name, _)| {
+            let name = name.to_ascii_lowercase();
+            let is_credential = name.starts_with(SECRET_HEADER) || CREDENTIALS.contains(&&*name);
+            !(is_foreign && is_credential || becomes_get && name.starts_with("content-"))
+        });
+        self.url = to.into();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_keeps_credentials_only_within_their_origin() {
+        for (status, location, expected) in [
+            (
+                307,
+                "../c#d",
+                "POST https://a.test/c Cookie vnode-secret-key content-type",
+            ),
+            (302, "c", "GET https://a.test/v1/c Cookie vnode-secret-key"),
+            (308, "http://a.test", "POST http://a.test/ content-type"),
+            (303, "//a.test:444", "GET https://a.test:444/"),
+        ] {
+            let mut request = Request::get("https://a.test/v1/b");
+            request.method = "POST".into();
+            for name in ["Cookie", "vnode-secret-key", "content-type"] {
+                request.set_default(name, String::new());
+            }
+            request.redirect(status, location).unwrap();
+            let mut words = vec![request.method, request.url];
+            words.extend(request.headers.into_iter().map(|(name, _)| name));
+            assert_eq!(words.join(" "), expected);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Applies a service's allowlist, secrets and limits to its HTTP requests.
+
+use vnode::service::Service;
+use vnode_outbound::{Error, Limits, Policy, Request, Response};
+use vnode_ring::map::http_limits::HttpLimits;
+
+use crate::Runtime;
+use crate::observe::spans;
+use crate::secrets::{self, Unusable};
+
+/// A service as the sender of requests.
+pub(crate) struct Sender<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) service: &'a Service,
+}
+
+impl Sender<'_> {
+    pub(crate) fn limits(&self) -> HttpLimits {
+        self.runtime.view().map().http_limits(self.service.name())
+    }
+
+    pub(crate) async fn send(
+        &self,
+        mut request: Request,
+        limits: Limits,
+        idempotency_key: &str,
+    ) -> Result<Response, Error> {
+        request.set_default("idempotency-key", format!("\"{idempotency_key}\""));
+        if let Some(trace) = spans::current() {
+            request.set_default(spans::HEADER, trace.to_string());
+        }
+        Box::pin(self.runtime.registry.outbound().send(request, limits, self)).await
+    }
+}
+
+impl Policy for Sender<'_> {
+    fn allows(&self, url: &str) -> bool {
+        self.service.settings().endpoints.allows(url)
+    }
+
+    fn secret(&self, name: &str) -> Result<String, String> {
+        let service = self.service.name();
+        let text = secrets::read_for_guest(self.runtime, service, name).and_then(|secret| {
+            let text = String::from_utf8(secret.0).ok();
+            text.filter(|text| !text.contains(char::is_control))
+                .ok_or(Unusable::NotText)
+        });
+        text.map_err(|why| why.describe(service, name))
+    }
+}

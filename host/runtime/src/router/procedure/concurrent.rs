@@ -1,0 +1,268 @@
+//! Runs a procedure from its first operation on. It then resumes whenever anything has ended; see
+//! wit/operations.wit.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use vnode::failure::Failure;
+use vnode::procedure::Round;
+use vnode_operations::{Exchange, Operations};
+use vnode_wasm::GuestError;
+use vnode_wasm::app::{Call, Operation};
+
+use super::calls::Calls;
+use super::{
+    BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, TIME_MAX,
+    size_of_call, size_of_input,
+};
+
+const LIFETIME: Duration = Duration::from_secs(3600);
+/// How often a procedure checks its time limits, its node and its service's policy.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long operations go on once their node drains or their service is removed. The procedure
+/// then has as long again to finish. Together that stays below the default `drain_timeout`.
+const GRACE: Duration = Duration::from_secs(2);
+/// The memory that an open call or operation is assumed to need besides its arguments.
+const ENTRY_BYTES: usize = 512;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Entry {
+    Operation(u32),
+    Call(u64),
+}
+
+/// What a procedure waits for.
+struct Open<'a> {
+    /// In the guest's order, each with its memory.
+    entries: Vec<(Entry, usize)>,
+    operations: Operations<'a>,
+    calls: FuturesUnordered<BoxFuture<'a, (u64, Vec<u8>)>>,
+    calls_made: u64,
+    host: &'a Calls<'a>,
+    slots: &'a Semaphore,
+}
+
+impl Open<'_> {
+    fn begin(&mut self, operations: &[Operation], calls: &[Call]) {
+        for operation in operations {
+            self.entries
+                .push((Entry::Operation(operation.id), ENTRY_BYTES));
+            self.operations.begin(operation);
+        }
+        for call in calls.iter().cloned() {
+            self.calls_made += 1;
+            let (number, host, slots) = (self.calls_made, self.host, self.slots);
+            self.entries
+                .push((Entry::Call(number), ENTRY_BYTES + size_of_call(&call)));
+            self.calls.push(Box::pin(async move {
+                let _slot = slots.acquire().await;
+                (number, host.run(&[call]).await.pop().unwrap_or_default())
+            }));
+        }
+    }
+
+    /// Once any entry has ended, returns a result for each, which is empty if it is still open.
+    fn poll_results(&mut self, context: &mut Context<'_>) -> Poll<Vec<Vec<u8>>> {
+        let mut ended = BTreeMap::new();
+        while let Poll::Ready((id, result)) = self.operations.poll_ended(context) {
+            ended.insert(Entry::Operation(id), result);
+        }
+        for _ in 0..CALLS_AT_ONCE {
+            let Poll::Ready(Some((number, result))) = self.calls.poll_next_unpin(context) else {
+                break;
+            };
+            ended.insert(Entry::Call(number), result);
+        }
+        if ended.is_empty() {
+            return Poll::Pending;
+        }
+        let mut results = Vec::with_capacity(self.entries.len());
+        self.entries.retain(|(entry, _)| {
+            let result = ended.remove(entry).unwrap_or_default();
+            let is_open = result.is_empty();
+            results.push(result);
+            is_open
+        });
+        Poll::Ready(results)
+    }
+
+    fn bytes(&self) -> usize {
+        self.host.bytes() + self.entries.iter().map(|(_, bytes)| bytes).sum::<usize>()
+    }
+}
+
+/// When the periods that limit a procedure's life have begun.
+struct Clocks {
+    begun: Instant,
+    client_gone: Option<Instant>,
+    stopping: Option<Instant>,
+}
+
+impl Clocks {
+    fn check(
+        &mut self,
+        operations: &mut Operations<'_>,
+        stop: Option<&'static str>,
+    ) -> Result<(), Failure> {
+        let now = Instant::now();
+        self.client_gone = self
+            .client_gone
+            .or(operations.is_client_gone().then_some(now));
+        self.stopping = stop.map(|_| self.stopping.unwrap_or(now));
+        let has_passed = |since: Option<Instant>, time| since.is_some_and(|at| now >= at + time);
+        if let Some(why) = stop.filter(|_| has_passed(self.stopping, GRACE)) {
+            operations.shut_down(why);
+        }
+        for (since, within, limit) in [
+            (Some(self.begun), LIFETIME, "the time limit of a procedure"),
+            (
+                self.client_gone,
+                TIME_MAX,
+                "the time limit after the client has left",
+            ),
+            (
+                self.stopping,
+                2 * GRACE,
+                "the time limit while the service stops",
+            ),
+        ] {
+            if has_passed(since, within) {
+                return Err(Failure::Timeout { within, limit });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn size_of_round(round: &Round) -> usize {
+    let operations = round.operations.iter().map(Operation::bytes);
+    let results = round.results.iter().map(|one| size_of_val(one) + one.len());
+    let calls = round.calls.iter().map(size_of_call);
+    size_of::<Round>() + operations.chain(calls).chain(results).sum::<usize>()
+}
+
+impl Procedure<'_> {
+    /// Continues with `round`, which has no results yet.
+    pub(super) async fn finish_concurrently(
+        &mut self,
+        host: &Calls<'_>,
+        mut round: Round,
+        exchange: Option<Exchange>,
+    ) -> Result<Outcome, Failure> {
+        let slots = Semaphore::new(CALLS_AT_ONCE);
+        let mut open = Open {
+            entries: Vec::new(),
+            operations: Operations::new(host, self.memory.another(), exchange),
+            calls: FuturesUnordered::new(),
+            calls_made: 0,
+            host,
+            slots: &slots,
+        };
+        let mut clocks = Clocks {
+            begun: Instant::now(),
+            client_gone: None,
+            stopping: None,
+        };
+        let mut checks = interval_at(clocks.begun + CHECK_EVERY, CHECK_EVERY);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let base_bytes = BASE_BYTES + size_of_input(&self.log.input);
+        let mut log_bytes = self.memory.bytes() - base_bytes;
+        loop {
+            match open.entries.len() + round.operations.len() + round.calls.len() {
+                0 => {
+                    return Err(
+                        self.report(GuestError::Contract("a procedure waits for no call".into()))
+                    );
+                }
+                1..=CALLS_MAX => open.begin(&round.operations, &round.calls),
+                _ => return Err(self.too_big(&format!("{CALLS_MAX} open calls"))),
+            }
+            if open.bytes() > LOG_BYTES_MAX {
+                return Err(self.too_big(&format!("{LOG_BYTES_MAX} bytes of open calls")));
+            }
+            if self.must_drop_log(log_bytes, open.operations.has_responded()) {
+                Arc::make_mut(&mut self.log).drop_rounds();
+                // Without a log, a difference between the versions could not be diagnosed.
+                (round, log_bytes, self.candidate) = (Round::default(), 0, None);
+            }
+            if !self
+                .memory
+                .resize(base_bytes + log_bytes + size_of_round(&round) + open.bytes())
+            {
+                return Err(self.overloaded("TIMEOUT"));
+            }
+            round.results = loop {
+                let results = poll_fn(|context| open.poll_results(context));
+                tokio::select! {
+                    biased;
+                    _ = checks.tick() => {
+                        open.operations.enforce_policy();
+                        clocks.check(&mut open.operations, self.reason_to_stop())?;
+                    }
+                    results = self.wait_for(results) => break results,
+                }
+            };
+            log_bytes += size_of_round(&round);
+            Arc::make_mut(&mut self.log).rounds.push(round);
+            round = match self.step(host).await? {
+                Next::Round(round) => round,
+                Next::Finished(outcome) => {
+                    if open.operations.has_responded() && !open.operations.is_client_gone() {
+                        self.log_late_error(outcome.reply());
+                    }
+                    return Ok(outcome);
+                }
+            };
+            // Operations may end at once, and must not keep the executor from its other work.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Logs an error that cannot reach the client, because its response has begun.
+    fn log_late_error(&self, reply: &[u8]) {
+        if let Some(error) = reply.strip_prefix(b"-") {
+            let (name, error) = (
+                &self.log.name,
+                String::from_utf8_lossy(error.trim_ascii_end()),
+            );
+            let line = format!("{name} failed after its response had begun: {error}");
+            self.service.log.line(None, tracing::Level::WARN, &line);
+        }
+    }
+
+    fn must_drop_log(&self, bytes: usize, is_streaming: bool) -> bool {
+        let bytes_max = match (
+            is_streaming,
+            self.serving.version().procedures.is_short_of_memory(),
+        ) {
+            // With its log, it can hand its instance to others while it waits.
+            _ if self.serving.has_own_instance() => LOG_BYTES_MAX,
+            (false, false) => LOG_BYTES_MAX,
+            // Streams are many and long, so they keep less.
+            (true, true) => 8 << 10,
+            _ => 1 << 20,
+        };
+        !self.log.is_whole() || bytes > bytes_max && self.serving.is_suspended()
+    }
+
+    fn reason_to_stop(&self) -> Option<&'static str> {
+        if self.runtime.router.is_draining() {
+            return Some("the node is shutting down");
+        }
+        let is_removed = self
+            .runtime
+            .view()
+            .map()
+            .services()
+            .is_removed(self.service.name());
+        is_removed.then_some("the service was removed")
+    }
+}
