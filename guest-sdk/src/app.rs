@@ -310,7 +310,30 @@ pub struct Route {
     #[doc(hidden)]
     pub run: fn(Request) -> Running<Response>,
     #[doc(hidden)]
+    pub upload: Option<Upload>,
+    #[doc(hidden)]
     pub types: Option<types::Describe>,
+}
+
+/// Marks a route that streams its request's body.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Upload {
+    pub(crate) bytes_max: u64,
+    /// A pointer, so that only the guests with such a route import `operations`.
+    #[cfg(target_family = "wasm")]
+    declare: fn(&str, u64),
+}
+
+impl Upload {
+    /// A body of at most this size.
+    pub const fn new(bytes_max: u64) -> Upload {
+        Upload {
+            bytes_max,
+            #[cfg(target_family = "wasm")]
+            declare: crate::procedure::operation::declare_upload,
+        }
+    }
 }
 
 impl Route {

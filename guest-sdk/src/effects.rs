@@ -72,7 +72,7 @@ impl Call {
 pub struct Http {
     /// The HTTP method, such as `POST`.
     pub method: String,
-    /// The URL to request. Redirects are not followed.
+    /// The URL to request.
     pub url: String,
     /// Request headers. The host adds `Idempotency-Key`, which is the same in every attempt.
     pub headers: Vec<(String, String)>,
@@ -82,6 +82,8 @@ pub struct Http {
     /// command, and receives the status and the body as two extra arguments.
     pub on_response: Option<Call>,
 }
+
+const RESPONSE_HEADERS: &str = "vnode-response-headers";
 
 impl Http {
     /// A request without headers and body.
@@ -107,6 +109,45 @@ impl Http {
     #[must_use]
     pub fn secret_header(self, name: &str, lead: &str, secret: &str) -> Http {
         self.header(format!("vnode-secret-{name}"), format!("{secret} {lead}"))
+    }
+
+    /// Limits the time of the whole exchange, within the service's limit. This and the following
+    /// options need host 0.1.3.
+    #[must_use]
+    pub fn timeout(self, time: Duration) -> Http {
+        self.header("vnode-timeout-ms", milliseconds(time).to_string())
+    }
+
+    /// Limits the size of the response's body, within the service's limit.
+    #[must_use]
+    pub fn response_bytes(self, max: u64) -> Http {
+        self.header("vnode-response-bytes", max.to_string())
+    }
+
+    /// Sets whether redirects to allowed URLs are followed. By default only a fetch does that.
+    #[must_use]
+    pub fn follow_redirects(self, follows: bool) -> Http {
+        self.header("vnode-redirect", if follows { "follow" } else { "manual" })
+    }
+
+    /// Gives a workflow's step the response's headers. The command of [`then`](Self::then) gets them
+    /// as a third argument, a JSON array of pairs.
+    #[must_use]
+    pub fn response_headers(self) -> Http {
+        self.header(RESPONSE_HEADERS, "true")
+    }
+
+    /// Lets a fetch go on after the procedure's client has left.
+    #[must_use]
+    pub fn keep_alive(self) -> Http {
+        self.header("vnode-keepalive", "true")
+    }
+
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn reports_headers(&self) -> bool {
+        self.headers
+            .iter()
+            .any(|(name, value)| name == RESPONSE_HEADERS && value == "true")
     }
 
     /// Sets the body.

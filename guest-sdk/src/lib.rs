@@ -94,6 +94,7 @@ pub mod bindings {
         path: "wit",
         inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; \
          include vnode:host/guest-effects@0.1.0; import vnode:host/keyspace@0.1.0; \
+         import vnode:host/operations@0.1.0; \
          import vnode:host/outbound@0.1.0; import vnode:host/request@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,

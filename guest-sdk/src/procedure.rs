@@ -4,17 +4,23 @@
 //! commits by itself, and stays if the procedure fails later. The host may run its code again from
 //! the start, with the same results, so it must not depend on global variables.
 
+pub(crate) mod operation;
 mod task;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use serde_json::json;
+
+use self::operation::Operation;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::task::is_running;
 pub(crate) use self::task::{Executor, Progress, Slot, Task};
 use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::effects::{self, Call};
+pub use crate::workflow::{Winner, race};
 use crate::{Error, Reply, Result, resp};
 
 /// A lazy call: it runs only when it is awaited or sent.
@@ -34,6 +40,22 @@ enum State {
 /// Calls any command of this service by name. [`Pending::on`] selects another service.
 pub fn call(call: Call) -> Pending<Reply> {
     Pending::command(Ok(call), resp::read)
+}
+
+/// Waits without holding a thread. Returns the time afterwards in milliseconds since 1970, since
+/// [`now_ms`](crate::context::now_ms) does not advance. Needs host 0.1.3.
+pub async fn sleep(time: Duration) -> Result<u64> {
+    match Operation::begin("sleep", &json!({"ms": effects::milliseconds(time)}), &[])?.await? {
+        Reply::Int(now_ms) => Ok(now_ms.cast_unsigned()),
+        _ => Err("the result of a sleep is malformed".into()),
+    }
+}
+
+/// Waits until the procedure's web client has left. Needs host 0.1.3.
+pub async fn disconnected() -> Result<()> {
+    Operation::begin("disconnected", &json!({}), &[])?
+        .await
+        .map(drop)
 }
 
 impl<T> Pending<T> {

@@ -73,7 +73,7 @@ pub fn step<T>(name: &str, call: Pending<T>) -> Step<T> {
 
 /// Sends a request at least once, always with the same `Idempotency-Key`. A network error and the
 /// statuses 408, 429 and 5xx are retried, and finally fail the step with `HTTPFAILED`. The response
-/// has a status and a body, but no headers.
+/// has headers only with [`Http::response_headers`].
 pub fn http(name: &str, request: Http) -> Step<Response> {
     let action = wit::Action::Http(wit::HttpRequest {
         method: request.method,
@@ -83,10 +83,13 @@ pub fn http(name: &str, request: Http) -> Step<Response> {
     });
     Step::new(name, Ok(action), |result| {
         match resp::read(result)?.items() {
-            [Reply::Int(status), Reply::Bulk(body)] => {
+            [Reply::Int(status), Reply::Bulk(body), rest @ ..] => {
                 let mut response =
                     Response::empty().with_status(u16::try_from(*status).unwrap_or(0));
                 response.0.body = body.to_vec();
+                if let [Reply::Bulk(headers)] = rest {
+                    response.0.headers = crate::json::decode(headers)?;
+                }
                 Ok(response)
             }
             _ => Err("the result of a request is malformed".into()),

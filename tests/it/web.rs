@@ -4,6 +4,7 @@
 mod channels;
 mod clients;
 mod conduit;
+mod fetch;
 mod files;
 mod identity;
 mod limits;

@@ -118,6 +118,10 @@ fn manifest(app: &App) -> wit::Manifest {
     let mut handlers = BTreeSet::new();
     for route in app.routes {
         let name = route.procedure();
+        #[cfg(target_family = "wasm")]
+        if let Some(upload) = route.upload {
+            (upload.declare)(&name, upload.bytes_max);
+        }
         if handlers.insert(name.clone()) {
             manifest
                 .policies

@@ -339,6 +339,7 @@ macro_rules! workflows {
 ///     GET "/carts/{id}" (=> Cart) => carts::show,
 ///     PUT "/carts/{id}" (Item => Cart) => carts::add,
 ///     GET "/files/{*path}" => download,
+///     PUT "/files/{*path}" [upload 1 << 30] => store,
 /// ]
 /// ```
 ///
@@ -346,22 +347,26 @@ macro_rules! workflows {
 /// `async fn(Request) -> Result<Response>`. Metrics and rollouts know `users::login` as the
 /// procedure `WEB.USERS.LOGIN`, a name that must not exceed 32 characters. The types in
 /// parentheses describe the JSON bodies of the request and the response for OpenAPI.
+/// `[upload LIMIT]` leaves the body to [`into_upload`](crate::web::Request::into_upload).
 ///
 /// Two words may stand in place of a method. `CROSS_SITE_POST` also accepts forms from other sites.
 /// `ERROR` answers in place of the host's 401, 404 and 405 at and below its path; its request has the
 /// parameters `status`, `code`, `message` and `request_id`, and no user or body.
 #[macro_export]
 macro_rules! routes {
-    ($($method:ident $path:literal $(($($types:tt)*))? => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {
+    ($($method:ident $path:literal $([upload $max:expr])? $(($($types:tt)*))? => $($handler:ident)::+ $(for $who:ident)?),* $(,)?) => {
         &[$($crate::app::Route {
             method: stringify!($method),
             path: $path,
             handler: &[$(stringify!($handler)),+],
             is_anonymous: $crate::routes!(@for $($who)?),
             run: |request| Box::pin($($handler)::+(request)),
+            upload: $crate::routes!(@upload $($max)?),
             types: $crate::routes!(@types $($($types)*)?),
         }),*]
     };
+    (@upload) => { None };
+    (@upload $max:expr) => { Some($crate::app::Upload::new($max)) };
     (@types) => { None };
     (@types => $reply:ty) => { Some($crate::describe_types!(() -> $reply)) };
     (@types $body:ty => $reply:ty) => { Some($crate::describe_types!((body: $body) -> $reply)) };

@@ -157,9 +157,10 @@ impl Owner {
                 Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
             }
             Effect::SetTimer(.., call) => own(call, 0),
-            Effect::Http(request) | Effect::NamedHttp(_, Some(request)) => {
-                request.on_response.iter().try_for_each(|call| own(call, 2))
-            }
+            Effect::Http(request) | Effect::NamedHttp(_, Some(request)) => request
+                .on_response
+                .iter()
+                .try_for_each(|call| own(call, 2 + usize::from(request.reports_headers()))),
             Effect::Send(Some(name), _) if !is_service(name) => {
                 Err(format!("{name:?} is not a valid name for a service").into())
             }

@@ -11,8 +11,17 @@ use crate::Result;
 use crate::app_bindings::exports::vnode::host::app::Call;
 
 thread_local! {
-    /// The host calls that the current poll has requested; `None` outside a procedure.
-    static ROUND: RefCell<Option<Vec<(Call, Slot)>>> = const { RefCell::new(None) };
+    /// What the current poll has requested; `None` outside a procedure.
+    static ROUND: RefCell<Option<Round>> = const { RefCell::new(None) };
+}
+
+const OUTSIDE: &str = "only a procedure or a route can await a call; a workflow uses `step`";
+
+#[derive(Default)]
+struct Round {
+    calls: Vec<(Call, Slot)>,
+    operations: Vec<Slot>,
+    last_operation: u32,
 }
 
 /// Whether the calling code is part of a procedure.
@@ -35,12 +44,20 @@ impl Slot {
     /// Adds a call to the running round.
     pub(super) fn request(call: Call) -> Result<Slot> {
         ROUND.with_borrow_mut(|round| {
-            let round = round
-                .as_mut()
-                .ok_or("only a procedure or a route can await a call; a workflow uses `step`")?;
+            let round = round.as_mut().ok_or(OUTSIDE)?;
             let slot = Slot::default();
-            round.push((call, slot.clone()));
+            round.calls.push((call, slot.clone()));
             Ok(slot)
+        })
+    }
+
+    /// Adds an operation to the running round, and also returns its id.
+    pub(super) fn of_operation() -> Result<(u32, Slot)> {
+        ROUND.with_borrow_mut(|round| {
+            let (round, slot) = (round.as_mut().ok_or(OUTSIDE)?, Slot::default());
+            round.last_operation += 1;
+            round.operations.push(slot.clone());
+            Ok((round.last_operation, slot))
         })
     }
 
@@ -62,7 +79,9 @@ impl Slot {
 /// A procedure that has not finished.
 pub(crate) struct Task<'a, T> {
     executor: Executor<'a, T>,
+    /// The open operations and calls, in the host's order.
     awaited: Vec<Slot>,
+    last_operation: u32,
 }
 
 /// Runs one future.
@@ -109,29 +128,41 @@ impl<'a, T> Task<'a, T> {
         Task {
             executor: Executor::new(future),
             awaited: Vec::new(),
+            last_operation: 0,
         }
     }
 
     /// Runs one round. Fails if the future is pending without a host call, since nothing would
     /// wake it.
     pub(crate) fn poll(&mut self) -> Result<Progress<T>> {
-        ROUND.set(Some(Vec::new()));
+        ROUND.set(Some(Round {
+            last_operation: self.last_operation,
+            ..Round::default()
+        }));
         let output = self.executor.run();
-        let calls: Vec<Call>;
-        (calls, self.awaited) = ROUND.take().into_iter().flatten().unzip();
+        let round = ROUND.take().unwrap_or_default();
+        let mut calls = Vec::with_capacity(round.calls.len());
+        self.last_operation = round.last_operation;
+        self.awaited.extend(round.operations);
+        for (call, slot) in round.calls {
+            calls.push(call);
+            self.awaited.push(slot);
+        }
         match output {
             Poll::Ready(output) => Ok(Progress::Finished(output)),
-            Poll::Pending if calls.is_empty() => {
+            Poll::Pending if self.awaited.is_empty() => {
                 Err("a procedure can await only the SDK's calls".into())
             }
             Poll::Pending => Ok(Progress::Waiting(calls)),
         }
     }
 
-    /// Hands over the results of the last round's calls, in their order.
+    /// Hands over a result for everything that is open. An empty one leaves it open.
     pub(crate) fn deliver(&mut self, results: Vec<Vec<u8>>) {
-        for (slot, result) in self.awaited.drain(..).zip(results) {
-            slot.fill(result);
-        }
+        let mut results = results.into_iter();
+        self.awaited.retain(|slot| {
+            let result = results.next().filter(|result| !result.is_empty());
+            result.map(|result| slot.fill(result)).is_none()
+        });
     }
 }

@@ -6,22 +6,15 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Map, Value};
 use sha2::Sha256;
 
+use super::operations::{Endpoint, Operations, Outside};
 use super::{TestVnode, workflows, wrong_arity};
-use crate::app::export::start;
 use crate::app::{Procedure, Visibility};
 use crate::app_bindings::exports::vnode::host::app::{Call, Input, Invocation, Step, Token};
 use crate::bindings::vnode::host::request::User;
 use crate::effects;
-use crate::memory::effects::size_of_call;
-use crate::memory::request::{DRAWN, USER};
-use crate::memory::{Access, at_most, within};
-use crate::procedure::{Progress, Task};
+use crate::memory::request::USER;
+use crate::procedure::Task;
 use crate::{Error, Reply, Result, Vnode, hex, json, resp};
-
-/// The limits of a host.
-const ROUNDS_MAX: usize = 256;
-const CALLS_MAX: usize = 4096;
-const BYTES_MAX: usize = 16 << 20;
 
 /// Answers the calls of procedures to another service, which is its first argument.
 pub type OtherServices = fn(&str, effects::Call) -> Result<Reply>;
@@ -29,14 +22,11 @@ pub type OtherServices = fn(&str, effects::Call) -> Result<Reply>;
 /// What a host holds for an application.
 #[derive(Debug, Default)]
 pub(super) struct AppHost {
-    secrets: BTreeMap<String, Vec<u8>>,
+    pub(super) outside: Outside,
     /// The tokens that the guest has signed, with their users and the times when they expire.
     pub(super) tokens: BTreeMap<String, (User, u64)>,
     others: Option<OtherServices>,
 }
-
-/// One round of a procedure: its first random number, its calls and their results.
-type Round = (u64, Vec<Call>, Vec<Vec<u8>>);
 
 impl<T: Vnode> TestVnode<T> {
     /// Makes this user of the service's own tokens send the test's further calls and requests, or
@@ -47,7 +37,7 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Sets a secret, as `host secret set` does.
     pub fn set_secret(&mut self, name: &str, value: impl Into<Vec<u8>>) {
-        self.app.secrets.insert(name.into(), value.into());
+        self.app.outside.secrets.insert(name.into(), value.into());
     }
 
     /// Answers the calls of procedures to other services.
@@ -55,10 +45,29 @@ impl<T: Vnode> TestVnode<T> {
         self.app.others = Some(answer);
     }
 
+    /// Answers the fetches of procedures. A request arrives with its secrets filled in.
+    pub fn set_endpoint(&mut self, answer: Endpoint) {
+        self.app.outside.endpoint = Some(answer);
+    }
+
+    /// Removes and returns the requests that the endpoint has received.
+    pub fn take_fetches(&mut self) -> Vec<effects::Http> {
+        std::mem::take(&mut self.app.outside.fetches)
+    }
+
+    /// Makes clients leave once they have this many bytes of a streamed response.
+    pub fn disconnect_after(&mut self, bytes: Option<usize>) {
+        self.app.outside.client_bytes_max = bytes;
+    }
+
     /// Runs a future as a procedure, such as one call of an entity: `run(Cart(7).add(item))`.
     /// Unlike [`call`](Self::call), it reaches internal commands.
     pub fn run<R>(&mut self, future: impl Future<Output = Result<R>>) -> Result<R> {
-        self.finish(Task::new(future), &mut Vec::new())?
+        self.finish(
+            Task::new(future),
+            &mut Operations::default(),
+            &mut Vec::new(),
+        )?
     }
 
     /// Runs a procedure if `words` names one, and refuses an internal command. Returns `None` for
@@ -100,69 +109,7 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// Runs a procedure, and then replays it as a host may, to check that it makes the same calls.
-    pub(super) fn run_twice(&mut self, name: &str, input: &Input) -> Result<Step> {
-        let mut rounds = Vec::new();
-        let step = self.finish(start(T::APP, name, input.clone()), &mut rounds)?;
-        let (mut replay, drawn) = (start(T::APP, name, input.clone()), DRAWN.get());
-        for (first_random, logged, results) in rounds {
-            DRAWN.set(first_random);
-            let progress = self.poll(&mut replay);
-            DRAWN.set(drawn);
-            if !matches!(progress?, Progress::Waiting(calls) if calls == logged) {
-                return Err(Error::new(
-                    "GUESTTRAP",
-                    format!(
-                        "{name} made other calls when it was replayed; a procedure must not depend \
-                         on global variables or on the order of a hash map"
-                    ),
-                ));
-            }
-            replay.deliver(results);
-        }
-        Ok(step)
-    }
-
-    fn finish<R>(&mut self, mut task: Task<'_, R>, rounds: &mut Vec<Round>) -> Result<R> {
-        let (mut made, mut bytes) = (0, 0);
-        loop {
-            let first_random = DRAWN.get();
-            let calls = match self.poll(&mut task)? {
-                Progress::Finished(output) => return Ok(output),
-                Progress::Waiting(calls) => calls,
-            };
-            made += calls.len();
-            if made > CALLS_MAX || rounds.len() >= ROUNDS_MAX {
-                let why = format!("a procedure may make {CALLS_MAX} calls in {ROUNDS_MAX} rounds");
-                return Err(Error::new("TOOBIG", why));
-            }
-            let results = calls.iter().map(|call| resp::encode(self.carry_out(call)));
-            let results = Vec::from_iter(results);
-            for (call, result) in calls.iter().zip(&results) {
-                if let Call::Command(call) = call {
-                    bytes += size_of_call(&call.command, &call.args);
-                }
-                bytes += result.len();
-            }
-            at_most(
-                "the size of a procedure's calls and results",
-                bytes,
-                BYTES_MAX,
-            )?;
-            task.deliver(results.clone());
-            rounds.push((first_random, calls, results));
-        }
-    }
-
-    /// Runs one round, without access to any row.
-    fn poll<R>(&mut self, task: &mut Task<'_, R>) -> Result<Progress<R>> {
-        self.memory.begin(Access::NONE);
-        let progress = within(&mut self.memory, || task.poll());
-        self.memory.end(false);
-        progress
-    }
-
-    fn carry_out(&mut self, call: &Call) -> Result<Reply> {
+    pub(super) fn carry_out(&mut self, call: &Call) -> Result<Reply> {
         let hash = |password: &str| {
             Ok::<_, Error>(format!(
                 "$test${}",
@@ -171,6 +118,7 @@ impl<T: Vnode> TestVnode<T> {
         };
         let secret = |name: &String| {
             self.app
+                .outside
                 .secrets
                 .get(name)
                 .ok_or_else(|| format!("there is no secret {name}"))

@@ -172,6 +172,18 @@ impl<T: Vnode> TestVnode<T> {
         status: u16,
         body: impl AsRef<[u8]>,
     ) -> Result<Reply> {
+        self.respond_with_headers(request, status, "[]", body)
+    }
+
+    /// Like [`respond`](Self::respond), for [`Http::response_headers`]. `headers` is a JSON array of
+    /// pairs.
+    pub fn respond_with_headers(
+        &mut self,
+        request: &Http,
+        status: u16,
+        headers: &str,
+        body: impl AsRef<[u8]>,
+    ) -> Result<Reply> {
         let mut named = self.later.named.extract_if(.., |_, one| one == request);
         let is_step = |call: &Call| Self::is_of_workflows(&call.command);
         let hears_failures =
@@ -187,7 +199,10 @@ impl<T: Vnode> TestVnode<T> {
             .on_response
             .clone()
             .ok_or("the HTTP request has no on_response command to handle its response")?;
-        self.call_command(&words(&call.arg(status.to_string()).arg(body)))
+        let mut call = call.arg(status.to_string()).arg(body);
+        call.args
+            .extend(request.reports_headers().then(|| headers.into()));
+        self.call_command(&words(&call))
     }
 
     /// The timers and messages that have failed too often, with their last errors.

@@ -37,6 +37,10 @@ mod app;
 mod case;
 mod doors;
 mod later;
+#[cfg(feature = "app")]
+pub(crate) mod operations;
+#[cfg(feature = "app")]
+mod procedure;
 mod split;
 #[cfg(feature = "app")]
 mod web;
@@ -55,6 +59,8 @@ use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
 #[cfg(feature = "app")]
 pub use app::OtherServices;
+#[cfg(feature = "app")]
+pub use operations::Endpoint;
 pub use words::Words;
 
 pub use crate::caller::source::set_caller;

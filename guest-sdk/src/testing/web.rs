@@ -13,7 +13,12 @@ use crate::web::{Request, Response};
 use crate::{Error, Result, Vnode, resp};
 
 /// The host's statuses for errors that the guest has not declared. Any other gets 400.
-const HOST_STATUSES: [(&str, u16); 5] = [
+const HOST_STATUSES: [(&str, u16); 10] = [
+    ("FETCHDENIED", 502),
+    ("FETCHFAILED", 502),
+    ("FETCHTOOBIG", 502),
+    ("FETCHTIMEOUT", 504),
+    ("TIMEOUT", 504),
     ("ERR", 500),
     ("GUESTTRAP", 500),
     ("INDEXING", 500),

@@ -188,12 +188,13 @@ impl<T: Vnode> TestVnode<T> {
         };
         let (result, attempts) = match (name, logged.step.action.clone(), response) {
             (EXPIRE, ..) => (Err(Error::new("DEADLINE", "the step has timed out")), 0),
-            (_, Action::Http(_), [status, _]) if is_transient(parse(status)) => {
+            (_, Action::Http(_), [status, ..]) if is_transient(parse(status)) => {
                 let why = format!("the endpoint returned HTTP {}", parse::<u16>(status));
                 (Err(Error::new("HTTPFAILED", why)), 12)
             }
-            (_, Action::Http(_), [status, body]) => {
-                let parts = [Reply::int(parse::<i64>(status)), Reply::bulk(body.clone())];
+            (_, Action::Http(_), [status, rest @ ..]) => {
+                let rest = rest.iter().cloned().map(Reply::bulk);
+                let parts = [Reply::int(parse::<i64>(status))].into_iter().chain(rest);
                 (Ok(Reply::array(parts)), 0)
             }
             (_, Action::Http(http), _) => {

@@ -1,0 +1,163 @@
+//! Fetches, streams and sleeps. A route calls the URL in its request's header `to`, and passes on
+//! the headers that start with `vnode-`.
+
+use std::time::Duration;
+
+use guest_sdk::app::prelude::*;
+use guest_sdk::effects::{Call, Http};
+use guest_sdk::procedure::{Winner, disconnected, race, sleep};
+use guest_sdk::web::{fetch, fetch_with};
+use serde_json::json;
+
+app! {
+    pub struct Relay as "relay" = App::new()
+        .entities(&[Note::COMMANDS])
+        .procedures(&[PROCEDURES])
+        .workflows(&[WORKFLOWS])
+        .routes(routes![
+            POST "/whole" => whole for anyone,
+            GET "/piped" => piped for anyone,
+            GET "/upper" => upper for anyone,
+            GET "/raced" => raced for anyone,
+            GET "/patient" => patient for anyone,
+            PUT "/upload" [upload 4 << 20] => upload for anyone,
+        ]);
+}
+
+entity! {
+    /// A text.
+    #[key = "note:"]
+    struct Note(String);
+
+    impl Note {
+        /// Read the text
+        #[read]
+        fn recall(&self) -> Result<String> {
+            let text = store::get(self.key())?;
+            Ok(String::from_utf8_lossy(text.as_deref().unwrap_or_default()).into_owned())
+        }
+
+        /// Set the text
+        #[write]
+        fn keep(&self, text: String) -> Result<()> {
+            store::put(self.key(), text)
+        }
+
+        /// Send a request as an effect
+        #[write]
+        fn ask(&self, url: String) -> Result<()> {
+            effects::start_http("ask", stored(url).then(Call::new("HEARD").arg(self.key())))
+        }
+
+        /// Keep the status, the size and the headers of a response
+        #[write]
+        fn heard(&self, status: u16, body: String, headers: String) -> Result<()> {
+            store::put(self.key(), format!("{status} {} {headers}", body.len()))
+        }
+    }
+}
+
+procedures! {
+    const PROCEDURES;
+
+    /// Get the text at a URL
+    #[procedure(anonymous)]
+    async fn load(url: String) -> Result<String> {
+        fetch(Http::new("GET", url)).await?.body.text().await
+    }
+}
+
+workflows! {
+    const WORKFLOWS;
+
+    /// Keep the header `link` of a response, or the step's error code
+    #[workflow]
+    async fn follow(id: String, url: String) -> Result<()> {
+        let text = match workflow::http("get", stored(url)).await {
+            Ok(response) => response.header("link").unwrap_or_default().to_owned(),
+            Err(error) => error.code().to_owned(),
+        };
+        workflow::step("keep", Note(id).keep(text)).await
+    }
+}
+
+fn stored(url: String) -> Http {
+    Http::new("GET", url).response_headers().timeout(Duration::from_secs(300))
+}
+
+fn outgoing(request: &Request) -> Http {
+    let mut http = Http::new(request.method(), request.header("to").unwrap_or_default());
+    for option in ["timeout-ms", "response-bytes", "redirect", "secret-key"] {
+        let name = format!("vnode-{option}");
+        if let Some(value) = request.header(&name) {
+            http = http.header(name, value);
+        }
+    }
+    http
+}
+
+async fn whole(request: Request) -> Result<Response> {
+    let version = if cfg!(feature = "other") { "2" } else { "1" };
+    let answer = fetch(outgoing(&request).header("version", version).body(request.body())).await?;
+    let (status, link) = (answer.status, answer.header("link").map(str::to_owned));
+    let (mut text, mut body) = (String::new(), answer.body);
+    while let Some(chunk) = body.chunk().await? {
+        text += &String::from_utf8_lossy(&chunk);
+    }
+    Response::json(
+        &json!({"status": status, "link": link, "text": text, "random": context::random()}),
+    )
+}
+
+async fn piped(request: Request) -> Result<Response> {
+    let answer = fetch(outgoing(&request)).await?;
+    Response::of_type("text/plain").send(answer.body).await
+}
+
+/// Relays a text in upper case, and traps at the chunk `trap`.
+async fn upper(request: Request) -> Result<Response> {
+    let mut answer = fetch(outgoing(&request)).await?;
+    let relayed = Response::of_type("text/plain").stream(async |out| {
+        while let Some(chunk) = answer.body.chunk().await? {
+            assert_ne!(chunk, b"trap");
+            out.write(chunk.to_ascii_uppercase()).await?;
+        }
+        Ok(())
+    });
+    relayed.await
+}
+
+/// Fetches until the note `stop` has a text, and then waits until `end` has one.
+async fn raced(request: Request) -> Result<Response> {
+    let written = async |name: &str| {
+        while Note(name.into()).recall().await?.is_empty() {
+            sleep(Duration::from_millis(5)).await?;
+        }
+        Ok(())
+    };
+    let winner = race(fetch(outgoing(&request)), written("stop")).await?;
+    written("end").await?;
+    Response::json(&matches!(winner, Winner::Second(())))
+}
+
+/// Keeps an answer that arrives after the client has left.
+async fn patient(request: Request) -> Result<Response> {
+    let left = async {
+        disconnected().await?;
+        Note("left".into()).keep("yes").await
+    };
+    let (answer, ()) = join(fetch(outgoing(&request).keep_alive()), left).await?;
+    Note("late".into()).keep(answer.body.text().await?).await?;
+    Ok(Response::empty())
+}
+
+async fn upload(request: Request) -> Result<Response> {
+    let length = request.header("content-length").unwrap_or_default();
+    let http = outgoing(&request).header("content-length", length);
+    let answer = fetch_with(http, request.into_upload()).await?;
+    let relayed = Response::of_type("text/plain").stream(async |out| {
+        out.write("got ").await?;
+        out.pipe(answer.body).await
+    });
+    relayed.await
+}
