@@ -139,7 +139,7 @@ def test_gathered_calls_share_a_round_in_their_order() -> None:
 
     run, context = ProcedureRun(gather(twice(1), twice(2))), MemoryContext(None, 0, 0)
     rounds = [run.advance(context, results) for results in ([], [b":3\r\n", b":4\r\n"])]
-    assert [[b" ".join(one.args) for one in calls] for calls in rounds] == [
+    assert [[b" ".join(one.args) for one in sent.calls] for sent in rounds if sent] == [
         [b"account.1 1", b"account.2 1"],
         [b"account.1 3", b"account.2 4"],
     ]

@@ -55,7 +55,8 @@ def _time() -> float:
 def _sleep(seconds: Any, /) -> None:
     if _runtime.transaction is not IDLE:
         raise RuntimeError(
-            "a guest cannot sleep; use effects.set_timer, effects.wait or a workflow"
+            "a guest cannot sleep; use effects.set_timer, effects.wait or a workflow, "
+            "or await vnode.fetch.sleep in a procedure"
         )
     _real_sleep(seconds)
 

@@ -1,15 +1,19 @@
 """The calls that a procedure awaits, and its rounds."""
 
+import sys
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, Literal, NoReturn, Self, TypeAlias, TypeVar
+from types import coroutine
+from typing import Any, Generic, Literal, NamedTuple, NoReturn, Self, TypeAlias, TypeVar
 
-from . import _resp, _unused, effects
+from . import _resp, _runtime, _unused, effects
 from ._codecs import Codec
+from ._failure import as_error
+from ._operations import Begun, Operations
 from ._runtime import Call, Context
 from ._signature import decode_reply
-from ._tasks import Scope, Signal, Slot, Task, current
+from ._tasks import Scope, Signal, Slot, Task, current, without_host
 
 C = TypeVar("C", bound=Call)
 T = TypeVar("T")
@@ -35,8 +39,9 @@ HostCall: TypeAlias = CommandCall | FunctionCall
 
 
 class _Round(Scope):
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, procedure: "ProcedureRun[Any]") -> None:
         super().__init__(context)
+        self.procedure = procedure
         self.calls: list[HostCall] = []
         self.slots: list[Slot] = []
 
@@ -103,18 +108,67 @@ def typed(codec: Codec) -> Callable[[Any], Any]:
     return partial(decode_reply, codec)
 
 
+class Requested(NamedTuple):
+    """What a round of a procedure asks of the host."""
+
+    operations: list[Begun]
+    calls: list[HostCall]
+
+
 class ProcedureRun(Generic[T]):
     """A procedure that has been called."""
 
     def __init__(self, awaitable: Awaitable[T]) -> None:
         self.task = Task(awaitable)
-        self._slots: list[Slot] = []
+        self.operations = Operations()
+        self._open: list[Slot] = []
+        self._background: list[Task[Any]] = []
 
-    def advance(self, context: Context, results: Sequence[bytes] = ()) -> list[HostCall]:
-        """Takes the results of the last round, and returns the calls of the next, if any."""
-        for slot, result in zip(self._slots, results, strict=True):
-            slot.fill(result)
-        running = _Round(context)
+    def advance(self, context: Context, results: Sequence[bytes] = ()) -> Requested | None:
+        """Runs a round, given a result or no bytes for all that is open. None is the end."""
+        for slot, result in zip(self._open, results, strict=True):
+            if result:
+                slot.fill(result)
+        running, hooks = _Round(context, self), sys.get_asyncgen_hooks()
+        sys.set_asyncgen_hooks(None, self._close_generator)
         running.run(self.task)
-        self._slots = running.slots
-        return [] if self.task.done else running.calls
+        if self._background:
+            self._run_background(running)
+        sys.set_asyncgen_hooks(*hooks)
+        if self.task.done:
+            self.drop()
+            return None
+        begun = self.operations.take_new()
+        self._open = [*(one for one in self._open if one.result is None), *begun, *running.slots]
+        return Requested(list(begun.values()), running.calls)
+
+    def spawn(self, awaitable: Awaitable[object]) -> None:
+        """Runs something beside the procedure, from later in this round until either ends."""
+        self._background.append(Task(awaitable))
+
+    def drop(self) -> None:
+        for task in (self.task, *self._background):
+            task.drop()
+
+    def _run_background(self, running: _Round) -> None:
+        for task in self._background:
+            running.run(task)
+            if task.error is not None:
+                # Nobody awaits the task, so this logs its bug.
+                as_error(task.error)
+        self._background = [task for task in self._background if not task.done]
+
+    def _close_generator(self, generator: Any) -> None:
+        """Finalizes an abandoned async generator, which must make no call for another procedure."""
+        scope = _runtime.transaction
+        if isinstance(scope, _Round) and scope.procedure is self and not generator.ag_running:
+            self.spawn(generator.aclose())
+        else:
+            # Unlike `aclose`, this also ends a generator that was dropped during an await.
+            without_host(lambda: generator.asend(None).throw(GeneratorExit))
+
+
+@coroutine
+def running_procedure() -> Generator[Signal, None, ProcedureRun[Any]]:
+    why = "only a procedure or a route can fetch or sleep; see workflow.http and workflow.sleep"
+    return (yield from current(_Round, why)).procedure

@@ -8,11 +8,14 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from . import _json
+from ._body import Body
+from ._calls import running_procedure
 from ._codecs import Codec, Mismatch
+from ._operations import UPLOAD_ID
 from ._procedure import require_async
 from ._runtime import command_name
 from ._signature import hinted_codec, hints_of
-from ._values import Invalid, NotFound
+from ._values import Invalid, NotFound, unsigned
 from .web import Request, Response
 
 _NAME_MAX = 32
@@ -27,6 +30,7 @@ class Route:
         *,
         anonymous: bool = False,
         status: int | None = None,
+        upload: int | None = None,
     ) -> None:
         require_async(function)
         self.method, self.path, self.anonymous = method.upper(), path, anonymous
@@ -41,20 +45,28 @@ class Route:
         """The name, type and default of each parameter that comes from the query string."""
         hints = hints_of(function)
         self.body: Codec | None = None
-        self.result = (
-            None if hints["return"] is Response else hinted_codec(function, hints, "return")
-        )
+        is_response = isinstance(hints["return"], type) and issubclass(hints["return"], Response)
+        self.result = None if is_response else hinted_codec(function, hints, "return")
         if self.method == "ERROR" and self.result:
             raise TypeError(f"{function.__qualname__}: an error route must return a Response")
         self._is_empty = hints["return"] is type(None)
         self._status = status or (204 if self._is_empty else 200)
         parameters = inspect.signature(function).parameters.values()
-        self._readers = {one.name: self._reader(one, hints) for one in parameters}
+        self.upload = None if upload is None else unsigned("upload", upload)
+        self._streams = [one.name for one in parameters if hints.get(one.name) is Body]
+        others = [one for one in parameters if one.name not in self._streams]
+        self._readers = {one.name: self._reader(one, hints) for one in others}
+        if len(self._streams) != (0 if upload is None else 1) or (self._streams and self.body):
+            raise TypeError(
+                f"{function.__qualname__}: a streamed request needs upload=BYTES, one parameter "
+                "of type vnode.fetch.Body, and no JSON body"
+            )
 
     def reads_like(self, other: "Route") -> bool:
         """Whether `run` can also serve the requests of another route of the same handler."""
         names = {name.removesuffix("_") for name in self._readers}
-        return self._status == other._status and not names & (self._params ^ other._params)
+        has_same_options = (self._status, self.upload) == (other._status, other.upload)
+        return has_same_options and not names & (self._params ^ other._params)
 
     def _reader(self, one: inspect.Parameter, hints: dict[str, Any]) -> Callable[[Request], Any]:
         """The function that takes a parameter's value from a request."""
@@ -70,8 +82,12 @@ class Route:
         return partial(_from_query, name, codec, one.default)
 
     async def run(self, request: Request) -> Response:
-        value = await self.function(**{name: read(request) for name, read in self._readers.items()})
+        arguments = {name: read(request) for name, read in self._readers.items()}
+        for name in self._streams:
+            arguments[name] = Body((await running_procedure()).operations, UPLOAD_ID)
+        value = await self.function(**arguments)
         if isinstance(value, Response):
+            await value._send()
             return value
         try:
             if self.result is None:

@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias
+from datetime import timedelta
+from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias, TypedDict
 
 from ._unused import mark_used
-from ._values import Data, encode
+from ._values import Data, encode, milliseconds, unsigned
 
 Lifetime: TypeAlias = int | Literal["unchanged"] | None
 Level: TypeAlias = Literal["error", "warn", "info", "debug"]
@@ -45,7 +46,7 @@ Headers: TypeAlias = Mapping[str, str | Secret]
 
 @dataclass(frozen=True)
 class HttpRequest:
-    """The arguments of `effects.call_http`."""
+    """An outgoing request. Its options are among its headers, as in wit/operations.wit."""
 
     method: str
     url: str
@@ -53,7 +54,30 @@ class HttpRequest:
     body: bytes
 
 
-def http_request(method: str, url: str, headers: Headers | None, body: Data) -> HttpRequest:
+class RequestOptions(TypedDict, total=False):
+    """The options of an effect's or a step's request. They need host 0.1.3 on every node."""
+
+    attempt_timeout: timedelta | None
+    """Limits each attempt, to at most 15 minutes. The default is 10 seconds."""
+    response_bytes: int | None
+    """Limits the response's body, to at most 8 MiB. The default is 1 MiB."""
+    response_headers: bool
+    """Reports the response's headers. A command gets a third argument: a JSON array of pairs."""
+    follow_redirects: bool
+    """The default is false."""
+
+
+def http_request(
+    method: str,
+    url: str,
+    headers: Headers | None,
+    body: Data,
+    *,
+    attempt_timeout: timedelta | None = None,
+    response_bytes: int | None = None,
+    response_headers: bool = False,
+    follow_redirects: bool = False,
+) -> HttpRequest:
     """Converts the parts of a request. The bindings would trap on a wrong type."""
     texts = {}
     for name, value in (headers or {}).items():
@@ -61,6 +85,14 @@ def http_request(method: str, url: str, headers: Headers | None, body: Data) -> 
             texts[f"vnode-secret-{name}"] = f"{value.name} {value.prefix}"
         else:
             texts[str(name)] = str(value)
+    if attempt_timeout is not None:
+        texts["vnode-timeout-ms"] = str(milliseconds("a timeout", attempt_timeout))
+    if response_bytes is not None:
+        texts["vnode-response-bytes"] = str(unsigned("response_bytes", response_bytes))
+    if response_headers:
+        texts["vnode-response-headers"] = "true"
+    if follow_redirects:
+        texts["vnode-redirect"] = "follow"
     return HttpRequest(str(method), str(url), texts, encode(body))
 
 

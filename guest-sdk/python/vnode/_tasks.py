@@ -141,16 +141,23 @@ class Task(Generic[T]):
 
         They may run during another workflow's replay, whose random numbers they must not take.
         """
-        global _exits_left
-        if self._steps is None:
-            return
-        outside = _runtime.transaction, _exits_left
-        _runtime.transaction, _exits_left = IDLE, _EXITS_MAX
-        with _ambient.entropy(bytes):
-            with suppress(BaseException):
-                _unused.track({}, self._steps.close)
-            self._steps = None
-        _runtime.transaction, _exits_left = outside
+        if self._steps is not None:
+            without_host(self._close)
+
+    def _close(self) -> None:
+        steps, self._steps = self._steps, None
+        if steps is not None:
+            steps.close()
+
+
+def without_host(close: Callable[[], object]) -> None:
+    """Runs the cleanup of dropped code, in which each await raises `GeneratorExit`."""
+    global _exits_left
+    outside = _runtime.transaction, _exits_left
+    _runtime.transaction, _exits_left = IDLE, _EXITS_MAX
+    with _ambient.entropy(bytes), suppress(BaseException):
+        _unused.track({}, close)
+    _runtime.transaction, _exits_left = outside
 
 
 class _Group(Signal):
@@ -163,8 +170,10 @@ class _Group(Signal):
         self._is_race = is_race
 
     def _notify(self, at: int) -> None:
-        self._ready.add(at)
-        self.wake()
+        # The result of a race's loser may arrive after the task that raced has ended.
+        if not self._tasks[at].done:
+            self._ready.add(at)
+            self.wake()
 
     def __await__(self) -> Generator[Signal, None, list[Task[Any]]]:
         unfinished = len(self._tasks)
@@ -218,7 +227,8 @@ async def race(*awaitables: Awaitable[Any]) -> Any:
     """Returns the value, or raises the error, of whichever finishes first, and drops the others.
 
     A dropped step takes no event and makes no further attempt, but one that has begun may still be
-    applied. A dropped coroutine begins no more steps, not even in a `finally` block.
+    applied. A dropped coroutine begins no more steps, not even in a `finally` block. A dropped
+    fetch is aborted.
     """
     if not awaitables:
         raise ValueError("a race needs something to await")

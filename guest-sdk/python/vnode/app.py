@@ -73,6 +73,8 @@ class RouteOptions(TypedDict, total=False):
     """A request needs no signed-in user."""
     status: int
     """The status of a result that is not a `Response`. The default is 200, or 204 for `None`."""
+    upload: int
+    """Streams a request of up to this many bytes to a parameter of type `vnode.fetch.Body`."""
 
 
 class _DeclareRoute(Protocol):
@@ -238,7 +240,7 @@ class App(Service):
             if first is route or first.function is not function:
                 self._claim(route.procedure)
             if not first.reads_like(route):
-                raise TypeError(f"the routes of {route.procedure} differ in parameters or status")
+                raise TypeError(f"the routes of {route.procedure} differ in parameters or options")
             self.policies[route.procedure] = Policy("internal")
             self.routes.append(route)
             return function

@@ -4,8 +4,10 @@ Each function but `wait` takes effect only if the command commits, and needs a `
 `{tag}` of the command's first key owns its timers and is the sender of its messages.
 """
 
+from typing import Unpack
+
 from . import _runtime
-from ._runtime import Call, Headers, Secret, checked_call, http_request
+from ._runtime import Call, Headers, RequestOptions, Secret, checked_call, http_request
 from ._values import Data, encode, unsigned
 
 __all__ = ["Call", "Secret", "call_http", "cancel_timer", "publish", "send", "set_timer", "wait"]
@@ -44,13 +46,15 @@ def call_http(
     headers: Headers | None = None,
     body: Data = b"",
     on_response: Call | None = None,
+    **options: Unpack[RequestOptions],
 ) -> None:
     """Makes a request after the commit, at least once. The operator must have allowed the URL.
 
     `on_response` is a write command of this tag. It gets the status and body as two more arguments.
     """
     then = None if on_response is None else checked_call(on_response)
-    _runtime.transaction.extended().call_http(http_request(method, url, headers, body), then)
+    request = http_request(method, url, headers, body, **options)
+    _runtime.transaction.extended().call_http(request, then)
 
 
 def publish(channel: Data, message: Data) -> None:

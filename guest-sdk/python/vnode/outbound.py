@@ -3,8 +3,10 @@
 As with `effects`, each function takes effect only if the running write command commits.
 """
 
+from typing import Unpack
+
 from . import _runtime
-from ._runtime import Call, Headers, checked_call, http_request
+from ._runtime import Call, Headers, RequestOptions, checked_call, http_request
 from ._values import Data, encode
 
 __all__ = ["cancel", "start"]
@@ -18,13 +20,14 @@ def start(
     headers: Headers | None = None,
     body: Data = b"",
     on_end: Call,
+    **options: Unpack[RequestOptions],
 ) -> None:
     """Like `effects.call_http`, but `on_end` also runs when the last attempt has failed.
 
     It then gets that attempt's status and body, or else the status 0 and the reason. The request
     replaces the tag's request of the same name.
     """
-    request = http_request(method, url, headers, body)
+    request = http_request(method, url, headers, body, **options)
     _runtime.transaction.extended().start_http(encode(name), request, checked_call(on_end))
 
 

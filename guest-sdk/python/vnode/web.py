@@ -16,14 +16,17 @@ __all__ = ["Request", "Response"]
 T = TypeVar("T")
 
 
-class _Message:
+class _Head:
     headers: list[tuple[str, str]]
-    body: bytes
 
     def header(self, name: str) -> str | None:
         """The value of the first header with this name, in any case."""
         name = name.lower()
         return next((value for one, value in self.headers if one.lower() == name), None)
+
+
+class _Message(_Head):
+    body: bytes
 
     @property
     def text(self) -> str:
@@ -131,6 +134,16 @@ class Response(_Message):
     @classmethod
     def _of_type(cls, media_type: str, text: str, status: int) -> Self:
         return cls(text, status, [("content-type", f"{media_type}; charset=utf-8")])
+
+    @classmethod
+    def _received(cls, status: int, body: bytes, headers: list[tuple[str, str]]) -> Self:
+        response = cls(body, headers=headers)
+        # An endpoint may answer with a status that a route could not give.
+        response.status = status
+        return response
+
+    async def _send(self) -> None:
+        """Sends a streaming response. Any other is sent by the procedure's last step."""
 
     def with_header(self, name: str, value: str) -> Self:
         """A copy with one more header."""

@@ -25,7 +25,7 @@ from typing import Any, Generic, Literal, NoReturn, TypedDict, TypeVar, Unpack, 
 from . import _json, _unused
 from ._calls import CommandCall, Invocation, must_use, typed
 from ._hints import codec_of
-from ._runtime import Headers, http_request
+from ._runtime import Headers, RequestOptions, http_request
 from ._signature import decode_argument, encode_argument
 from ._steps import CONTINUE, Event, Patch, Retry, Sleep, Step
 from ._values import Data, FixedError, encode, milliseconds
@@ -95,24 +95,27 @@ def http(
     headers: Headers | None = None,
     body: Data = b"",
     json: object = None,
-    **options: Unpack[StepOptions],
+    retry: Retry | None = None,
+    timeout: timedelta | None = None,
+    shielded: bool = False,
+    **options: Unpack[RequestOptions],
 ) -> Step[Response]:
     """Sends a request with `body` or `json` at least once, always with one `Idempotency-Key`.
 
     A network error and the statuses 408, 429 and 5xx are retried, and finally raise `HttpFailed`.
-    The response has a status and a body, but no headers.
+    `timeout` limits the step, and `attempt_timeout` each attempt. The response has headers only
+    with `response_headers=True`.
     """
     if json is not None:
         headers = {"content-type": "application/json", **(headers or {})}
         body = _json.dumps(codec_of(Any).dump(json))
-    return Step(name, http_request(method, url, headers, body), _response, **options)
+    request = http_request(method, url, headers, body, **options)
+    return Step(name, request, _response, retry=retry, timeout=timeout, shielded=shielded)
 
 
-def _response(result: tuple[int, bytes]) -> Response:
-    response = Response(result[1])
-    # An endpoint may answer with a status that a route could not give.
-    response.status = result[0]
-    return response
+def _response(result: list[Any]) -> Response:
+    status, body, *headers = result
+    return Response._received(status, body, _json.loads(headers[0]) if headers else [])
 
 
 def sleep(name: str, time: timedelta, *, shielded: bool = False) -> Step[None]:

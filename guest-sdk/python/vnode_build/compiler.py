@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from .project import SDK, SOURCES, Project, run
 
 PACKAGE = "componentize-py==0.25.1"
-FEATURES = {"app", "identity", "migration", "outbound"}
+FEATURES = {"app", "fetch", "identity", "migration", "outbound"}
 """The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
 
 

@@ -1,5 +1,6 @@
 """The interfaces `app` and `signatures`."""
 
+import json
 from collections.abc import Sequence
 from functools import cache
 from typing import Any
@@ -15,7 +16,10 @@ from .._describe import describe
 from .._failure import as_error
 from .._resp import resp, resp_error
 from ..web import Request, Response
-from .program import service
+from .program import FEATURES, service
+
+if "fetch" in FEATURES:
+    from wit_world.imports import operations
 
 _waiting: dict[int, ProcedureRun[Any]] = {}
 
@@ -35,6 +39,9 @@ class App(exports.App):
             wit.Procedure(name, f"Handle {route.method} {route.path}", "", 1)
             for name, route in guest.handlers.items()
         ]
+        for name, route in guest.handlers.items():
+            if route.upload is not None:
+                operations.declare(name, json.dumps({"upload": route.upload}))
         return wit.Manifest(
             [wit.Procedure(one.name, one.summary, one.syntax, one.arity) for one in named]
             + handlers,
@@ -57,14 +64,17 @@ class App(exports.App):
 
     def cancel(self, id: int) -> None:
         if run := _waiting.pop(id, None):
-            run.task.drop()
+            run.drop()
 
 
 def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes] = ()) -> wit.Step:
     try:
-        if calls := run.advance(request, results):
+        if requested := run.advance(request, results):
             _waiting[id] = run
-            return wit.Step_Waiting([_call(call) for call in calls])
+            for one in requested.operations:
+                # This JSON is ASCII: the bindings would trap on a lone surrogate.
+                operations.begin(one.id, one.name, json.dumps(one.options), one.data)
+            return wit.Step_Waiting([_call(call) for call in requested.calls])
         value = run.task.result()
         if isinstance(value, Response):
             return wit.Step_Responded(wit.HttpResponse(value.status, value.headers, value.body))

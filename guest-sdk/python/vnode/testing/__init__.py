@@ -11,11 +11,23 @@ message. Procedures and workflows are replayed as in a host, and fail the test i
 """
 
 from .. import _ambient
+from .._runtime import HttpRequest
 from ._commands import DroppedWriteWarning, HttpCall, Pending
 from ._limits import Limits
 from ._log import Diverged
-from ._node import TestNode
+from ._node import BrokenResponse, TestNode
+from ._operations import Chunked
 
-__all__ = ["Diverged", "DroppedWriteWarning", "HttpCall", "Limits", "Pending", "TestNode"]
+__all__ = [
+    "BrokenResponse",
+    "Chunked",
+    "Diverged",
+    "DroppedWriteWarning",
+    "HttpCall",
+    "HttpRequest",
+    "Limits",
+    "Pending",
+    "TestNode",
+]
 
 _ambient.install()

@@ -7,18 +7,28 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
-from typing import Any
+from typing import Any, Protocol
 
 from .. import _ambient, _runtime
 from .._command import Command
 from .._runtime import Call, HttpRequest
 from .._service import Service
-from .._values import Data, Error, Reply, Status, Verbatim, not_a_reply
+from .._values import Data, Error, Reply, Status, Verbatim, encode, not_a_reply
 from ._limits import Limits
-from ._memory import MemoryContext, MemoryTransaction, Outgoing, State, Timer, User, find_command
+from ._memory import (
+    MemoryContext,
+    MemoryTransaction,
+    Outgoing,
+    State,
+    Timer,
+    User,
+    find_command,
+    reported_headers,
+)
 
 _START_MS = 1_700_000_000_000
 _STEPS_MAX = 100_000
+OVERSIZED = "the response is longer than response_bytes"
 
 Work = Callable[[], object]
 
@@ -27,12 +37,18 @@ class DroppedWriteWarning(UserWarning):
     """A command has written or had an effect in a run that `effects.wait` drops."""
 
 
+class _Respond(Protocol):
+    def __call__(
+        self, status: int, body: Data, headers: Mapping[str, str] | None = None
+    ) -> None: ...
+
+
 @dataclass(frozen=True)
 class HttpCall(HttpRequest):
     """A request that a command or a workflow has made. Nothing is sent."""
 
-    respond: Callable[[int, Data], None] = field(compare=False, repr=False)
-    """Answers it with a status and a body. The status 0 is a network error.
+    respond: _Respond = field(compare=False, repr=False)
+    """Answers it with a status, a body and optional headers. The status 0 is a network error.
 
     A status that the host would retry counts as the last attempt of an `outbound` request, and as
     one attempt of a workflow's step. It is an error for a request of `effects.call_http`.
@@ -42,6 +58,10 @@ class HttpCall(HttpRequest):
 def is_transient(status: int) -> bool:
     """Whether the host retries a request that gets this status."""
     return status in (0, 408, 429) or status >= 500
+
+
+def is_oversized(request: HttpRequest, body: Data) -> bool:
+    return len(encode(body)) > float(request.headers.get("vnode-response-bytes", "inf"))
 
 
 class Pending:
@@ -241,7 +261,11 @@ class CommandNode:
         if request is None:
             return
 
-        def respond(status: int, body: Data) -> None:
+        def respond(status: int, body: Data, headers: Mapping[str, str] | None = None) -> None:
+            if is_oversized(request, body):
+                if name is None:
+                    raise ValueError(f"{OVERSIZED}, so the host runs no callback")
+                status, body, headers = 0, OVERSIZED, None
             if name is None and is_transient(status):
                 raise ValueError(f"the host retries status {status} and runs no callback")
             if name is not None:
@@ -249,7 +273,8 @@ class CommandNode:
                     return
                 del self._named[service, tag, name]
             if then is not None:
-                self._deliver(service, Call(then.name, *then.args, status, body))
+                rest = reported_headers(request, headers)
+                self._deliver(service, Call(then.name, *then.args, status, body, *rest))
                 self.advance(0)
 
         self.http_calls.append(call := HttpCall(**vars(request), respond=respond))

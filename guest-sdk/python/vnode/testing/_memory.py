@@ -2,12 +2,14 @@
 
 import re
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
 from random import Random
 from typing import NamedTuple
 
+from .. import _json
 from .._command import Command
 from .._runtime import Bounds, Call, HttpRequest, Lifetime, Row
 from .._service import Service
@@ -242,8 +244,8 @@ class MemoryTransaction:
     def _request(self, outgoing: Outgoing) -> None:
         name, request, then = outgoing
         size = check_request(request) if request else 0
-        if then is not None:
-            self._check_own(Call(then.name, *then.args, 200, b""))
+        if request and then is not None:
+            self._check_own(Call(then.name, *then.args, 200, b"", *reported_headers(request, None)))
             size += size_of_call(then)
         self._add_effect(name or b"", size, request.url if request and name is None else None)
         self.requests.append(outgoing)
@@ -296,6 +298,12 @@ class MemoryTransaction:
     def _check_own(self, call: Call) -> None:
         if self._tag_of_write(call) != self._owner():
             raise Error(f"{call.name} must be a write command with this command's {{tag}}")
+
+
+def reported_headers(request: HttpRequest, headers: Mapping[str, str] | None) -> list[str]:
+    """What follows the status and the body in a request's result."""
+    pairs = [(name.lower(), value) for name, value in (headers or {}).items()]
+    return [_json.dumps(pairs)] if request.headers.get("vnode-response-headers") == "true" else []
 
 
 def _only_tag(command: Command, args: list[bytes]) -> bytes | None:

@@ -19,11 +19,16 @@ from . import _routing
 from ._case import Case
 from ._commands import Pending
 from ._functions import own_user
-from ._limits import Limits
+from ._limits import Limits, at_most
 from ._memory import User
+from ._operations import Client
 from ._procedures import ProcedureNode
 
 T = TypeVar("T")
+
+
+class BrokenResponse(AssertionError):
+    """A route has failed after its streamed response had begun."""
 
 
 class TestNode(ProcedureNode):
@@ -80,11 +85,13 @@ class TestNode(ProcedureNode):
         body: Data = b"",
         json: object = None,
         token: str | None = None,
+        disconnect_after: int | None = None,
     ) -> Response:
         """Sends a request to the first service's routes, files or public calls.
 
         Its user is that of its token, or else the one of `sign_in`. Unlike a host, the kit shows
-        the message of an internal error.
+        the message of an internal error. A streamed response is returned whole, unless the client
+        leaves once it has `disconnect_after` bytes of it. A broken one raises `BrokenResponse`.
         """
         app = self._service(self._first)
         if not isinstance(app, App):
@@ -98,7 +105,7 @@ class TestNode(ProcedureNode):
         if token is not None:
             request.headers.append(("authorization", f"Bearer {token}"))
         try:
-            return self._answer(app, request)
+            return self._answer(app, request, Client(disconnect_after))
         except Error as error:
             return _routing.error_response(app, error)
 
@@ -176,7 +183,7 @@ class TestNode(ProcedureNode):
         is_token = token.count(".") == 2 and token.startswith(("test.", "ey"))
         return self._tokens.verify(token, self.now_ms) if is_token else self._user
 
-    def _answer(self, app: App, request: Request) -> Response:
+    def _answer(self, app: App, request: Request, client: Client) -> Response:
         name = request.path.removeprefix(f"/_vnode/call/{app.name}/")
         if name != request.path:
             return self._call_public(app, name.upper(), request, self._user_of(request))
@@ -189,19 +196,40 @@ class TestNode(ProcedureNode):
         except Error as refusal:
             if shaping := _routing.find_error_route(app, request, refusal):
                 with suppress(Error):
-                    return self._run_route(app, *shaping, replace(request, body=b""), None)
+                    return self._run_route(app, *shaping, replace(request, body=b""), None, client)
             raise
-        return self._run_route(app, *found, request, user)
+        return self._run_route(app, *found, request, user, client)
 
     def _run_route(
-        self, app: App, route: Route, params: dict[str, str], request: Request, user: User | None
+        self,
+        app: App,
+        route: Route,
+        params: dict[str, str],
+        request: Request,
+        user: User | None,
+        client: Client,
     ) -> Response:
-        response = self._run_procedure(
-            app.name,
-            user,
-            lambda: app._respond(route.procedure, replace(request, params=params)),
-            replayed_as=route.procedure,
-        )
+        if route.upload is not None:
+            at_most("the request's body", len(request.body), route.upload)
+            client.upload, request = request.body, replace(request, body=b"")
+        failure = None
+        try:
+            response = self._run_procedure(
+                app.name,
+                user,
+                lambda: app._respond(route.procedure, replace(request, params=params)),
+                replayed_as=route.procedure,
+                client=client,
+            )
+        except Error as error:
+            if client.head is None:
+                raise
+            failure = error
+        if client.head is not None:
+            response = client.head
+            response.body = bytes(client.received[: client.leaves_after])
+            if not (client.has_all or client.has_left):
+                raise BrokenResponse(f"{response} has ended early: {failure}") from failure
         for header, value in response.headers:
             if "\r" in value or "\n" in value:
                 raise Error(f"the route's header {header} is invalid")

@@ -1,21 +1,27 @@
 """Runs procedures, and replays each one to check that it makes the same calls."""
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from math import inf
 from typing import Any, TypeVar
 
-from .._calls import CommandCall, HostCall, ProcedureRun
+from .._calls import CommandCall, HostCall, ProcedureRun, Requested
 from .._resp import resp, resp_error
-from .._runtime import Call
+from .._runtime import Call, HttpRequest
 from .._service import Service
-from .._values import Data, Error, Reply
+from .._values import Data, Error, Reply, encode
+from ..web import Response
 from . import _functions
 from ._commands import Pending
 from ._memory import MemoryContext, User
+from ._operations import Chunked, Client, Endpoint, OpenList, Waiting
 from ._workflows import WorkflowNode
 
 T = TypeVar("T")
+_Advance = Callable[[list[bytes]], Requested | None]
 
 _ROUNDS_MAX, _CALLS_MAX, _BYTES_MAX = 256, 4096, 16 << 20
+_LIFETIME_MS, _WITHOUT_CLIENT_MS = 3_600_000, 30_000
 
 
 class ProcedureNode(WorkflowNode):
@@ -28,6 +34,10 @@ class ProcedureNode(WorkflowNode):
         self.secrets = dict(secrets)
         self.caller: str | None = None
         """The user of the RESP port who sends the commands of `call` and `start`."""
+        self.endpoint: Endpoint | None = None
+        """Answers fetches, or raises an error such as `FetchFailed`. No redirect is followed."""
+        self.fetches: list[HttpRequest] = []
+        """The requests that `endpoint` has got, with their secrets filled in."""
         self._tokens = _functions.Tokens()
 
     def _submit(self, service: str, call: Call, user: User | None) -> Pending:
@@ -57,43 +67,107 @@ class ProcedureNode(WorkflowNode):
         start: Callable[[], Awaitable[T]],
         *,
         replayed_as: str | None,
+        client: Client | None = None,
     ) -> T:
         """Runs a procedure. If it has a name, replays it too."""
         context = MemoryContext(user, self.now_ms, next(self._numbers))
         run = ProcedureRun(start())
-        rounds: list[tuple[list[bytes], list[HostCall]]] = []
-        results: list[bytes] = []
-        size = 0
-        while True:
+        rounds: list[tuple[list[bytes], Requested | None]] = []
+
+        def advance(results: list[bytes]) -> Requested | None:
             with self._guest_code(context):
-                calls = run.advance(context, results)
-            rounds.append((results, calls))
-            if not calls:
-                break
-            if len(rounds) > _ROUNDS_MAX or sum(len(one) for _, one in rounds) > _CALLS_MAX:
-                run.task.drop()
+                rounds.append((results, run.advance(context, results)))
+            return rounds[-1][1]
+
+        try:
+            if requested := self._run_in_rounds(service, user, advance):
+                self._run_concurrently(service, user, advance, requested, client or Client())
+        finally:
+            run.drop()
+        if replayed_as:
+            again = MemoryContext(user, context.time_ms, context.seed)
+            self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds)
+        return run.task.result()
+
+    def _run_in_rounds(
+        self, service: str, user: User | None, advance: _Advance
+    ) -> Requested | None:
+        """Runs a procedure to its end, or returns its first round that has an operation."""
+        results: list[bytes] = []
+        rounds = count = size = 0
+        while (requested := advance(results)) and not requested.operations:
+            calls = requested.calls
+            rounds, count = rounds + 1, count + len(calls)
+            if rounds > _ROUNDS_MAX or count > _CALLS_MAX:
                 why = f"a procedure may make {_CALLS_MAX} calls in {_ROUNDS_MAX} rounds"
                 raise Error(why, "TOOBIG")
             results = [self._result_of(service, call, user) for call in calls]
             args = [arg for call in calls if isinstance(call, CommandCall) for arg in call.args]
             if (size := size + sum(map(len, args + results))) > _BYTES_MAX:
-                run.task.drop()
                 raise Error(f"a procedure's calls and results exceed {_BYTES_MAX} bytes", "TOOBIG")
-        if replayed_as:
-            again = MemoryContext(user, context.time_ms, context.seed)
-            self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds)
-        return run.task.result()
+        return requested
+
+    def _run_concurrently(
+        self,
+        service: str,
+        user: User | None,
+        advance: _Advance,
+        requested: Requested | None,
+        client: Client,
+    ) -> None:
+        """Resumes a procedure whenever anything has ended. The clock moves while nothing can."""
+        entries = OpenList(self._fetch, lambda: self.now_ms, client)
+        deadline = self.now_ms + _LIFETIME_MS
+        while requested:
+            calls = [self._await_call(service, call, user) for call in requested.calls]
+            entries.add(requested.operations, calls)
+            while not any(results := entries.poll()):
+                if client.has_left:
+                    deadline = min(deadline, self.now_ms + _WITHOUT_CLIENT_MS)
+                if self.now_ms >= deadline:
+                    why = "a procedure may last an hour, or 30 seconds after its client has left"
+                    raise Error(why, "TIMEOUT")
+                self._advance_once(int(min(entries.due_ms, deadline)))
+            requested = advance(results)
+
+    def _advance_once(self, until: int) -> None:
+        """Moves the clock, but only up to the first timer, which may end a waiting command."""
+        if step := self._next_due(until):
+            step()
+        self.advance(0 if step else until - self.now_ms)
+
+    def _await_call(self, service: str, call: HostCall, user: User | None) -> Waiting[Any]:
+        if not isinstance(call, CommandCall):
+            return self._carry_out(service, call, user)
+        pending = self._submit(call.service or service, Call(call.command, *call.args), user)
+        while not pending.done:
+            yield inf
+        return pending.result()
+
+    def _fetch(self, request: HttpRequest) -> Response | Chunked:
+        if self.endpoint is None:
+            raise Error(f"set TestNode.endpoint to answer {request.url}", "FETCHDENIED")
+        headers = {}
+        for name, value in request.headers.items():
+            if name.startswith("vnode-secret-"):
+                key, _, lead = value.partition(" ")
+                if key not in self.secrets:
+                    raise Error(f"there is no secret {key}; pass it to TestNode", "FETCHDENIED")
+                value = lead + encode(self.secrets[key]).decode()
+            headers[name.removeprefix("vnode-secret-")] = value
+        self.fetches.append(sent := replace(request, headers=headers))
+        return self.endpoint(sent)
 
     def _replay_procedure(
         self,
         name: str,
         run: ProcedureRun[Any],
         context: MemoryContext,
-        rounds: list[tuple[list[bytes], list[HostCall]]],
+        rounds: list[tuple[list[bytes], Requested | None]],
     ) -> None:
         with self._guest_code(context, is_replay=True):
             is_same = all(run.advance(context, results) == calls for results, calls in rounds)
-            run.task.drop()
+            run.drop()
         if not is_same:
             why = "a procedure must not depend on global variables or on the order of a set"
             raise AssertionError(f"{name} made other calls when it was replayed; {why}")

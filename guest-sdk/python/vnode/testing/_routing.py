@@ -8,7 +8,17 @@ from .._values import Error, NotFound
 from ..app import App
 from ..web import Request, Response
 
-_HOST_STATUSES = {"ERR": 500, "INDEXING": 500, "TOOBIG": 413, "BUSY": 503}
+_HOST_STATUSES = {
+    "ERR": 500,
+    "INDEXING": 500,
+    "TOOBIG": 413,
+    "BUSY": 503,
+    "FETCHDENIED": 502,
+    "FETCHFAILED": 502,
+    "FETCHTOOBIG": 502,
+    "FETCHTIMEOUT": 504,
+    "TIMEOUT": 504,
+}
 
 
 def find_route(app: App, request: Request) -> tuple[Route, dict[str, str]] | None:

@@ -14,10 +14,16 @@ from .._steps import NAME_BYTES_MAX, Event, Patch, Retry, Sleep
 from .._values import Conflict, Data, Error, Invalid, NotFound, Reply, encode
 from ..app import App
 from ..workflow import Cancelled, Deadline, HttpFailed
-from ._commands import CommandNode, HttpCall, is_transient
+from ._commands import (
+    OVERSIZED,
+    CommandNode,
+    HttpCall,
+    is_oversized,
+    is_transient,
+)
 from ._limits import at_most, check_request, size_of_call
 from ._log import Log, Logged, Replayer
-from ._memory import WORKFLOW_WRITES, User
+from ._memory import WORKFLOW_WRITES, User, reported_headers
 from ._usage import Usage
 
 _ARITIES = {**WORKFLOW_WRITES, "WORKFLOW.STATUS": 1}
@@ -245,7 +251,7 @@ class WorkflowNode(CommandNode):
         if not (logged.is_awaited and run.is_open):
             return
         if isinstance(action, HttpRequest):
-            respond = partial(self._respond, run, logged)
+            respond = partial(self._respond, run, logged, action)
             self.http_calls.append(HttpCall(**vars(action), respond=respond))
         elif isinstance(action, CommandCall):
             service, call = action.service or run.service, Call(action.command, *action.args)
@@ -256,12 +262,23 @@ class WorkflowNode(CommandNode):
             else:
                 self._finish(run, logged, resp(reply))
 
-    def _respond(self, run: _Run, logged: Logged, status: int, body: Data) -> None:
-        if is_transient(status):
+    def _respond(
+        self,
+        run: _Run,
+        logged: Logged,
+        request: HttpRequest,
+        status: int,
+        body: Data,
+        headers: Mapping[str, str] | None = None,
+    ) -> None:
+        if is_oversized(request, body):
+            self._finish(run, logged, resp_error(Error(OVERSIZED, "FETCHTOOBIG")))
+        elif is_transient(status):
             error = HttpFailed(f"the endpoint returned HTTP {status}")
             self._fail(run, logged, error, logged.step.retry or Retry(12))
         else:
-            self._finish(run, logged, resp([status, encode(body)]))
+            rest = reported_headers(request, headers)
+            self._finish(run, logged, resp([status, encode(body), *rest]))
         self.advance(0)
 
     def _fail(self, run: _Run, logged: Logged, error: Error, retry: Retry) -> None:
