@@ -6,7 +6,7 @@
 //!   affect other services.
 //! - [`sandbox`] covers a guest that tries to use files, sockets and timers.
 //! - [`languages`] runs guests written in Python and JavaScript.
-//! - [`parity`] runs one application in each SDK.
+//! - [`parity`] runs one application in each SDK, and [`relay`] its fetches and streams.
 //! - [`corpus`] runs the same cases on a node and in the Rust test kit.
 //! - [`kit`] runs `host check` on correct and faulty guests.
 
@@ -27,6 +27,7 @@ mod looping;
 mod misdeeds;
 mod parity;
 mod random;
+mod relay;
 mod replies;
 mod roles;
 mod sandbox;

@@ -13,20 +13,21 @@ use tests::socket::Socket;
 use tests::{Node, Starter, arg, eventually};
 
 use crate::guests::{foreign, rust};
+use crate::relay::relays;
 
 #[test]
 fn rust_has_every_feature() {
-    conforms(&rust("parity-rust"));
+    conforms(&rust("parity-rust"), |_| ());
 }
 
 #[test]
 fn python_has_every_feature() {
-    foreign("python", "parity-python").inspect(|file| conforms(file));
+    foreign("python", "parity-python").inspect(|file| conforms(file, relays));
 }
 
 #[test]
 fn typescript_has_every_feature() {
-    foreign("typescript", "parity-typescript").inspect(|file| conforms(file));
+    foreign("typescript", "parity-typescript").inspect(|file| conforms(file, |_| ()));
 }
 
 struct App {
@@ -35,7 +36,7 @@ struct App {
     provider: Endpoint,
 }
 
-fn conforms(file: &Path) {
+fn conforms(file: &Path, more: fn(&Node)) {
     let (folder, old) = (tempfile::tempdir().unwrap(), rust("parity-old"));
     let data = folder.path().join("data");
     [&old, file]
@@ -67,6 +68,7 @@ fn conforms(file: &Path) {
     app.loops();
     app.requests();
     app.signatures();
+    more(&app.node);
 }
 
 fn book(isbn: u64, title: &str, year: i32) -> Value {
@@ -368,6 +370,7 @@ impl App {
         let paths = document["paths"].as_object().unwrap().keys();
         let mut paths =
             Vec::from_iter(paths.map(|path| path.trim_start_matches("/_vnode/call/parity/")));
+        paths.retain(|path| !path.starts_with("/relay/"));
         paths.sort_unstable();
         let public = "/echo/{rest} /hooks/{id} /shelves/{name} add_book adjust books gamble is_done login recall stocks whoami";
         assert_eq!(paths.join(" "), public);

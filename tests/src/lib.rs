@@ -26,6 +26,7 @@ mod gate;
 pub mod nemesis;
 mod network;
 mod node;
+pub mod peer;
 mod redis_server;
 pub mod resp;
 pub mod site;

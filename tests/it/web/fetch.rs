@@ -1,104 +1,30 @@
 //! Outside requests and streams, with the guest `relay`. The tests play both the endpoint and the
 //! client, so they decide the order of all events.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{ErrorKind, Read};
+use std::net::TcpStream;
 use std::thread::spawn;
 
 use serde_json::json;
+use tests::peer::{LAST_CHUNK, Listener, Peer};
 use tests::site::Site;
-use tests::{Node, PATIENCE, Starter, arg, eventually, guest};
+use tests::{Node, Starter, arg, eventually, guest};
 
 use super::{assert_has, host, host_with_input};
 use crate::overload::problem;
 use crate::strong::in_memory;
 
-const LAST_CHUNK: &str = "0\r\n\r\n";
 const OVERSIZED: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\nconnection: close\r\n\r\n";
-
-/// One end of a connection.
-struct Peer(BufReader<TcpStream>);
-
-impl Peer {
-    fn new(stream: TcpStream) -> Peer {
-        stream.set_nonblocking(false).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        Peer(BufReader::new(stream))
-    }
-
-    fn send(&mut self, text: &str) {
-        self.0.get_mut().write_all(text.as_bytes()).unwrap();
-    }
-
-    fn chunk(&mut self, text: &str) {
-        self.send(&format!("{:x}\r\n{text}\r\n", text.len()));
-    }
-
-    fn answer(&mut self, head: &str, body: &str) {
-        let framing = format!("connection: close\r\ncontent-length: {}", body.len());
-        self.send(&format!("HTTP/1.1 {head}\r\n{framing}\r\n\r\n{body}"));
-    }
-
-    #[track_caller]
-    fn until(&mut self, end: &str) -> String {
-        let (mut bytes, last) = (Vec::new(), *end.as_bytes().last().unwrap());
-        while !bytes.ends_with(end.as_bytes()) {
-            let count = self.0.read_until(last, &mut bytes).unwrap();
-            assert!(
-                count > 0,
-                "no {end:?} in {:.900}",
-                String::from_utf8_lossy(&bytes)
-            );
-        }
-        String::from_utf8(bytes).unwrap()
-    }
-
-    /// Reads until the other end closes the connection.
-    #[track_caller]
-    fn until_closed(mut self) -> String {
-        let mut text = String::new();
-        if let Err(error) = self.0.read_to_string(&mut text) {
-            assert_eq!(error.kind(), ErrorKind::ConnectionReset);
-        }
-        text
-    }
-}
-
-struct Endpoint {
-    listener: TcpListener,
-    url: String,
-}
-
-impl Endpoint {
-    fn new() -> Endpoint {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let url = format!("http://{}/v1", listener.local_addr().unwrap());
-        Endpoint { listener, url }
-    }
-
-    /// The next connection, and the head of its request.
-    fn accept(&self) -> (Peer, String) {
-        let mut peer = Peer::new(eventually("a request", || self.listener.accept().ok()).0);
-        let head = peer.until("\r\n\r\n");
-        (peer, head)
-    }
-
-    #[track_caller]
-    fn assert_idle(&self) {
-        assert!(self.listener.accept().is_err(), "an unexpected request");
-    }
-}
 
 struct Relay {
     node: Node,
     site: Site,
-    endpoint: Endpoint,
+    endpoint: Listener,
 }
 
 impl Relay {
     fn start() -> Relay {
-        let (file, endpoint) = (guest("relay"), Endpoint::new());
+        let (file, endpoint) = (guest("relay"), Listener::bind());
         let node = Starter::new(&[&["--vnode", arg(&file)], &in_memory()[..]].concat()).start();
         host(
             &node,
@@ -170,7 +96,7 @@ fn assert_breaks((client, source): (Peer, Peer)) {
 
 #[test]
 fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
-    let (relay, other) = (Relay::start(), Endpoint::new());
+    let (relay, other) = (Relay::start(), Listener::bind());
     let away = format!(
         "HTTP/1.1 307 Go\r\nconnection: close\r\nlocation: {}\r\n\r\n",
         other.url
@@ -350,17 +276,13 @@ fn bodies_exceed_the_limits_of_a_log_and_a_drain_ends_them() {
     let loading = spawn(move || site.call("relay/LOAD", &json!([url])));
     let (mut endless, _) = relay.endpoint.accept();
     endless.send("HTTP/1.1 200 OK\r\n\r\n");
-    std::io::copy(
-        &mut std::io::repeat(b'x').take(1 << 28),
-        endless.0.get_mut(),
-    )
-    .unwrap_err();
+    std::io::copy(&mut std::io::repeat(b'x').take(1 << 28), endless.socket()).unwrap_err();
     assert_eq!(loading.join().unwrap().status, 413);
 
     // A client that reads nothing stops the endpoint once the buffers between them are full.
     let (client, mut source) = relay.stream("piped", &[]);
     source.send("10000000\r\n");
-    let socket = source.0.get_mut();
+    let socket = source.socket();
     socket
         .set_write_timeout(Some(std::time::Duration::from_millis(200)))
         .unwrap();

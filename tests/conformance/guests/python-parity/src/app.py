@@ -7,6 +7,7 @@ from datetime import timedelta
 from typing import Annotated
 
 import probe
+import relay
 from vnode import (
     Error,
     Forbidden,
@@ -33,6 +34,7 @@ service = App(
 )
 
 probe.add_to(service)
+relay.add_to(service)
 
 Unsigned = Annotated[int, Within(minimum=0)]
 
