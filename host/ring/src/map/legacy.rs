@@ -31,44 +31,82 @@ const ENCODING: bincode::config::Configuration = bincode::config::standard();
 
 /// A change to the cluster map, of a kind that feature levels 1 and 2 have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "`MapChange` documents the same variants")]
 pub enum MapEvent {
+    /// Creates the cluster. It must be the first event, and is valid only then.
     Founded(Box<ClusterMap>),
+    /// A node requests to join. The request may be repeated.
     JoinStaged {
+        /// The node's name.
         node: NodeName,
+        /// The node's Raft id, addresses and guests.
         card: Card,
+        /// The ring size that the node used before joining.
         size: RingSize,
+        /// The hash function with which the node placed its keys.
         hash: HashId,
+        /// The node's failure domain, such as a rack.
         location: Option<String>,
     },
+    /// An operator stages a change, replacing any staged change of the same kind for that node.
     ChangeStaged(Staged),
+    /// An operator discards all staged changes, including pending joins.
     StagedCleared,
+    /// An operator commits a plan after reviewing it; see [`crate::Plan::commit`].
     PlanCommitted {
+        /// The plan's id.
         plan: PlanId,
+        /// The final owner of each partition, in ring order.
         owners: Vec<NodeName>,
     },
+    /// An operator has marked a node as down, because the node is not expected to return soon.
     MarkedDown(NodeName),
+    /// A member has started or is reachable again.
     Returned {
+        /// The node's name.
         node: NodeName,
+        /// The node's current Raft id, addresses and guests.
         card: Card,
     },
+    /// Records completed handoffs, as a map from partition to attempt number. The whole event is
+    /// rejected if any attempt number is outdated.
     HandedOver(BTreeMap<PartitionId, u64>),
+    /// The current owner abandons these handoff attempts, and each transfer gets a new attempt
+    /// number. Entries with an outdated attempt number are ignored.
     TransfersRenewed(BTreeMap<PartitionId, u64>),
+    /// A node with the status `Exiting` has finished leaving the cluster.
     Left(NodeName),
+    /// An operator replaces the transfer limits, which can also pause transfers.
     TransfersLimited(TransferLimits),
+    /// A change to a service's rollout.
     Rollout {
+        /// The service.
         service: String,
+        /// The change to the service's rollout.
         event: RolloutEvent,
     },
+    /// A change to the resize in progress.
     Resize(ResizeEvent),
+    /// A forced recovery: one node continues without a majority of the Raft voters. The epoch and
+    /// the handoff attempt numbers jump to this value, which exceeds any that the lost majority may
+    /// have committed (like etcd's `--bump-revision`).
     Recovered(u64),
+    /// A node that has lost its data directory rejoins, replacing the member of the same name. The
+    /// first release cannot decode this event, so propose it only after every member is upgraded.
     Replaced {
+        /// The member's name.
         node: NodeName,
+        /// The member number of the node being replaced.
         old_number: u64,
+        /// The new node's member number, addresses and guests. The number differs from
+        /// `old_number`.
         card: Card,
     },
+    /// A change to the services. Release 0.1.0 cannot decode this event.
     Service(Box<ServiceEvent>),
+    /// A node starts a new term for some ranges of strong services, for example to change the
+    /// primary or the in-sync set. Outdated changes are ignored.
     Reconfigured(Vec<Proposal>),
+    /// A change to the named user.
     User(String, Box<UserEvent>),
 }
 

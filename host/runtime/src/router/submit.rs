@@ -1,5 +1,9 @@
-//! Every command enters the router as a [`Submission`]. A connection hands the request to its own
-//! executor. An async task [sends](Submission::send) it to an executor, and waits for the reply.
+//! A [`Submission`] builds the request that a command sends to one vnode. A connection hands the
+//! request to its own executor. An async task [sends](Submission::send) it, and awaits the reply.
+//!
+//! The [quota](super::route::admit) is charged earlier, because it counts commands and not
+//! requests. A command that blocks or has several keys may send many requests, a transaction sends
+//! one for all its commands, and a task is exempt.
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
