@@ -1,13 +1,13 @@
 //! A request, and how a redirect changes it. This module does no I/O.
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use http::header::{ACCEPT, CONTENT_LENGTH, USER_AGENT};
 use http::{HeaderName, HeaderValue};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
-use url::Url;
+use url::{Position, Url};
 use vnode_protocol::app::request_options::SECRET_HEADER;
 
 use crate::{Body, Error, Headers, Policy, authorize};
@@ -83,6 +83,7 @@ impl Request {
                 let body = body
                     .take()
                     .ok_or(Error::Redirect("a streamed body cannot be sent again"))?;
+                let body = within_declared_length(body, &authorized)?;
                 StreamBody::new(body.map_ok(Frame::data)).boxed_unsync()
             }
         };
@@ -135,20 +136,74 @@ impl Request {
         if becomes_get {
             (self.method, self.payload) = ("GET".into(), Payload::Whole(Bytes::new()));
         }
-        let is_foreign = to.origin() != from.origin();
+        // A `blob:` URL has the origin of the URL inside it.
+        let is_foreign = to.origin() != from.origin() || to.scheme() != from.scheme();
         self.headers.retain(|(name, _)| {
             let name = name.to_ascii_lowercase();
             let is_credential = name.starts_with(SECRET_HEADER) || CREDENTIALS.contains(&&*name);
             !(is_foreign && is_credential || becomes_get && name.starts_with("content-"))
         });
-        self.url = to.into();
+        self.url = if is_foreign {
+            to.into()
+        } else {
+            // An allowlist compares text, and `Url` drops a default port and lowers a host's case.
+            let end = self.url.match_indices(['/', '?']).nth(2);
+            let origin = end.and_then(|(at, _)| self.url.get(..at));
+            [origin.unwrap_or(&self.url), &to[Position::BeforePath..]].concat()
+        };
         Ok(())
     }
 }
 
+/// Checks a stream against its `Content-Length`. hyper would silently cut a chunk that exceeds it,
+/// and send a malformed length together with `Transfer-Encoding`.
+fn within_declared_length(body: Body, headers: &[(String, String)]) -> Result<Body, Error> {
+    let mut lengths = headers
+        .iter()
+        .filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
+        .map(|(_, text)| text.parse::<u64>().ok().filter(|_| !text.starts_with('+')));
+    let mut room = match (lengths.next(), lengths.next()) {
+        (None, _) => return Ok(body),
+        (Some(Some(length)), None) => length,
+        _ => {
+            return Err(Error::Invalid(
+                "Content-Length must be one whole number".into(),
+            ));
+        }
+    };
+    let count = move |chunk: Result<Bytes, Error>| -> Result<Bytes, Error> {
+        let chunk = chunk?;
+        let too_long = || Error::Invalid("the body is longer than its Content-Length".into());
+        room = room.checked_sub(chunk.len() as u64).ok_or_else(too_long)?;
+        Ok(chunk)
+    };
+    Ok(Box::pin(body.map(count)))
+}
+
 #[cfg(test)]
 mod tests {
+    use futures_util::{FutureExt, stream};
+
     use super::*;
+
+    #[test]
+    fn a_stream_must_fit_its_declared_length() {
+        for (length, fits) in [("3", true), ("2", false), ("+3", false), ("", false)] {
+            let body: Body = Box::pin(stream::iter([Ok(Bytes::from_static(b"abc"))]));
+            let first = within_declared_length(body, &[("Content-Length".into(), length.into())])
+                .and_then(|mut body| body.try_next().now_or_never().unwrap());
+            assert_eq!(first.is_ok(), fits, "{length}");
+        }
+    }
+
+    #[test]
+    fn a_redirect_keeps_the_spelling_of_its_origin() {
+        for rest in ["", "?a/b", "/a"] {
+            let mut request = Request::get(&format!("https://A.test:443{rest}"));
+            request.redirect(302, "/c?d").unwrap();
+            assert_eq!(request.url, "https://A.test:443/c?d");
+        }
+    }
 
     #[test]
     fn a_redirect_keeps_credentials_only_within_their_origin() {
