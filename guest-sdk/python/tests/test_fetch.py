@@ -210,7 +210,7 @@ def test_an_upload_needs_both_its_limit_and_its_parameter() -> None:
 
 @pytest.mark.parametrize(
     ("body", "heard", "result"),
-    [("ok", b'200 [["link","next"]]', "next"), ("long", b"0 []", "FETCHTOOBIG")],
+    [("ok", b'200 [["link","next"]]', "next"), ("long", b"0 []", "HTTPFAILED")],
 )
 def test_stored_requests_have_options(body: str, heard: bytes, result: str) -> None:
     app = App("stored", version="1")

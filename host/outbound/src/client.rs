@@ -12,7 +12,7 @@ use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
-use vnode_protocol::app::request_options::Redirect;
+use vnode_protocol::app::request_options::{Redirect, is_instruction};
 
 use crate::connector::{Connector, connector};
 use crate::request::Outgoing;
@@ -88,11 +88,12 @@ impl Client {
 }
 
 impl Response {
-    /// The headers as text, with names in lower case.
+    /// The headers for a guest as text, with names in lower case.
     pub fn header_pairs(&self) -> Headers {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let pairs = self.headers.iter();
         pairs
+            .filter(|(name, _)| !is_instruction(name.as_str()))
             .map(|(name, value)| (name.to_string(), text(value.as_bytes())))
             .collect()
     }

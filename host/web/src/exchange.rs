@@ -8,6 +8,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use vnode_protocol::app::request_options::is_instruction;
 use vnode_protocol::app::{Manifest, Signature};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
@@ -151,7 +152,7 @@ pub(crate) fn headers_of(request: &Parts) -> Vec<(String, String)> {
     let pairs = request
         .headers
         .iter()
-        .filter(|(name, _)| *name != header::COOKIE)
+        .filter(|(name, _)| *name != header::COOKIE && !is_instruction(name.as_str()))
         .map(|(name, value)| (name.as_str().to_owned(), text(value)));
     // HTTP/2 may split the cookies into several lines (RFC 9113, 8.2.3).
     let cookies = request
@@ -234,6 +235,16 @@ fn checked(answer: HttpResponse) -> Result<Response, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_cannot_pass_request_options_through_a_guest() {
+        let request = http::Request::builder()
+            .header("Vnode-Secret-Echo", "KEY")
+            .header("vnode-redirect", "follow")
+            .header("vnode-other", "kept");
+        let headers = headers_of(&request.body(()).unwrap().into_parts().0);
+        assert_eq!(headers, [("vnode-other".to_owned(), "kept".to_owned())]);
+    }
 
     #[test]
     fn arguments_keep_their_exact_text() {

@@ -108,11 +108,11 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
             "HTTP/1.1 302 Go\r\nlocation: /v1/../admin\r\n\r\n",
             "FETCHDENIED",
         ),
-        ("vnode-redirect: error", &away, "FETCHFAILED"),
-        ("vnode-redirect: manual", &away, r#""status":307"#),
-        ("vnode-response-bytes: 9", OVERSIZED, "FETCHTOOBIG"),
+        ("x-redirect: error", &away, "FETCHFAILED"),
+        ("x-redirect: manual", &away, r#""status":307"#),
+        ("x-response-bytes: 9", OVERSIZED, "FETCHTOOBIG"),
         (
-            "vnode-response-bytes: 3",
+            "x-response-bytes: 3",
             "HTTP/1.1 200 OK\r\n\r\nlong",
             "FETCHTOOBIG",
         ),
@@ -123,7 +123,7 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
         relay.endpoint.accept().0.send(answer);
         assert_has(&client.until_closed(), expected);
     }
-    let unset = relay.request("POST /whole", &["vnode-secret-key: UNSET"]);
+    let unset = relay.request("POST /whole", &["x-secret-key: UNSET"]);
     assert_has(&unset.until_closed(), "FETCHDENIED");
     let watch = format!(
         "GET /_vnode/watch/relay/LOAD?args=%5B%22{}%22%5D",
@@ -139,7 +139,7 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
         &relay.node,
         &format!("service set relay --allow-http {}", other.url),
     );
-    let client = relay.request("POST /whole", &["vnode-secret-key: KEY is"]);
+    let client = relay.request("POST /whole", &["x-secret-key: KEY is"]);
     relay
         .endpoint
         .accept()
@@ -167,7 +167,7 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
         &host(&relay.node, "quota http relay --timeout 50ms"),
         "50ms",
     );
-    let slow = relay.request("POST /whole", &["vnode-timeout-ms: 900000"]);
+    let slow = relay.request("POST /whole", &["x-timeout-ms: 900000"]);
     assert_has(&slow.until_closed(), "504 Gateway Timeout");
 }
 
@@ -199,7 +199,7 @@ fn a_fetch_is_aborted_when_nobody_wants_it_or_it_is_no_longer_allowed() {
     assert_has(&client.until_closed(), "\r\n\r\ntrue");
 
     let (signed, mut plain) = (
-        relay.stream("piped", &["vnode-secret-key: KEY"]),
+        relay.stream("piped", &["x-secret-key: KEY"]),
         relay.stream("upper", &[]),
     );
     host(&relay.node, "secret remove relay KEY");
@@ -305,7 +305,7 @@ fn stored_requests_see_headers_and_do_not_repeat_an_oversized_response() {
             .client()
             .run(&format!("{command} {}", relay.endpoint.url))
     };
-    for (command, failure) in [("ASK note:ask", "0 "), ("FOLLOW step", "FETCHTOOBIG")] {
+    for (command, failure) in [("ASK note:ask", "0 "), ("FOLLOW step", "HTTPFAILED")] {
         let name = command.rsplit([' ', ':']).next().unwrap();
         send(command);
         relay.endpoint.accept().0.answer("403 No\r\nlink: next", "");

@@ -272,7 +272,7 @@ class WorkflowNode(CommandNode):
         headers: Mapping[str, str] | None = None,
     ) -> None:
         if is_oversized(request, body):
-            self._finish(run, logged, resp_error(Error(OVERSIZED, "FETCHTOOBIG")))
+            self._finish(run, logged, resp_error(Error(OVERSIZED, "HTTPFAILED")))
         elif is_transient(status):
             error = HttpFailed(f"the endpoint returned HTTP {status}")
             self._fail(run, logged, error, logged.step.retry or Retry(12))

@@ -4,6 +4,16 @@
 /// where `VALUE` is that of the secret `KEY`.
 pub const SECRET_HEADER: &str = "vnode-secret-";
 
+/// Whether a header with this lower-case name instructs the host. A guest never receives one from
+/// a client or an endpoint, who could otherwise use its secrets if it forwards their headers.
+pub fn is_instruction(name: &str) -> bool {
+    name.starts_with(SECRET_HEADER)
+        || matches!(
+            name.strip_prefix("vnode-"),
+            Some("timeout-ms" | "response-bytes" | "keepalive" | "response-headers" | "redirect")
+        )
+}
+
 /// What happens when a response is a redirect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redirect {

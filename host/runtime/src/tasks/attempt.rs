@@ -213,10 +213,10 @@ async fn attempt(
                 (Some(run), Err(Unanswered::Failed(why))) if reports_failure => {
                     (run, http::Response::missing(request, why))
                 }
-                (Some(run), Err(Unanswered::Final(_, why))) if is_named => {
+                (Some(run), Err(Unanswered::Final(why))) if is_named => {
                     (run, http::Response::missing(request, why))
                 }
-                (_, Err(Unanswered::Final(_, why))) => return Err(Failed::Final(why)),
+                (_, Err(Unanswered::Final(why))) => return Err(Failed::Final(why)),
                 (None, Ok(response)) if (200..300).contains(&response.status) => {
                     return Ok(Some(Settlement::Succeeded));
                 }

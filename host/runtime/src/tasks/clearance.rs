@@ -21,8 +21,8 @@ const NO_KEY: &str = "the arguments need a key that is not in the node's --secre
 pub(super) enum Unanswered {
     /// The attempt has failed.
     Failed(String),
-    /// Another attempt would fail too. It has an error code and a message.
-    Final(&'static str, String),
+    /// Another attempt would fail too.
+    Final(String),
     /// No attempt was made. The request is to be checked again after this many milliseconds.
     Blocked(String, u64),
 }

@@ -61,11 +61,11 @@ pub(super) async fn send(
 ) -> Result<Response, Unanswered> {
     clearance::clear(runtime, service, request)?;
     let unanswered = |error: Error| match error {
-        Error::ResponseTooBig(_) => Unanswered::Final(error.code(), error.to_string()),
+        Error::ResponseTooBig(_) => Unanswered::Final(error.to_string()),
         Error::Denied(_) | Error::Redirect(_) => {
             // The operator may just have withdrawn something that the request can wait for.
             let obstacle = clearance::clear(runtime, service, request).err();
-            obstacle.unwrap_or_else(|| Unanswered::Final("FETCHDENIED", error.to_string()))
+            obstacle.unwrap_or_else(|| Unanswered::Final(error.to_string()))
         }
         _ => Unanswered::Failed(error.to_string()),
     };

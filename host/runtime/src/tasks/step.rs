@@ -42,11 +42,12 @@ pub(super) async fn run(
             let is_repeat = is_repeat || !attempt.is_first();
             match send(runtime, service, (request, attempt), is_repeat).await {
                 Ok(answer) => answer,
-                Err(Unanswered::Failed(why)) => (error("HTTPFAILED", &why), 0),
-                Err(Unanswered::Final(code, why)) if runtime.is_at_level_4() => {
-                    (error(code, &why), NO_RETRY)
+                Err(Unanswered::Final(why)) if runtime.is_at_level_4() => {
+                    (error("HTTPFAILED", &why), NO_RETRY)
                 }
-                Err(Unanswered::Final(_, why)) => (error("HTTPFAILED", &why), 0),
+                Err(Unanswered::Failed(why) | Unanswered::Final(why)) => {
+                    (error("HTTPFAILED", &why), 0)
+                }
                 Err(Unanswered::Blocked(why, delay_ms)) if runtime.is_at_level_4() => {
                     return Ok(Some(attempt.unsent(&why, delay_ms)));
                 }

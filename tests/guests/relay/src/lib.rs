@@ -1,5 +1,5 @@
-//! Fetches, streams and sleeps. A route calls the URL in its request's header `to`, and passes on
-//! the headers that start with `vnode-`.
+//! Fetches, streams and sleeps. A route calls the URL in its request's header `to`, and takes
+//! the option `vnode-NAME` from the header `x-NAME`.
 
 use std::time::Duration;
 
@@ -88,9 +88,8 @@ fn stored(url: String) -> Http {
 fn outgoing(request: &Request) -> Http {
     let mut http = Http::new(request.method(), request.header("to").unwrap_or_default());
     for option in ["timeout-ms", "response-bytes", "redirect", "secret-key"] {
-        let name = format!("vnode-{option}");
-        if let Some(value) = request.header(&name) {
-            http = http.header(name, value);
+        if let Some(value) = request.header(&format!("x-{option}")) {
+            http = http.header(format!("vnode-{option}"), value);
         }
     }
     http
