@@ -3,8 +3,8 @@ import typescript from 'typescript-eslint';
 
 /** Node's types declare these for the tests, but a guest does not have them. */
 const NODE_ONLY = [
-  'Buffer', 'Request', 'Response', 'URL', 'URLSearchParams', 'fetch', 'process', 'setImmediate',
-  'setInterval', 'setTimeout', 'structuredClone',
+  'Blob', 'Buffer', 'FormData', 'URL', 'URLSearchParams', 'process', 'setImmediate',
+  'structuredClone',
 ];
 
 export default defineConfig(

@@ -27,7 +27,7 @@ fn python_has_every_feature() {
 
 #[test]
 fn typescript_has_every_feature() {
-    foreign("typescript", "parity-typescript").inspect(|file| conforms(file, |_| ()));
+    foreign("typescript", "parity-typescript").inspect(|file| conforms(file, relays));
 }
 
 struct App {

@@ -10,3 +10,15 @@ export class CommandError extends Error {
     super(message);
   }
 }
+
+/** A failed fetch, body or sleep. The Fetch standard requires a `TypeError`. */
+export class OperationError extends TypeError {
+  constructor(override readonly cause: CommandError) {
+    super(cause.message);
+  }
+}
+
+/** A procedure that does not catch a failed operation fails with the host's error. */
+export function unwrapped(thrown: unknown): unknown {
+  return thrown instanceof OperationError ? thrown.cause : thrown;
+}

@@ -28,3 +28,5 @@ export { workflow, type WorkflowStatus } from './app/workflow.ts';
 export { float, type SortKey } from './table/key.ts';
 export type { Page, Query } from './table/query.ts';
 export { table, type Table } from './table/table.ts';
+export { upload } from './web/host-body.ts';
+export { disconnected, sleep } from './web/timers.ts';

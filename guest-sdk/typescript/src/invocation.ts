@@ -1,6 +1,7 @@
 // The commands and HTTP requests that effects and the steps of workflows carry.
 
 import { fromData, wellFormed, type Data } from './binary.ts';
+import { wholeNumber } from './check.ts';
 import type { HttpRequest as HostRequest, Invocation } from './host.ts';
 import { markUsed } from './unused.ts';
 
@@ -15,13 +16,35 @@ export interface SecretHeader {
   prefix?: string;
 }
 
-export interface HttpRequest {
+/** A request's own limits, within those of its service. They need host 0.1.3. */
+export interface HttpLimits {
+  /** For the whole exchange, including the response's body. */
+  timeoutMs?: number;
+  responseBytes?: number;
+}
+
+export interface FetchOptions extends HttpLimits {
+  /** By the name of a header. Each replaces the request's own header of that name. */
+  secrets?: Record<string, SecretHeader>;
+}
+
+declare global {
+  interface RequestInit {
+    vnode?: FetchOptions;
+  }
+}
+
+export interface HttpRequest extends HttpLimits {
   /** Must be an endpoint that the operator has allowed for the service. */
   url: string;
   /** POST if there is a body, and GET otherwise. */
   method?: string;
   headers?: Record<string, string | SecretHeader>;
   body?: Data;
+  /** Defaults to `manual`, which makes a redirect the response. */
+  redirect?: 'follow' | 'manual' | 'error';
+  /** Gives a step the response's headers, and a command a third argument with pairs in JSON. */
+  responseHeaders?: boolean;
 }
 
 export function toWord(arg: Data | number) {
@@ -39,12 +62,26 @@ function header([name, value]: [string, string | SecretHeader]): [string, string
   return [`vnode-secret-${name}`, `${value.secret} ${value.prefix ?? ''}`];
 }
 
+/** A request's headers, and those that carry its options to the host. */
+export function hostHeaders(request: Omit<HttpRequest, 'url'>): [string, string][] {
+  const headers = Object.entries(request.headers ?? {}).map(header);
+  const limit = (name: string, option: keyof HttpLimits) => {
+    const value = request[option];
+    if (value !== undefined) headers.push([name, `${wholeNumber(option, value, 1)}`]);
+  };
+  limit('vnode-timeout-ms', 'timeoutMs');
+  limit('vnode-response-bytes', 'responseBytes');
+  if (request.redirect) headers.push(['vnode-redirect', request.redirect]);
+  if (request.responseHeaders) headers.push(['vnode-response-headers', 'true']);
+  return headers;
+}
+
 export function httpRequest(request: HttpRequest): HostRequest {
-  const { url, body, method = body === undefined ? 'GET' : 'POST', headers = {} } = request;
+  const { url, body, method = body === undefined ? 'GET' : 'POST' } = request;
   return {
     method,
     url: wellFormed(url),
-    headers: Object.entries(headers).map(header),
+    headers: hostHeaders(request),
     body: fromData(body ?? ''),
   };
 }

@@ -13,10 +13,13 @@ function project(t: TestContext, VNODE_DEV: string) {
   mkdirSync(join(cwd, 'node_modules'));
   symlinkSync(resolve('.'), join(cwd, 'node_modules/vnode-sdk'));
   writeFileSync(join(cwd, 'package.json'), '{ "name": "guest" }');
-  return (source: string) => {
+  mkdirSync(join(cwd, 'tests'));
+  return (source: string, tests?: string) => {
+    if (tests) writeFileSync(join(cwd, 'tests/guest.test.ts'), tests);
     writeFileSync(join(cwd, 'src/index.ts'), source);
-    const options = { cwd, env: { ...process.env, VNODE_DEV }, encoding: 'utf8' } as const;
-    const result = spawnSync(process.execPath, [resolve('tools/cli.js'), 'build'], options);
+    const env = { ...process.env, VNODE_DEV, NODE_TEST_CONTEXT: undefined };
+    const args = [resolve('tools/cli.js'), tests ? 'test' : 'build'];
+    const result = spawnSync(process.execPath, args, { cwd, env, encoding: 'utf8' });
     return { ...result, component: () => readFileSync(join(cwd, 'target/guest.wasm'), 'latin1') };
   };
 }
@@ -82,4 +85,28 @@ test('a save reuses the interpreter, which has only the interfaces that the gues
   assert.match(second.bytes.slice(second.at), /"again"/);
   const optional = /vnode:host\/(app|migration|outbound|request|signatures|source|workflows)@/g;
   assert.deepEqual(new Set(first.bytes.match(optional)), new Set(['vnode:host/source@']));
+});
+
+test('an application imports operations only if it names a global that needs them', (t) => {
+  for (const imported of ['Response', '']) {
+    const { stderr, component } = project(t, '1')(
+      `import { app, route, ${imported} } from 'vnode-sdk';
+       const page = new Response('fetch');
+       const routes = [route('a', { method: 'GET', path: '/', run: () => page })];
+       export default app({ name: 'page', routes });`,
+    );
+    assert.equal(stderr, '');
+    assert.equal(component().includes('vnode:host/operations@'), !imported);
+  }
+});
+
+test("top-level code gets a guest's globals, and its tests keep Node's", (t) => {
+  const { status, stdout, stderr } = project(t, '0')(
+    'export const kept = fetch;',
+    `import assert from 'node:assert';
+     import { kept } from '../src/index.ts';
+     assert.throws(() => kept('data:,'), /only a procedure/);
+     assert.notEqual(kept, fetch);`,
+  );
+  assert.equal(status, 0, stdout + stderr);
 });

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import * as z from 'zod';
 
 import { ProcedureRun } from '../src/app/procedure-run.ts';
+import { toBytes } from '../src/binary.ts';
 import { NO_TRANSACTION, type Host } from '../src/host.ts';
 import { app, arg, call, CommandError, effects, entity, identity } from '../src/index.ts';
 import { procedure, read, Response, route, service, store } from '../src/index.ts';
@@ -118,8 +119,8 @@ test('the calls of Promise.all are in one round', () => {
   const run = new ProcedureRun(NO_TRANSACTION as Host, () => sum({ ids: ['a', 'b'] }));
   const total = (key: string) => ({ service: undefined, command: 'TOTAL', args: [key] });
   const expected = ['counter:a', 'counter:b'].map((key) => ({ tag: 'command', val: total(key) }));
-  assert.deepEqual(run.start(), { calls: expected });
-  assert.deepEqual(run.resume([':1\r\n', '=5\r\ntxt:2\r\n']), { value: 3 });
+  assert.deepEqual(run.start(), { operations: [], calls: expected });
+  assert.deepEqual(run.resume([':1\r\n', '=5\r\ntxt:2\r\n'].map(toBytes)), { value: 3 });
 });
 
 test('a call is made once in each procedure that awaits it', () => {

@@ -5,6 +5,7 @@ import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { dirname, join, relative, sep } from 'node:path';
 
 import { bundle, ENTRY } from './bundle.js';
+import { QUALIFIED } from './globals.js';
 import { interpreted } from './interpreter.js';
 import { snapshot } from './snapshot.js';
 import { worldOf } from './world.js';
@@ -24,7 +25,7 @@ async function staticFiles(folder) {
 /** The guest with all that it uses, and nothing else. */
 function wholeGuest(options) {
   const contents = `import guest from './${ENTRY}'; guest.app?.describeTypes();`;
-  return bundle(contents, { logLevel: 'error', ...options });
+  return bundle(contents, { logLevel: 'error', define: QUALIFIED, ...options });
 }
 
 /** Undefined if the guest is not valid as a script, such as one with a top-level `await`. */
@@ -39,7 +40,7 @@ export async function build({ out, static: folder }) {
     throw new Error(`${ENTRY} is missing; it must have \`export default service({ ... })\``);
   }
   const script = process.env.VNODE_DEV === '1' ? await asScript() : undefined;
-  const world = worldOf((script ?? (await wholeGuest())).output.inputs);
+  const world = worldOf(script ?? (await wholeGuest()));
   if (folder && !world.exports.includes('app')) {
     throw new Error('--static needs an application; declare the service with `app({ ... })`');
   }

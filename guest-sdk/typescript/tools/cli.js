@@ -9,6 +9,7 @@ import { parseArgs } from 'node:util';
 
 import { build } from './build.js';
 import { esbuild, WITHOUT_ASYNC } from './bundle.js';
+import { guestGlobals } from './globals.js';
 
 /** Runs Node, and exits if it fails. */
 function node(...args) {
@@ -42,6 +43,7 @@ async function test() {
     platform: 'node',
     banner: { js: DEFINE_REQUIRE },
     sourcemap: 'inline',
+    plugins: [guestGlobals],
   };
   // The second attempt allows a top-level `await`, and prints any other error.
   await esbuild

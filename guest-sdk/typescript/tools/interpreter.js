@@ -10,6 +10,7 @@ import { runInNewContext } from 'node:vm';
 
 import { bundle, component, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
 import { compile, contractFolder, startFailure } from './engine.js';
+import { topLevelGlobals } from './globals.js';
 import { isOwnFile, sourceLines } from './source-lines.js';
 import { optionsOf, linkerOf } from './world.js';
 
@@ -25,7 +26,7 @@ const SCRIPT = '<input>';
  */
 function checkDeclarations(whole) {
   const console = new Proxy({}, { get: () => () => {} });
-  const globals = { atob, btoa, console, TextDecoder, TextEncoder };
+  const globals = { atob, btoa, console, TextDecoder, TextEncoder, ...topLevelGlobals(whole.code) };
   try {
     runInNewContext(whole.code, globals, { filename: 'guest.js' });
   } catch (error) {

@@ -3,10 +3,14 @@
 import { join, relative } from 'node:path';
 
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
+import { globalsIn, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
 
-/** A feature is used if its `module` is in the bundle. Its `glue` provides its exports. */
+/**
+ * A feature is used if its `module` is in the bundle, or an application names one of its `globals`.
+ * Its `setup` defines those, and its `glue` provides its exports.
+ */
 const FEATURES = [
-  { glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
+  { setup: 'globals.ts', glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
   { module: 'outbound.ts', imports: ['outbound'] },
   { module: 'app/identity.ts', imports: ['request'] },
   { module: 'migration.ts', glue: 'migration.ts', exports: ['migration'] },
@@ -17,17 +21,32 @@ const FEATURES = [
     exports: ['app', 'signatures'],
   },
   { module: 'app/workflow.ts', glue: 'workflows.ts', imports: ['request'], exports: ['workflows'] },
+  {
+    module: 'web/timers.ts',
+    globals: TIMER_GLOBALS,
+    setup: 'timer-globals.ts',
+    imports: ['operations'],
+  },
+  {
+    module: 'web/host-body.ts',
+    globals: WEB_GLOBALS,
+    setup: 'web-globals.ts',
+    imports: ['operations'],
+  },
 ];
 
-const OPTIONAL_IMPORT = /^vnode:host\/(outbound|request)@/;
+const OPTIONAL_IMPORT = /^vnode:host\/(operations|outbound|request)@/;
 
-/** `inputs` are those of the guest's bundle, as in esbuild's metafile. */
-export function worldOf(inputs) {
+/** Takes the guest's bundle. */
+export function worldOf({ code, output: { inputs } }) {
   const isBundled = (module) =>
     inputs[relative('.', join(SDK, 'src', module)).replaceAll('\\', '/')]?.bytesInOutput > 0;
-  const used = FEATURES.filter(({ module }) => !module || isBundled(module));
+  const named = isBundled('app/application.ts') ? globalsIn(code) : new Set();
+  const used = FEATURES.filter(
+    ({ module, globals }) => !module || isBundled(module) || globals?.some((one) => named.has(one)),
+  );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
-  return { imports: all('imports'), exports: all('exports'), glue: all('glue') };
+  return Object.fromEntries(['imports', 'exports', 'setup', 'glue'].map((one) => [one, all(one)]));
 }
 
 export function witOf({ imports, exports }) {
@@ -52,9 +71,9 @@ package wasi:random@0.2.12 {
 }
 
 /** Code that sets up the globals, and defines `link`, which turns a program into the exports. */
-export function linkerOf({ glue }) {
+export function linkerOf({ setup, glue }) {
   return `
-    import ${component('globals.ts')};
+    ${setup.map((file) => `import ${component(file)};`).join('')}
     ${glue.map((file, i) => `import { exportsOf as part${i} } from ${component(file)};`).join('')}
     const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
 }

@@ -1,7 +1,7 @@
 // Declares a web application: a service with entities, procedures, workflows, routes and files.
 
 import type { Data } from '../binary.ts';
-import { CommandError } from '../error.ts';
+import { CommandError, unwrapped } from '../error.ts';
 import { service, type Declaration, type Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
 import { runCommand } from '../unused.ts';
@@ -58,7 +58,8 @@ function withErrorPage(
   page: AppDeclaration['errorPage'],
 ): Route {
   if (!page) return route;
-  const recover = (error: unknown) => {
+  const recover = (thrown: unknown) => {
+    const error = unwrapped(thrown);
     if (!(error instanceof CommandError && statuses.has(error.code))) throw error;
     return page(error, statuses.get(error.code)!);
   };

@@ -1,9 +1,10 @@
-// One run of a procedure or a route, as rounds of calls; see `wit/app.wit`.
+// One run of a procedure or a route, as rounds of calls; see `wit/app.wit` and
+// `wit/operations.wit`.
 
-import type { Binary } from '../binary.ts';
-import type { Invocation } from '../host.ts';
+import { fromBytes, type Binary } from '../binary.ts';
+import { enter, type Host, type Invocation } from '../host.ts';
 import type { Decode } from './results.ts';
-import { activeTask, expectResult, Task, type Deliver, type Outcome } from './task.ts';
+import { activeTask, expectResult, Task, type Outcome } from './task.ts';
 
 /** A command of this service, or of the named one. */
 export interface Addressed extends Invocation {
@@ -19,47 +20,102 @@ export type HostCall =
   | { tag: 'hmac'; val: [secret: string, message: Binary] }
   | { tag: 'verify-hmac'; val: [secret: string, message: Binary, mac: Binary] };
 
-export type Round<T> = Outcome<T> | { calls: HostCall[] };
+/** The name and the options of an operation. */
+export type Action =
+  | { name: 'fetch'; method: string; url: string; headers: [string, string][]; body?: number }
+  | { name: 'respond'; status: number; headers: [string, string][]; body: number }
+  | { name: 'read'; body: number; all: boolean }
+  | { name: 'write' | 'close'; body: number }
+  | { name: 'open' | 'disconnected' }
+  | { name: 'sleep'; ms: number }
+  | { name: 'abort'; id: number };
+
+export interface Begun {
+  id: number;
+  action: Action;
+  data: Uint8Array;
+}
+
+/** What a round adds to the open entries. */
+export interface Waiting {
+  operations: Begun[];
+  calls: HostCall[];
+}
+
+export type Round<T> = Outcome<T> | Waiting;
+
+type Receive = (result: Uint8Array) => void;
 
 export class ProcedureRun<T> extends Task<T> {
-  private calls: HostCall[] = [];
-  private awaited: Deliver[] = [];
-  private readonly made = new Map<object, Promise<unknown>>();
+  /** Whether the run goes on after its outcome for as long as a call is open. */
+  awaitsCalls = false;
+
+  private added: Waiting = { operations: [], calls: [] };
+  /** In the host's order, in which the operations of a round precede its calls. */
+  private open: Receive[] = [];
+  private openCalls = 0;
+  private lastId = 0;
+  private wokenAt: number | undefined;
+  private readonly made = new WeakMap<object, Promise<unknown>>();
 
   start(): Round<T> {
     this.begin();
     return this.round();
   }
 
-  /** Continues with one result for each call of the last round. */
-  resume(results: Binary[]): Round<T> {
-    const { awaited } = this;
-    this.calls = [];
-    this.awaited = [];
-    this.advance(() => awaited.forEach((deliver, i) => deliver(results[i]!)));
+  /** Continues with one result for each open entry, which is empty if that has not ended. */
+  resume(results: Uint8Array[]): Round<T> {
+    const { open } = this;
+    this.added = { operations: [], calls: [] };
+    this.open = [];
+    this.advance(() => {
+      results.forEach((result, i) => (result.length ? open[i]!(result) : this.open.push(open[i]!)));
+    });
     return this.round();
+  }
+
+  /** Adds an operation to the round, and returns its id. */
+  operate(action: Action, data: Uint8Array, receive: Receive): number {
+    this.added.operations.push({ id: ++this.lastId, action, data });
+    this.open.splice(this.open.length - this.added.calls.length, 0, receive);
+    return this.lastId;
+  }
+
+  /** Moves `Date.now()` to the end of a sleep, so that a loop can reach its deadline. */
+  advanceClock(time: number): void {
+    const now = this.host.now();
+    if (this.wokenAt === undefined) {
+      this.host = Object.create(this.host, { now: { value: () => this.wokenAt } }) as Host;
+      enter(this.host);
+    }
+    this.wokenAt = Math.max(now, time);
   }
 
   /** Adds a call to the round of the running procedure, unless that has made the `same` before. */
   static request<R>(call: HostCall, decode: Decode<R>, same: object = call): Promise<R> {
-    if (!(activeTask instanceof ProcedureRun)) {
+    const run = activeTask;
+    if (!(run instanceof ProcedureRun)) {
       throw new Error(
         'only a procedure or a route can await a call; a workflow uses `step.call`, ' +
           'a command `send`, and a test `run`',
       );
     }
-    const earlier = activeTask.made.get(same);
+    const earlier = run.made.get(same);
     if (earlier) return earlier as Promise<R>;
     const [promise, deliver] = expectResult(decode);
-    activeTask.made.set(same, promise);
-    activeTask.calls.push(call);
-    activeTask.awaited.push(deliver);
+    run.made.set(same, promise);
+    run.added.calls.push(call);
+    run.openCalls++;
+    run.open.push((result) => {
+      run.openCalls--;
+      deliver(fromBytes(result));
+    });
     return promise;
   }
 
   private round(): Round<T> {
-    if (this.outcome) return this.outcome;
-    if (this.calls.length > 0) return { calls: this.calls };
+    if (this.outcome && !(this.awaitsCalls && this.openCalls > 0)) return this.outcome;
+    if (this.open.length > 0) return this.added;
     return { thrown: new Error("a procedure can await only the SDK's calls") };
   }
 }

@@ -30,8 +30,10 @@ class TaskPromise {
   private reactions: Reaction[] = [];
   /** The promise whose `then` has returned this one. */
   private source: TaskPromise | undefined;
-  /** The results of the `then` calls that this promise's executor or async function has made. */
-  private awaited: TaskPromise[] | undefined;
+  /** The pending results of the `then` calls of this promise's executor or async function. */
+  private awaited: Set<TaskPromise> | undefined;
+  /** The `awaited` that has this promise. It leaves that, or a long loop would keep every value. */
+  private siblings: Set<TaskPromise> | undefined;
 
   constructor(executor?: (resolve: Resolve, reject: Resolve) => void) {
     if (executor) this.execute(executor);
@@ -44,7 +46,7 @@ class TaskPromise {
   then(onFulfilled?: Handler, onRejected?: Handler): TaskPromise {
     const result = new TaskPromise();
     result.source = this;
-    if (owner) (owner.awaited ??= []).push(result);
+    if (owner) result.siblings = (owner.awaited ??= new Set()).add(result);
     const reaction = { onFulfilled, onRejected, result, owner };
     if (this.state === 'pending') this.reactions.push(reaction);
     else jobs.push(() => this.react(reaction));
@@ -102,7 +104,8 @@ class TaskPromise {
     this.value = value;
     for (const reaction of this.reactions) jobs.push(() => this.react(reaction));
     this.reactions = [];
-    this.source = this.awaited = undefined;
+    this.siblings?.delete(this);
+    this.source = this.awaited = this.siblings = undefined;
   }
 
   private react(reaction: Reaction): void {
@@ -135,11 +138,12 @@ for (const name of ['all', 'allSettled', 'any', 'race'] as const) {
 }
 
 /** Runs `action` and all promise jobs that follow from it. */
-export function runToRest(action: () => void): void {
+export function runToRest<T>(action: () => T): T {
   globalThis.Promise = TaskPromise as unknown as PromiseConstructor;
   try {
-    action();
+    const value = action();
     for (let i = 0; i < jobs.length; i++) jobs[i]!();
+    return value;
   } finally {
     jobs.length = 0;
     globalThis.Promise = NativePromise;

@@ -17,14 +17,20 @@ function withType(type: string, { status, headers }: ResponseOptions): ResponseO
 export class Response {
   readonly status: number;
   readonly headers: [name: string, value: string][] = [];
+  /** It is empty if the response has a `stream`. */
   readonly body: Uint8Array;
+  declare readonly stream?: ReadableStream<Uint8Array>;
 
-  constructor(body?: Data, options: ResponseOptions = {}) {
+  constructor(body?: Data | ReadableStream | null, options: ResponseOptions = {}) {
     const { status = body === undefined ? 204 : 200, headers = {} } = options;
     if (!Number.isInteger(status) || status < 200 || status > 599) {
       throw new RangeError(`a status must be from 200 to 599, not ${status}`);
     }
     this.status = status;
+    if (body && typeof body === 'object' && 'getReader' in body) {
+      this.stream = body as ReadableStream<Uint8Array>;
+      body = '';
+    }
     this.body = body instanceof Uint8Array ? body : toBytes(fromText(body ?? ''));
     for (const [name, value] of Object.entries(headers)) this.withHeader(name, value);
   }

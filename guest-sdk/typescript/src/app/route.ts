@@ -14,7 +14,23 @@ type ParamsOf<Path> = Path extends `${string}{${infer Name}}${infer Rest}`
 type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'CROSS_SITE_POST';
 type ErrorParams = 'status' | 'code' | 'message' | 'request_id';
 
-export interface RouteDeclaration<Path extends string, Body extends Returns, M = Method> {
+/** The result of `upload`. */
+export interface Upload {
+  maxBytes: number;
+  open(): ReadableStream<Uint8Array>;
+}
+
+type Received<Body> = Body extends Returns ? Result<Body> : ReadableStream<Uint8Array>;
+type AnyResponse = Response | globalThis.Response;
+
+/** Handles streams and standard responses. Only a guest that can make them contains it. */
+let responder: ((returned: unknown) => Promise<Response | undefined>) | undefined;
+
+export function setResponder(respond: typeof responder): void {
+  responder = respond;
+}
+
+export interface RouteDeclaration<Path extends string, Body extends Returns | Upload, M = Method> {
   /**
    * A `GET` route also answers `HEAD`. `CROSS_SITE_POST` also accepts forms from other sites.
    * `ERROR` answers in place of the host's 401, 404 and 405 at and below `path`.
@@ -24,20 +40,22 @@ export interface RouteDeclaration<Path extends string, Body extends Returns, M =
   path: Path;
   /** Defaults to `public`, which needs a signed-in user. */
   visibility?: 'public' | 'anonymous';
-  /** The type of the JSON in the request, which `run` then gets. */
+  /** The type of the JSON in the request, which `run` then gets, or `upload(maxBytes)`. */
   body?: Body;
   /** The type of the JSON in the response, for OpenAPI. */
   returns?: Schema;
   run: (
     request: Request<M extends 'ERROR' ? ErrorParams : ParamsOf<Path>>,
-    body: Result<Body>,
-  ) => Response | PromiseLike<Response>;
+    body: Received<Body>,
+  ) => AnyResponse | PromiseLike<AnyResponse>;
 }
 
 export interface Route {
   method: string;
   path: string;
   anonymous: boolean;
+  /** The most bytes of a request, if that is streamed. */
+  upload?: number;
   /** That of its procedure. */
   signature: Signature;
   handle(request: RawRequest): Promise<Response>;
@@ -46,28 +64,34 @@ export interface Route {
 /** Metrics and rollouts know the route `users.login` as the procedure `WEB.USERS.LOGIN`. */
 export function route<
   Path extends string,
-  Body extends Returns = undefined,
+  Body extends Returns | Upload = undefined,
   M extends Method | 'ERROR' = Method,
 >(
   name: string,
   { method, path, visibility, body, returns, run }: RouteDeclaration<Path, Body, M>,
 ): Route {
+  const given: Returns | Upload = body;
+  const [schema, upload] = given && '~standard' in given ? [given] : [undefined, given];
   const signature = signatureOf(commandName('route', `web.${name}`), {
     summary: `Handle ${method} ${path}`,
     visibility: 'internal',
-    params: body && { body },
+    params: schema && { body: schema },
     returns,
   });
   return {
     method,
     path,
     anonymous: visibility === 'anonymous',
+    upload: upload?.maxBytes,
     signature,
     async handle(raw) {
       const request = new Request(raw);
-      const response = await run(request, (body && request.json(body)) as Result<Body>);
-      if (response instanceof Response) return response;
-      throw new TypeError(`the route ${name} must return a Response of the SDK`);
+      const received = schema ? request.json(schema) : upload?.open();
+      const response = await run(request, received as Received<Body>);
+      if (response instanceof Response && !response.stream) return response;
+      const sent = await responder?.(response);
+      if (sent) return sent;
+      throw new TypeError(`the route ${name} must return a Response`);
     },
   };
 }

@@ -1,7 +1,7 @@
 // The steps of a workflow. A step begins when it is made. Its name matches it with the workflow's
 // log, so keep the name while such workflows are running. A loop may use a name again.
 
-import { toBytes, wellFormed, type Binary } from '../binary.ts';
+import { toBytes, toJson, wellFormed, type Binary } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import { httpRequest, invocation, type HttpRequest } from '../invocation.ts';
 import type { PendingCall } from './call.ts';
@@ -53,12 +53,14 @@ export function call<T>(name: string, call: PendingCall<T>, options: RetryOption
 /**
  * Sends a request at least once, always with the same `Idempotency-Key`. A network error and the
  * statuses 408, 429 and 5xx are retried, by default for 12 attempts, and finally fail the step with
- * `HTTPFAILED`. The response has no headers.
+ * `HTTPFAILED`. The response has headers only with `responseHeaders`.
  */
 export function http(name: string, request: HttpRequest, options: RetryOptions = {}) {
   return begin(name, { tag: 'http', val: httpRequest(request) }, options, (result) => {
-    const [status, body] = fromResp(result, toBytes) as [number, Uint8Array];
-    return new Response(body, { status });
+    const [status, body, headers] = fromResp(result, (bytes) => bytes) as [number, Binary, Binary?];
+    const response = new Response(toBytes(body), { status });
+    if (headers) response.headers.push(...(toJson(headers) as Response['headers']));
+    return response;
   });
 }
 

@@ -1,6 +1,7 @@
 // Runs the async code of a procedure or a workflow until it waits only for the host.
 
 import type { Binary } from '../binary.ts';
+import { unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
 import { runToRest } from './promise.ts';
@@ -48,18 +49,23 @@ export abstract class Task<T> {
   private readonly unused: UnusedCalls = {};
 
   constructor(
-    private readonly host: Host,
+    protected host: Host,
     private readonly body: () => T | PromiseLike<T>,
   ) {}
+
+  /** Ends the task with an exception that its code has not caught. */
+  fail(thrown: unknown): void {
+    this.outcome ??= { thrown: unwrapped(thrown) };
+  }
 
   protected begin(): void {
     this.advance(() => {
       new Promise<T>((resolve) => resolve(this.body())).then(
         (value) => {
-          this.outcome = { value };
+          this.outcome ??= { value };
           warnOfUnused(this.unused);
         },
-        (thrown: unknown) => (this.outcome = { thrown }),
+        (thrown: unknown) => this.fail(thrown),
       );
     });
   }

@@ -1,7 +1,9 @@
 // The exports `app` and `signatures`.
 
+import operations from 'vnode:host/operations@0.1.0';
+
 import type { Application } from '../app/application.ts';
-import { ProcedureRun, type HostCall, type Round } from '../app/procedure-run.ts';
+import { ProcedureRun, type Begun, type HostCall, type Round } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
 import { fromBytes, fromData, toBytes, type Binary } from '../binary.ts';
@@ -23,8 +25,15 @@ function witCall(call: HostCall) {
   return { tag: call.tag, val: [secret, ...bytes.map(toBytes)] };
 }
 
+function begin({ id, action: { name, ...options }, data }: Begun): void {
+  operations.begin(id, name, JSON.stringify(options), data);
+}
+
 function manifestOf(app: Application, built: Program['files']) {
   const routes = [...app.routes.values()];
+  for (const { signature, upload } of routes) {
+    if (upload) operations.declare(signature.name, JSON.stringify({ upload }));
+  }
   const files = new Map([
     ...Object.entries(built()).map(([path, base64]) => [path, atob(base64)] as const),
     ...Object.entries(app.files).map(([path, data]) => [path, fromData(data)] as const),
@@ -56,6 +65,7 @@ export function exportsOf({ guest, sources, files }: Program) {
   function witStep(id: bigint, run: ProcedureRun<Answer>, round: Round<Answer>) {
     if ('calls' in round) {
       waiting.set(id, run);
+      round.operations.forEach(begin);
       return { tag: 'waiting', val: round.calls.map(witCall) };
     }
     waiting.delete(id);
@@ -77,7 +87,7 @@ export function exportsOf({ guest, sources, files }: Program) {
 
     resume(id: bigint, results: Uint8Array[]) {
       const run = waiting.get(id);
-      if (run) return witStep(id, run, run.resume(results.map(fromBytes)));
+      if (run) return witStep(id, run, run.resume(results));
       const failure = { code: 'ERR', message: 'the procedure is not waiting' };
       return { tag: 'replied', val: witError(failure) };
     },

@@ -69,6 +69,14 @@ declare module 'vnode:host/outbound@0.1.0' {
   export default outbound;
 }
 
+declare module 'vnode:host/operations@0.1.0' {
+  const operations: {
+    begin(id: number, name: string, options: string, data: Uint8Array): void;
+    declare(procedure: string, options: string): void;
+  };
+  export default operations;
+}
+
 declare module 'vnode:host/request@0.1.0' {
   const request: {
     signedInUser(): { subject: string; issuer: string; isOwn: boolean; claims: string } | null;

@@ -12,7 +12,7 @@ export interface HttpCall {
    * Answers the request. The statuses that a host retries (0 for a network error, 408, 429 and 5xx)
    * count as the last attempt of a named request, and as one attempt of a workflow's step.
    */
-  respond: (status: number, body?: Data) => void;
+  respond: (status: number, body?: Data, headers?: Record<string, string>) => void;
 }
 
 export function isTransient(status: number): boolean {
@@ -24,14 +24,24 @@ export function show(binary: Binary): string {
   return toText(binary) ?? binary;
 }
 
+export function headerPairs(headers: Record<string, string> | [string, string][] = []) {
+  const pairs = Array.isArray(headers) ? headers : Object.entries(headers);
+  return pairs.map(([name, value]) => [name.toLowerCase(), value]);
+}
+
+/** The `parts` of a response are its body, and its headers if the request asks for them. */
 export function httpCall(
   request: HttpRequest,
-  onResponse: (status: number, body: Binary) => void,
+  onResponse: (status: number, parts: Binary[]) => void,
 ): HttpCall {
+  const wantsHeaders = new Map(request.headers).get('vnode-response-headers') === 'true';
   return {
     ...request,
     headers: Object.fromEntries(request.headers),
     body: show(request.body),
-    respond: (status, body = '') => onResponse(status, fromData(body)),
+    respond(status, body = '', headers) {
+      const parts = wantsHeaders ? [body, JSON.stringify(headerPairs(headers))] : [body];
+      onResponse(status, parts.map(fromData));
+    },
   };
 }

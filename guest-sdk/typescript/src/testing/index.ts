@@ -15,15 +15,19 @@ import { replaceGlobals } from './globals.ts';
 import { show } from './http.ts';
 import { Limits, type LimitSettings } from './limits.ts';
 import { CommandNode, plain, type Deployed, type Pending } from './node.ts';
+import { Operations } from './operations.ts';
+import type { Client, FetchAnswer, Fetched, Outside } from './operations.ts';
 import { runProcedure } from './procedures.ts';
 import type { Sender, Stored } from './transaction.ts';
 import { serve, type Backend, type RequestOptions } from './web.ts';
 
 export type { HttpCall } from './http.ts';
-export type { Pending, RequestOptions };
+export type { FetchAnswer, Fetched, Pending, RequestOptions };
 
 export interface TestOptions {
   config?: Record<string, string>;
+  /** Answers the fetches of procedures and routes. Without it, they fail with `FETCHDENIED`. */
+  fetch?: (request: Fetched) => FetchAnswer;
   /** The limits in which your hosts differ from the defaults. */
   limits?: LimitSettings;
   /** The clock's start, in milliseconds since 1970. */
@@ -39,16 +43,25 @@ export { TestNode as TestHost };
 export class TestNode extends CommandNode {
   /** The user of the RESP port who sends the commands of `call` and `start`. */
   caller: string | undefined;
+  /** The requests that the option `fetch` has got, oldest first. */
+  readonly fetches: Fetched[] = [];
 
   private user: VerifiedUser | undefined;
   private procedures = 0;
   private readonly credentials: Credentials;
+  private readonly outside: Outside;
 
   constructor(service: Service, options: TestOptions = {}) {
     const { config = {}, now = Date.UTC(2030, 0), peers = [], secrets = {} } = options;
     replaceGlobals();
     super([service, ...peers], config, now, new Limits(options.limits));
     this.credentials = new Credentials(service.name, secrets, () => this.now);
+    const fetch = (request: Fetched) => {
+      if (!options.fetch) throw new CommandError('the TestNode has no `fetch`', 'FETCHDENIED');
+      this.fetches.push(request);
+      return options.fetch(request);
+    };
+    this.outside = { now: () => this.now, secrets, fetch };
   }
 
   /** Makes this end user send the further calls and requests, or without a subject nobody. */
@@ -87,7 +100,7 @@ export class TestNode extends CommandNode {
       app,
       authenticate: (token) => (token === undefined ? this.user : this.credentials.verify(token)),
       call: (user, command, args) => this.startAs({ user }, command, args).reply(),
-      run: (user, handle) => this.runProcedure(this.main, { user }, handle, true),
+      run: (user, handle, client) => this.runProcedure(this.main, { user }, handle, true, client),
     };
     return serve(backend, method, target, options);
   }
@@ -172,16 +185,22 @@ export class TestNode extends CommandNode {
     sender: Sender,
     body: () => PromiseLike<T>,
     replay: boolean,
+    client?: Client,
   ): T {
-    const carryOut = (call: HostCall) => {
-      if (call.tag !== 'command') return this.credentials.answer(call);
+    const carryOut = (call: HostCall): Pending => {
+      if (call.tag !== 'command') return { done: true, reply: () => this.credentials.answer(call) };
       const pending = this.invoke(service, call.val, sender);
       // It may wait for a message that is on its way.
       if (!pending.done) this.advance();
-      return pending.reply();
+      return pending;
     };
+    const waitUntil = (due: number) => {
+      this.advance(Math.max(0, Math.min(due, this.nextDue()) - this.now));
+      return this.now;
+    };
+    const operations = new Operations(this.outside, client);
     const { now, surroundings } = this;
     const scope = { ...surroundings, now: () => now, user: () => sender.user, carryOut, replay };
-    return runProcedure(body, { ...scope, seed: `${this.procedures++}` });
+    return runProcedure(body, { ...scope, operations, waitUntil, seed: `${this.procedures++}` });
   }
 }

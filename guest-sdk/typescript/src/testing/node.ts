@@ -8,6 +8,7 @@ import { enter, NO_TRANSACTION, type Invocation, type Level } from '../host.ts';
 import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
 import { keyIndexes, type Spec } from '../spec.ts';
+import { asGuest } from './globals.ts';
 import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
 import type { Limits } from './limits.ts';
@@ -97,9 +98,15 @@ export abstract class CommandNode {
         if (steps > MOST_STEPS_AT_ONE_TIME) throw new Error('messages or timers form a cycle');
       }
       if (this.clock === end) return;
-      const pending = [...this.timers.values(), ...this.waiters, ...this.allWorkflows()];
-      this.clock = pending.reduce((next, { due }) => Math.min(next, due), end);
+      this.clock = Math.min(this.nextDue(), end);
     }
+  }
+
+  /** The time of the next message, timer, step or timeout. */
+  protected nextDue(): number {
+    if (this.outbox.length > 0) return this.clock;
+    const pending = [...this.timers.values(), ...this.waiters, ...this.allWorkflows()];
+    return pending.reduce((next, { due }) => Math.min(next, due), Infinity);
   }
 
   /** The service and the upper-case name of a command, which may start with `service.`. */
@@ -263,7 +270,7 @@ export abstract class CommandNode {
     const transaction = new MemoryTransaction(scope, this.limits);
     enter(transaction);
     try {
-      const value = body();
+      const value = asGuest(body);
       this.limits.checkCalls(transaction.calls);
       return [value, transaction];
     } finally {
@@ -285,8 +292,8 @@ export abstract class CommandNode {
 
   private apply(service: string, tag: Binary | undefined, effect: Effect): void {
     const id = (name: Binary) => JSON.stringify([service, tag, name]);
-    const answer = (run: Invocation, status: number, body: Binary) =>
-      this.deliver(service, { ...run, args: [...run.args, `${status}`, body] });
+    const answer = (run: Invocation, status: number, parts: Binary[]) =>
+      this.deliver(service, { ...run, args: [...run.args, `${status}`, ...parts] });
     switch (effect.type) {
       case 'timer':
         this.timers.set(id(effect.name), { ...effect, service });
@@ -302,20 +309,20 @@ export abstract class CommandNode {
         this.published.push({ channel: show(effect.channel), message: show(effect.message) });
         break;
       case 'http': {
-        const call = httpCall(effect.request, (status, body) => {
+        const call = httpCall(effect.request, (status, parts) => {
           if (isTransient(status)) {
             throw new Error(`the host retries status ${status} and runs no callback`);
           }
-          if (effect.onResponse) answer(effect.onResponse, status, body);
+          if (effect.onResponse) answer(effect.onResponse, status, parts);
         });
         this.httpCalls.push(call);
         break;
       }
       case 'start-http': {
-        const call = httpCall(effect.request, (status, body) => {
+        const call = httpCall(effect.request, (status, parts) => {
           if (this.namedRequests.get(id(effect.name)) !== call) return;
           this.namedRequests.delete(id(effect.name));
-          answer(effect.onEnd, status, body);
+          answer(effect.onEnd, status, parts);
         });
         this.namedRequests.set(id(effect.name), call);
         this.httpCalls.push(call);

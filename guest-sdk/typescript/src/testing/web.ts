@@ -9,6 +9,8 @@ import { fromBytes, fromData, fromText, toBytes, toJson, type Data } from '../bi
 import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
+import { atMost } from './limits.ts';
+import type { Client } from './operations.ts';
 
 export interface RequestOptions {
   headers?: Record<string, string>;
@@ -17,6 +19,8 @@ export interface RequestOptions {
   json?: unknown;
   /** A token that the guest has signed. It replaces the user of `signIn`. */
   token?: string;
+  /** The client leaves once it has this many bytes of a streamed response. */
+  disconnectAfter?: number;
 }
 
 /** What the listener needs from the test's host. */
@@ -25,11 +29,22 @@ export interface Backend {
   app: Application;
   authenticate(token: string | undefined): VerifiedUser | undefined;
   call(user: VerifiedUser | undefined, command: string, args: string[]): Reply;
-  run(user: VerifiedUser | undefined, handle: () => Promise<Response>): Response;
+  run(user: VerifiedUser | undefined, handle: () => Promise<Response>, client: Client): Response;
 }
 
 /** The statuses of errors that the guest has not declared. Any other gets 400. */
-const HOST_STATUSES: Record<string, number> = { ERR: 500, INDEXING: 500, TOOBIG: 413, BUSY: 503 };
+const HOST_STATUSES: Record<string, number> = {
+  TOOBIG: 413,
+  ERR: 500,
+  INDEXING: 500,
+  FETCHDENIED: 502,
+  FETCHFAILED: 502,
+  FETCHTOOBIG: 502,
+  BUSY: 503,
+  FETCHTIMEOUT: 504,
+};
+
+type Incoming = RawRequest & Pick<RequestOptions, 'disconnectAfter'>;
 
 const notFound = () => new CommandError('not found', 'NOTFOUND');
 const segmentsOf = (path: string) => path.replace(/\/$/, '').split('/').slice(1);
@@ -46,7 +61,7 @@ export function serve(backend: Backend, method: string, target: string, options:
   }
 }
 
-function rawRequest(method: string, target: string, options: RequestOptions): RawRequest {
+function rawRequest(method: string, target: string, options: RequestOptions): Incoming {
   const { json, token, body = json === undefined ? '' : JSON.stringify(json) } = options;
   const [path = '', ...query] = target.split('?');
   const headers = Object.entries({
@@ -62,6 +77,7 @@ function rawRequest(method: string, target: string, options: RequestOptions): Ra
     headers: headers.map(([name, value]) => [name.toLowerCase(), value]),
     body: toBytes(fromData(body)),
     client: '127.0.0.1',
+    disconnectAfter: options.disconnectAfter,
   };
 }
 
@@ -74,7 +90,7 @@ function admit(backend: Backend, request: RawRequest, isAnonymous: boolean) {
   return user;
 }
 
-function answer(backend: Backend, request: RawRequest): Response {
+function answer(backend: Backend, request: Incoming): Response {
   const calls = `/_vnode/call/${backend.service}/`;
   if (request.path.startsWith(calls)) {
     const name = request.path.slice(calls.length).toUpperCase();
@@ -124,8 +140,22 @@ function shape(backend: Backend, request: RawRequest, path: string[], refusal: C
   }
 }
 
-function run(backend: Backend, user: VerifiedUser | undefined, route: Route, request: RawRequest) {
-  const response = backend.run(user, () => route.handle(request));
+function run(backend: Backend, user: VerifiedUser | undefined, route: Route, request: Incoming) {
+  const client: Client = { disconnectAfter: request.disconnectAfter };
+  if (route.upload) {
+    atMost('the upload', request.body.length, route.upload);
+    client.upload = request.body;
+    request = { ...request, body: new Uint8Array() };
+  }
+  let response, cause;
+  try {
+    response = backend.run(user, () => route.handle(request), client);
+  } catch (error) {
+    if (!(client.hasHead && error instanceof CommandError)) throw error;
+    cause = error;
+  }
+  if (client.hasHead) response = client.received;
+  if (!response) throw new Error('the streamed response broke off', { cause });
   const [invalid] = response.headers.find(([, value]) => /[\r\n]/.test(value)) ?? [];
   if (invalid) throw new CommandError(`the route's header ${invalid} is invalid`);
   return response;

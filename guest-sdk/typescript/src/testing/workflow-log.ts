@@ -10,6 +10,7 @@ import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
+import { asGuest } from './globals.ts';
 import { randomNumbers } from './procedures.ts';
 
 export interface Logged {
@@ -79,17 +80,17 @@ export function replay(
   function skipPatchesBefore(key: string): void {
     while (!keys.includes(key) && newPatches.length > 0) {
       const patch = newPatches.shift()!;
-      take(run.resume(keys.indexOf(patch), toResp(false)));
+      take(asGuest(() => run.resume(keys.indexOf(patch), toResp(false))));
       replayed.skipped.add(patch);
     }
   }
 
-  take(run.start());
+  take(asGuest(() => run.start()));
   for (const { key, result, at } of log.results) {
     skipPatchesBefore(key);
     if (replayed.outcome || !keys.includes(key)) break;
     now = at;
-    take(run.resume(keys.indexOf(key), result));
+    take(asGuest(() => run.resume(keys.indexOf(key), result)));
   }
   for (const [key, { step }] of log.steps) {
     skipPatchesBefore(key);

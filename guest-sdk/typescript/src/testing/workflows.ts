@@ -177,10 +177,10 @@ export class Workflows {
       const run = () => (action.tag === 'call' ? this.backend.invoke(action.val, user) : null);
       return end(resultOf(run), 1);
     }
-    const onResponse = (status: number, body: Binary) => {
+    const onResponse = (status: number, parts: Binary[]) => {
       const result = isTransient(status)
         ? failure('HTTPFAILED', `the endpoint returned HTTP ${status}`)
-        : resultOf(() => [status, toBytes(body)]);
+        : resultOf(() => [status, ...parts.map(toBytes)]);
       end(result, HTTP_ATTEMPTS);
     };
     this.backend.httpCalls.push(httpCall(action.val, onResponse));

@@ -6,6 +6,7 @@ import { outbound, procedure, Response, route, step, store, table, workflow } fr
 import * as z from 'zod';
 
 import { brief, flow, outcome, Probe, proceed } from './probe.ts';
+import { relayRoutes } from './relay.ts';
 
 const HOUR_MS = 3_600_000;
 
@@ -314,7 +315,7 @@ export default app({
   entities: [Shelf, Stock, Note, Probe],
   procedures: [stocks, login, whoami, isDone, proceed, outcome],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
-  routes: [shelve, echo, hook],
+  routes: [shelve, echo, hook, ...relayRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
   migration: notes,

@@ -1,0 +1,5 @@
+// It is imported before the modules of a guest that uses timers or signals.
+
+import * as timers from '../web/timer-globals.ts';
+
+Object.assign(globalThis, timers);

@@ -1,0 +1,5 @@
+// It is imported before the modules of a guest that uses `fetch` or streams.
+
+import { webGlobals } from '../web/globals.ts';
+
+Object.assign(globalThis, webGlobals());

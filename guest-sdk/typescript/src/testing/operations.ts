@@ -1,0 +1,191 @@
+// Simulates the fetches, bodies and sleeps of one procedure; see `wit/operations.wit`.
+
+import type { Action, Begun } from '../app/procedure-run.ts';
+import { Response } from '../app/response.ts';
+import { fromBytes, fromData, toBytes, type Binary, type Data } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import type { Reply } from '../reply.ts';
+import { headerPairs, show, type HttpCall } from './http.ts';
+import { atMost, sizeOf } from './limits.ts';
+
+const CHUNKS = /.{1,65536}/gs;
+const WHOLE_BYTES_MAX = 8 << 20;
+const BODIES_MAX = 256;
+const TIMEOUT_MS = 300_000;
+
+/** A request as its endpoint sees it, with the values of secrets. */
+export type Fetched = Omit<HttpCall, 'respond'>;
+
+export interface FetchAnswer {
+  /** Defaults to 200. 0 is a network error. The kit does not follow redirects. */
+  status?: number;
+  headers?: Record<string, string> | [string, string][];
+  /** The guest reads an array chunk by chunk. */
+  body?: Data | Data[];
+  /** How long the answer takes on the test's clock. */
+  delayMs?: number;
+}
+
+export interface Outside {
+  now(): number;
+  secrets: Record<string, Data>;
+  fetch(request: Fetched): FetchAnswer;
+}
+
+/** The HTTP client of a route. */
+export interface Client {
+  upload?: Uint8Array;
+  disconnectAfter?: number;
+  /** Whether a streamed response has begun. */
+  hasHead?: boolean;
+  /** Is set once the client has a whole streamed response, or has left. */
+  received?: Response;
+}
+
+interface Body {
+  chunks: Binary[];
+  isClosed?: boolean;
+  needsClient?: boolean;
+}
+
+/** Yields while it waits: the time at which it goes on, or `Infinity` if that depends on others. */
+export type Work<T = Reply> = Generator<number, T, void>;
+
+const aborted = () => new CommandError('the operation was aborted', 'ABORTED');
+const chunksOf = (data: Data): Binary[] => fromData(data).match(CHUNKS) ?? [];
+
+export class Operations {
+  /** Counts the chunks that were passed on, each of which may let other work go on. */
+  moves = 0;
+  private readonly bodies = new Map<number, Body>();
+  private readonly abortedIds = new Set<number>();
+  private isClientGone = false;
+
+  constructor(
+    private readonly outside: Outside,
+    private readonly client: Client = {},
+  ) {
+    if (client.upload) this.add(0, { chunks: chunksOf(client.upload), isClosed: true });
+  }
+
+  *perform({ id, action, data }: Begun): Work {
+    switch (action.name) {
+      case 'fetch':
+        return yield* this.fetch(id, action, data);
+      case 'read': {
+        const bytes = yield* action.all ? this.readAll(action.body) : this.read(action.body);
+        atMost('the size of a whole body', bytes?.length ?? 0, WHOLE_BYTES_MAX);
+        return bytes === undefined ? null : toBytes(bytes);
+      }
+      case 'sleep':
+        yield* this.sleep(id, action.ms);
+        return this.outside.now();
+      case 'open':
+        this.add(id, { chunks: [] });
+        break;
+      case 'write':
+        while (this.body(action.body).chunks.length > 0) yield Infinity;
+        this.body(action.body).chunks = chunksOf(data);
+        break;
+      case 'close':
+        this.body(action.body).isClosed = true;
+        break;
+      case 'respond':
+        yield* this.respond(action);
+        break;
+      case 'disconnected':
+        while (!this.isClientGone) yield Infinity;
+        break;
+      case 'abort':
+        this.abortedIds.add(action.id);
+        this.bodies.delete(action.id);
+    }
+    return null;
+  }
+
+  private *sleep(id: number, ms: number): Work<void> {
+    const due = this.outside.now() + ms;
+    while (!this.abortedIds.has(id)) {
+      if (this.outside.now() >= due) return;
+      yield due;
+    }
+    throw aborted();
+  }
+
+  private *fetch(id: number, action: Action & { name: 'fetch' }, data: Uint8Array): Work {
+    const { method, url } = action;
+    const option = (name: string) => new Map(action.headers).get(`vnode-${name}`);
+    const body: Body = { chunks: [], needsClient: !option('keepalive') };
+    this.add(id, body);
+    try {
+      const sent = action.body === undefined ? fromBytes(data) : yield* this.readAll(action.body);
+      this.body(id);
+      const headers = Object.fromEntries(action.headers.flatMap((pair) => this.outgoing(...pair)));
+      const answer = this.outside.fetch({ method, url, headers, body: show(sent) });
+      const { status = 200, delayMs = 0 } = answer;
+      const timeout = Number(option('timeout-ms') ?? TIMEOUT_MS);
+      yield* this.sleep(id, Math.min(delayMs, timeout));
+      if (delayMs > timeout) throw new CommandError(`no answer in ${timeout} ms`, 'FETCHTIMEOUT');
+      if (status === 0) throw new CommandError('the connection has failed', 'FETCHFAILED');
+      body.chunks = [answer.body ?? []].flat().flatMap(chunksOf);
+      body.isClosed = true;
+      const bytesMax = Number(option('response-bytes') ?? Infinity);
+      atMost('the response', sizeOf(body.chunks), bytesMax, 'FETCHTOOBIG');
+      const head = { status, url, redirected: false, headers: headerPairs(answer.headers) };
+      return JSON.stringify(head);
+    } catch (error) {
+      this.bodies.delete(id);
+      throw error;
+    }
+  }
+
+  /** What the endpoint gets for one of the guest's headers. */
+  private outgoing(name: string, value: string): [string, string][] {
+    const [, target] = /^vnode-secret-(.*)/.exec(name) ?? [];
+    if (!target) return name.startsWith('vnode-') ? [] : [[name, value]];
+    const [key = '', ...lead] = value.split(' ');
+    const secret = this.outside.secrets[key];
+    if (secret === undefined) throw new CommandError(`there is no secret ${key}`, 'FETCHDENIED');
+    return [[target.toLowerCase(), lead.join(' ') + show(fromData(secret))]];
+  }
+
+  private *respond({ status, headers, body }: Action & { name: 'respond' }): Work<void> {
+    const { client } = this;
+    client.hasHead = true;
+    const bytes = yield* this.readAll(body, client.disconnectAfter);
+    client.received = new Response(toBytes(bytes), { status });
+    client.received.headers.push(...headers);
+    this.isClientGone = bytes.length === client.disconnectAfter;
+    if (this.isClientGone) throw aborted();
+  }
+
+  private *read(id: number): Work<Binary | undefined> {
+    while (this.body(id).chunks.length === 0 && !this.body(id).isClosed) yield Infinity;
+    const chunk = this.body(id).chunks.shift();
+    if (chunk === undefined) this.bodies.delete(id);
+    this.moves++;
+    return chunk;
+  }
+
+  private *readAll(id: number, bytesMax = Infinity): Work<Binary> {
+    let bytes = '';
+    while (bytes.length < bytesMax) {
+      const chunk = yield* this.read(id);
+      if (chunk === undefined) break;
+      bytes += chunk;
+    }
+    this.bodies.delete(id);
+    return bytes.slice(0, bytesMax);
+  }
+
+  private add(id: number, body: Body): void {
+    atMost('the number of open bodies', this.bodies.size + 1, BODIES_MAX);
+    this.bodies.set(id, body);
+  }
+
+  private body(id: number): Body {
+    const body = this.bodies.get(id);
+    if (!body || (body.needsClient && this.isClientGone)) throw aborted();
+    return body;
+  }
+}

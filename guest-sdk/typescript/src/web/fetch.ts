@@ -1,0 +1,51 @@
+// The standard `fetch`.
+
+import { fromBytes, toJson } from '../binary.ts';
+import { hostHeaders } from '../invocation.ts';
+import { Body } from './body.ts';
+import { send, streamOf } from './host-body.ts';
+import { abort, activeRun, begin, NO_BYTES } from './operation.ts';
+import { Request, type RequestInit } from './request.ts';
+import { allowsBody, Response } from './response.ts';
+
+interface Head {
+  status: number;
+  url: string;
+  redirected: boolean;
+  headers: [string, string][];
+}
+
+const OPTION_HEADER = /^vnode-(secret-|response-|timeout-ms$|redirect$|keepalive$)/;
+
+function headersOf({ headers, redirect, keepalive, vnode }: Request): [string, string][] {
+  // `Headers` trims its values, so a secret's prefix `Bearer ` would lose its space.
+  const option = [...headers.keys()].find((name) => OPTION_HEADER.test(name));
+  if (option) throw new TypeError(`the header ${option} is reserved; use the option \`vnode\``);
+  for (const name of Object.keys(vnode.secrets ?? {})) headers.delete(name);
+  if (keepalive) headers.set('vnode-keepalive', 'true');
+  return [...headers, ...hostHeaders({ ...vnode, headers: vnode.secrets, redirect })];
+}
+
+async function exchange(request: Request, data: Uint8Array, body?: number): Promise<Response> {
+  const { method, url, signal } = request;
+  const fetching = begin({ name: 'fetch', method, url, headers: headersOf(request), body }, data);
+  signal.addEventListener('abort', () => abort(fetching));
+  const result = await fetching.result.finally(() => signal.throwIfAborted());
+  const { headers, ...head } = toJson(fromBytes(result)) as Head;
+  const hasBody = method !== 'HEAD' && allowsBody(head.status);
+  if (!hasBody) abort(fetching);
+  const response = new Response(hasBody ? streamOf({ ...fetching, signal }) : null, { headers });
+  return Object.assign(response, head, { type: 'basic' });
+}
+
+export function fetch(input: string | Request, init?: RequestInit): Promise<Response> {
+  // This throws at once, because a command would never see a rejection.
+  activeRun();
+  return new Promise((resolve) => {
+    const request = new Request(input, init);
+    request.signal.throwIfAborted();
+    const content = Body.take(request) ?? NO_BYTES;
+    if (content instanceof Uint8Array) resolve(exchange(request, content));
+    else resolve(send(content, (body) => exchange(request, NO_BYTES, body)));
+  });
+}

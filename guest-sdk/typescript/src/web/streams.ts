@@ -1,0 +1,56 @@
+// The standard streams.
+
+import type * as Standard from 'node:stream/web';
+
+import { runToRest } from '../app/promise.ts';
+
+/** The package keeps the `Promise` that it finds when it loads, which must be that of tasks. */
+export const streams = runToRest(
+  // eslint-disable-next-line @typescript-eslint/no-require-imports
+  () => require('web-streams-polyfill') as typeof Standard,
+);
+
+/** Whether a stream was read or cancelled, which the standard tells only to `fetch`. */
+export function isDisturbed(stream: ReadableStream): boolean {
+  return Reflect.get(stream, '_disturbed') === true;
+}
+
+/** Makes a stream unusable, without reading from its source. */
+export function markConsumed(stream: ReadableStream): void {
+  stream.getReader();
+  Reflect.set(stream, '_disturbed', true);
+}
+
+/** `convert` gets no chunk at the end. Its empty results are left out. */
+function converter<I, O extends { length: number }>(convert: (chunk?: I) => O) {
+  type Controller = Standard.TransformStreamDefaultController<O>;
+  const transform = (chunk: I | undefined, controller: Controller) => {
+    const converted = convert(chunk);
+    if (converted.length > 0) controller.enqueue(converted);
+  };
+  return { transform, flush: (controller: Controller) => transform(undefined, controller) };
+}
+
+export class TextDecoderStream extends streams.TransformStream<Uint8Array, string> {
+  readonly encoding = 'utf-8';
+
+  constructor(...options: ConstructorParameters<typeof TextDecoder>) {
+    const decoder = new TextDecoder(...options);
+    super(converter((chunk?: Uint8Array) => decoder.decode(chunk, { stream: !!chunk })));
+  }
+}
+
+export class TextEncoderStream extends streams.TransformStream<string, Uint8Array> {
+  readonly encoding = 'utf-8';
+
+  constructor() {
+    let halfPair = '';
+    const encode = (chunk?: string) => {
+      const text = halfPair + (chunk ?? '');
+      const last = text.slice(-1);
+      halfPair = chunk !== undefined && /[\ud800-\udbff]/.test(last) ? last : '';
+      return new TextEncoder().encode(halfPair ? text.slice(0, -1) : text);
+    };
+    super(converter(encode));
+  }
+}
