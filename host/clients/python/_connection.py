@@ -213,7 +213,10 @@ class _Watch:
         # The copy also raises here what would otherwise fail on the next connection.
         self._message["state"] = json.loads(json.dumps(state, allow_nan=False))
         if self._sent:
-            self._sent[0].send({"id": self._sent[1], "state": state})
+            # If the host has refused the last state, it may have refused to join with it too.
+            must_join = self.error is not None and self.error.code in ("TOOBIG", "INVALID")
+            message = self._message if must_join else {"state": state}
+            self._sent[0].send({"id": self._sent[1], **message})
 
     def close(self) -> None:
         if self._sent:

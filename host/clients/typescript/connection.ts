@@ -221,7 +221,10 @@ export class Connection {
       const watch = this.watchOf(key);
       if (!watch) return;
       watch.message.state = state;
-      this.link.send({ id: watch.message.id, state });
+      // If the host has refused the last state, it may have refused to join with it too.
+      const code = watch.latest instanceof CallError && !watch.endedBy && watch.latest.code;
+      const mustJoin = code === 'TOOBIG' || code === 'INVALID';
+      this.link.send(mustJoin ? watch.message : { id: watch.message.id, state });
     };
     return { ...this.follow<Member<M>[]>(key, message), setState };
   }

@@ -149,4 +149,9 @@ async def test_a_channel_is_joined_again_with_its_state(server: Server, client: 
     channel.set_state("typing")
     assert await peer.receive() == {"id": join["id"], "state": "typing"}
     peer.drop()
-    assert await (await server.accept()).receive() == {**join, "state": "typing"}
+    peer = await server.accept()
+    assert await peer.receive() == {**join, "state": "typing"}
+    await peer.refuse(join, "TOOBIG")
+    await peer.round_trip(client)
+    channel.set_state("short")
+    assert await peer.receive() == {**join, "state": "short"}

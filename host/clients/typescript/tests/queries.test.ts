@@ -83,6 +83,17 @@ test('a channel is joined again with its latest state', async (t) => {
   assert.deepEqual(await (await accept()).next(), { ...join, state: 'typing' });
 });
 
+test('a join whose state was refused is repeated with the next state', async (t) => {
+  const { connection, accept } = await setUp(t);
+  const channel = connection.channel('ROOM', []);
+  const shorten = () => channel.setState('short');
+  channel.subscribe(() => {}, shorten);
+  const peer = await accept();
+  const join = await peer.next();
+  peer.refuse(join, 'TOOBIG');
+  assert.deepEqual(await peer.next(), { ...join, state: 'short' });
+});
+
 test('iteration skips to the newest value, and waits out transient errors', async (t) => {
   const { connection, accept } = await setUp(t);
   const values = connection.query('RESULTS', [])[Symbol.asyncIterator]();

@@ -33,8 +33,9 @@ impl MemberState {
         // afresh, which bounds its depth, and its integers must be exact in JavaScript.
         let value = serde_json::from_str(json).ok().filter(is_portable);
         let why = "the state of a member is nested too deeply, or has an integer beyond 2^53";
-        let value = value.ok_or_else(|| Refusal::invalid(why))?;
-        Ok(MemberState(value.to_string()))
+        let encoded = value.ok_or_else(|| Refusal::invalid(why))?.to_string();
+        check_size("the state of a member", &encoded)?;
+        Ok(MemberState(encoded))
     }
 }
 
@@ -130,5 +131,16 @@ impl Admission<'_> {
             .filter(|_| json.starts_with('{'));
         let why = r#"only a query that returns {"channel": NAME, "member": …} can be joined"#;
         admission.ok_or_else(|| Refusal::invalid(why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_cannot_outgrow_its_limit_by_being_encoded() {
+        let fits = |item: &str| MemberState::new(&format!("[{}0]", item.repeat(200))).is_ok();
+        assert_eq!(["1000,", "1e12,"].map(fits), [true, false]);
     }
 }
