@@ -252,6 +252,8 @@ fn a_new_cluster_gets_every_setting_and_never_mixes_two_sites() {
     assert_has(&text(&old.cli(&restore)), "staff keeps its issuers");
     assert!(!old.get("/v1/web").1.contains("127.0.0.1:1\""));
     deploy_site(other, folder, "shop", "staff.example");
+    let preview = other.cli(&[&restore[..], &["--dry-run"]].concat());
+    assert_has(&text(&preview), "if staff has a route that shop serves");
     other.refuses(&restore, &["staff and shop would both serve"]);
 
     strip_settings(&backup);

@@ -191,6 +191,10 @@ impl Plan<'_> {
                 "nothing was changed; move the other service with `host service set --mount`",
             ));
         }
+        if !self.is_in_place(name) || settings.web.mount != present.web.mount {
+            let warning = self.possible_clash(name, &settings.web.mount);
+            self.warnings.extend(warning);
+        }
         if self.is_in_place(name) {
             self.warnings.extend(differences(name, &settings, &present));
             // An issuer that was removed may be compromised.
@@ -215,6 +219,22 @@ impl Plan<'_> {
                 "{name} and {other} would both serve {request} at {mount}"
             ))
         })
+    }
+
+    /// Names a site that stays at the same mount. A preview has no guest with which to tell more.
+    fn possible_clash(&self, name: &str, mount: &str) -> Option<String> {
+        let is_preview = !self.map.leases().contains_key(&self.request.restore.id);
+        self.definition(name)
+            .filter(|one| is_preview && !one.is_removed)?;
+        let mount = Mount::parse(mount).ok()?;
+        let sites = self.node.health().web.get()?.web.sites();
+        let other = sites
+            .iter()
+            .find(|one| one.mount == mount && self.definition(one.service.name()).is_none())?;
+        Some(format!(
+            "the restore will be refused if {name} has a route that {} serves at {mount}",
+            other.service.name()
+        ))
     }
 
     /// The settings for a service whose backup has none.
