@@ -112,7 +112,8 @@ impl Board {
 
     /// Asserts that no two nodes of a cluster serve the same partition, even if their cluster maps
     /// differ. A node restored from a backup is exempt until its map has caught up, because it has
-    /// forgotten which partitions it handed off.
+    /// forgotten which partitions it handed off. The causal writes that it takes meanwhile reach
+    /// the owner as hints, and it serves no strong range with an old map.
     pub(crate) fn assert_single_owner(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {

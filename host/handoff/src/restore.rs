@@ -126,8 +126,11 @@ impl Purge<'_> {
         };
         let reply = rpc::call(&self.handoff.runtime, witness, &request).await;
         let held = rpc::if_supported(reply).map_err(String::from)?.flatten();
-        let held = held
-            .ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
+        let held = held.ok_or_else(|| {
+            format!(
+                "{witness} cannot verify the rows of partition {partition}; run `host status` there"
+            )
+        })?;
         for (change, held) in rows.changes().zip(held) {
             if let (Some(object), false) = (change.object, held) {
                 outdated.pass_on(change.row, object);
