@@ -7,6 +7,7 @@ pub(crate) mod legacy;
 use bincode::{Decode, Encode};
 use vnode_replica::Watcher;
 use vnode_replica::tasks::{Cause, TaskVersion, Ticket};
+use vnode_workflow::Ancestor;
 
 use self::codec::{Digests, EncodedOrigin, EncodedTransaction, Rows};
 
@@ -143,9 +144,9 @@ pub enum Trigger {
     /// Withdraws a workflow's call. It gets the call's reply if that has been applied, and
     /// otherwise stores a receipt with which the call fails. It needs feature level 4.
     Withdrawal(Ticket),
-    /// Like [`Trigger::Step`], for the start of a workflow that keeps the rights which its user had
-    /// at this time. It needs feature level 4.
-    Child(Ticket, Cause, u64),
+    /// Like [`Trigger::Step`], for the start of a workflow that keeps the rights of an ancestor.
+    /// It needs feature level 4.
+    Child(Ticket, Cause, Ancestor),
 }
 
 /// Commands that commit together.

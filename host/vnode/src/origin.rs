@@ -72,8 +72,8 @@ impl Trigger {
         reply: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
         // A start answers false if the workflow exists already, and that one must gain nothing.
-        if let (Trigger::Child(.., authorized_ms), [id, ..], b"#t\r\n") = (self, args, &**reply) {
-            state.effects().pass_on_rights(id, authorized_ms)?;
+        if let (Trigger::Child(.., ancestor), [id, ..], b"#t\r\n") = (self, args, &**reply) {
+            state.effects().pass_on_rights(id, ancestor)?;
         }
         match self {
             Trigger::Query(_) => return Ok(true),

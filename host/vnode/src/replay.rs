@@ -10,15 +10,17 @@ use std::time::Duration;
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::history::{Call, Record, Source};
-use vnode_replica::{is_internal, is_workflow_key};
+use vnode_replica::{is_internal, is_workflow_head, is_workflow_key};
 use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::Difference;
+use vnode_ring::strong::{decode, encode};
 use vnode_ring::{Object, PartitionId, RingSize};
 use vnode_store::{Batch, Engine, RowKey, Scan};
 use vnode_wasm::random::seed;
 use vnode_wasm::{
     CommandRef, Guest, Instance, Lifetime, Placement, Refusal, Scope, Values, VnodeState,
 };
+use vnode_workflow::Head;
 use vnode_workflow::tasks::is_timer as is_workflow_timer;
 
 use crate::job::Job;
@@ -211,8 +213,6 @@ impl Replay {
     fn recorded(&mut self, call: &Call, records: &[Record]) -> Result<Outcome, Refusal> {
         let mut outcome = Outcome::of_reply(Ok(call.reply.clone()));
         outcome.deferred.clone_from(&call.effects);
-        // A workflow's timer follows from its head, and releases differ in when they set it.
-        outcome.deferred.retain(|effect| !is_workflow_timer(effect));
         let (budget, state) = (self.budget(), self.state()?);
         state.allow(budget);
         for change in records.iter().flat_map(|record| &record.rows) {
@@ -232,6 +232,7 @@ impl Replay {
                 outcome.lifetimes.insert(key.clone(), lifetime);
             }
         }
+        remove_bookkeeping(&mut outcome);
         Ok(outcome)
     }
 
@@ -248,7 +249,7 @@ impl Replay {
             Err(stopped) => (failed("TRAP", &stopped.1), stopped.0),
         };
         state.roll_back();
-        outcome.deferred.retain(|effect| !is_workflow_timer(effect));
+        remove_bookkeeping(&mut outcome);
         // A row that the command created and deleted again is not in the record.
         outcome.effects.retain(|key, values| {
             let hash = state.placement().hash_of(key);
@@ -310,6 +311,19 @@ impl Replay {
             Ok(prepared) => Outcome::of_pending(instance.state(), prepared.map(|page| page.items))
                 .unwrap_or_else(|| failed("ERR", &"its writes cannot be read")),
             Err(error) => failed("TRAP", &error),
+        }
+    }
+}
+
+/// Removes the parts of a workflow that the guest does not decide. Releases differ in when they set
+/// its timer, and a record does not say which rights a start has passed on.
+fn remove_bookkeeping(outcome: &mut Outcome) {
+    outcome.deferred.retain(|effect| !is_workflow_timer(effect));
+    let heads = (outcome.effects.iter_mut()).filter(|(key, _)| is_workflow_head(key));
+    for value in heads.flat_map(|(_, values)| values) {
+        if let Some(mut head) = decode::<Head>(value) {
+            head.set_ancestor(None);
+            *value = encode(&head);
         }
     }
 }

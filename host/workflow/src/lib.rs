@@ -22,6 +22,8 @@ mod turn;
 pub use self::code::{Action, Call, Code, Fault, Moment, Progress, Retry, Step};
 pub use self::concern::Concern;
 pub use self::execution::{Attempts, Execution, Snapshot, advance};
+#[doc(hidden)]
+pub use self::log::course::Ancestor;
 pub use self::log::{Entry, Event, Head, Kind, Log, Phase, Refusal, State};
 pub use self::replay::check;
 

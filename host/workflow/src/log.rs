@@ -1,7 +1,7 @@
 //! What is stored of a workflow, and the changes that commands make to it before it advances. The
 //! order of fields and variants is part of the stored format.
 
-mod course;
+pub(crate) mod course;
 
 use bincode::{Decode, Encode};
 use vnode_replica::ERASED_REPLY;
@@ -404,7 +404,7 @@ impl Log {
         (head.args, head.started_ms, head.state) = (args, now_ms, State::New);
         (self.entries, head.delivered, head.steps) = (Vec::new(), Vec::new(), 0);
         head.course.run += 1;
-        head.course.inherited_ms = None;
+        head.course.inherited = None;
         // Each run draws other random numbers.
         if let Some(counter) = head.seed.first_chunk_mut() {
             *counter = u64::from_le_bytes(*counter).wrapping_add(1).to_le_bytes();

@@ -91,7 +91,7 @@ fn a_run_that_starts_after_its_users_removal_waits_until_that_user_is_reinstated
 }
 
 #[test]
-fn children_inherit_the_rights_that_a_user_has_lost_and_a_new_run_waits_for_them() {
+fn children_inherit_the_rights_that_a_user_has_lost_but_loops_and_long_chains_wait() {
     let cluster = cluster_of(1, "steps", &in_memory());
     let (node, root) = (cluster.node(1), User::first(cluster.node(1)));
     let ada = root.add(node, "ada", "--role write");
@@ -99,7 +99,7 @@ fn children_inherit_the_rights_that_a_user_has_lost_and_a_new_run_waits_for_them
     ada.resp(node).run("DESCEND loop 1");
     root.must(node, "user set ada --role write --prefix w-");
     ada.resp(node).run("DESCEND w-late 1");
-    let go = |id| root.resp(node).call(&["WORKFLOW.SIGNAL", id, "go", "on"]);
+    let go = |id: &str| root.resp(node).call(&["WORKFLOW.SIGNAL", id, "go", "on"]);
     for id in ["w-early", "w-early+", "w-late"] {
         go(id);
         assert_eq!(outcome(node, &root, id), "completed");
@@ -111,6 +111,19 @@ fn children_inherit_the_rights_that_a_user_has_lost_and_a_new_run_waits_for_them
     await_problem(node, &root, "the former rights of ada", true);
     root.must(node, "user set ada --role write");
     assert_eq!(outcome(node, &root, "loop"), "completed");
+
+    let bob = root.add(node, "bob", "--role write");
+    bob.resp(node).run("DESCEND w-chain 9");
+    root.must(node, "user set bob --role write --prefix w-");
+    let mut id = String::from("w-chain");
+    for _ in 0..9 {
+        go(&id);
+        assert_eq!(outcome(node, &root, &id), "completed");
+        id.push('+');
+    }
+    await_problem(node, &root, "the former rights of bob", true);
+    root.must(node, "user set bob --role write");
+    assert_eq!(outcome(node, &root, &id), "completed");
 }
 
 #[test]

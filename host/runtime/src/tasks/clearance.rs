@@ -109,7 +109,7 @@ fn describe(runtime: &Runtime, own: &Service, obstacle: &Obstacle) -> Option<Str
             name.escape_debug()
         )),
         Obstacle::NarrowedUser(name) => Some(format!(
-            "the former rights of {} do not pass to new runs",
+            "the former rights of {} do not pass to new runs or distant descendants",
             name.escape_debug()
         )),
         Obstacle::User(name) => {

@@ -2,7 +2,8 @@
 //!
 //! A call must be within the user's latest rights, or those at the start of the run. So a change of
 //! the user never stops a run between two steps. Its children inherit its rights, unless the user
-//! is removed. A loop's next run does not, or it would keep them for ever; it waits instead.
+//! is removed. A loop's next run and a distant descendant do not, or the rights could last for
+//! ever; they wait instead.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -12,6 +13,7 @@ use vnode_access::Caller;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::access::Grant;
+use vnode_workflow::Ancestor;
 use vnode_workflow::tasks::Attempt;
 
 use super::attempt::Failed;
@@ -19,11 +21,14 @@ use super::{clearance, workflows};
 use crate::Runtime;
 use crate::router::permissions::{check_command, not_permitted};
 
+/// How many generations of children may use a right that their user has lost.
+const GENERATIONS_MAX: u8 = 8;
+
 /// The decision about a call that need not wait.
 pub(super) enum Verdict {
     Allowed,
-    /// The call starts a child, which keeps the rights that its user had at this time.
-    Inherits(u64),
+    /// The call starts a child, which keeps the rights of this ancestor.
+    Inherits(Ancestor),
     Refused(Failure),
 }
 
@@ -58,17 +63,22 @@ pub(super) async fn check(
     }
     let head = workflows::excerpt(runtime, own, attempt).await?.head;
     let grant = view.map().users().get(name).map(|one| &one.grant);
-    let rights = (lost.rights(name, grant, head.authorized_ms()))
+    let mut ancestor = head.ancestor();
+    let rights = (lost.rights(name, grant, ancestor.started_ms))
         .filter(|rights| rights.may_start_runs || !starts_child && command.is_some())
         .ok_or_else(|| wait(Obstacle::RemovedUser(name.into())))?;
     let check = |grant: &Grant| check(Caller::former(name, grant.clone()));
     let [at_start, latest] = rights.grants;
-    match check(at_start).or_else(|_| check(latest)) {
+    let is_distant = ancestor.generations > GENERATIONS_MAX;
+    let may_wait = is_distant || head.is_later_run();
+    let kept = if is_distant { latest } else { at_start };
+    match check(kept).or_else(|_| check(latest)) {
         Ok(()) if starts_child && current.is_some() && at_start != latest => {
-            Ok(Verdict::Inherits(head.authorized_ms()))
+            ancestor.generations = ancestor.generations.saturating_add(1);
+            Ok(Verdict::Inherits(ancestor))
         }
         Ok(()) => Ok(Verdict::Allowed),
-        Err(_) if head.is_later_run() && former().flatten().any(|one| check(one).is_ok()) => {
+        Err(_) if may_wait && former().flatten().any(|one| check(one).is_ok()) => {
             Err(wait(Obstacle::NarrowedUser(name.into())))
         }
         Err(refusal) => Ok(Verdict::Refused(refusal)),

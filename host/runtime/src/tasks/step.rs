@@ -195,7 +195,7 @@ fn trigger(
     }
     let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
     match *verdict {
-        Verdict::Inherits(authorized_ms) => Trigger::Child(ticket, cause, authorized_ms),
+        Verdict::Inherits(ancestor) => Trigger::Child(ticket, cause, ancestor),
         _ => Trigger::Step(ticket, cause),
     }
 }

@@ -466,8 +466,15 @@ mod tests {
             (v4, Trigger::Withdrawal(ticket), &[0xfd, 5, 1, 2, 3, 4]),
             (
                 v4,
-                Trigger::Child(ticket, Cause(5), 6),
-                &[0xfd, 6, 1, 2, 3, 4, 5, 6],
+                Trigger::Child(
+                    ticket,
+                    Cause(5),
+                    vnode_workflow::Ancestor {
+                        started_ms: 6,
+                        generations: 7,
+                    },
+                ),
+                &[0xfd, 6, 1, 2, 3, 4, 5, 6, 7],
             ),
         ] {
             assert_eq!(trigger.words(level, None, [].into_iter()).get(0), name);

@@ -30,7 +30,7 @@ pub enum Obstacle {
     User(String),
     /// A workflow of this removed user has started a child or a new run, or is about to.
     RemovedUser(String),
-    /// A workflow has continued as new, and needs a right that this user has lost.
+    /// A workflow's new run or distant descendant needs a right that this user has lost.
     NarrowedUser(String),
 }
 

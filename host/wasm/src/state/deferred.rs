@@ -13,6 +13,7 @@ use vnode_replica::tasks::{
 use vnode_replica::{Replica, ReplicaError};
 use vnode_ring::strong::encode;
 use vnode_store::{Commit, StoreError};
+use vnode_workflow::Ancestor;
 
 use super::Transaction;
 use crate::Refusal;
@@ -340,9 +341,9 @@ impl Effects<'_> {
     ///
     /// # Errors
     /// If its head cannot be read or written.
-    pub fn pass_on_rights(&mut self, id: &[u8], authorized_ms: u64) -> Result<(), Refusal> {
+    pub fn pass_on_rights(&mut self, id: &[u8], ancestor: Ancestor) -> Result<(), Refusal> {
         let mut head = self.txn.workflow_head(id)?.ok_or(Refusal::BadRows)?;
-        head.inherit_rights(authorized_ms);
+        head.set_ancestor(Some(ancestor));
         self.txn.put_workflow_row((id, None), Some(&encode(&head)))
     }
 

@@ -16,8 +16,18 @@ const INHERITED: u8 = 4;
 pub(crate) struct Course {
     pub(crate) cancellation: Cancellation,
     pub(crate) run: u64,
-    /// The start of the ancestor whose rights the run has, if those differ from its user's.
-    pub(crate) inherited_ms: Option<u64>,
+    /// The ancestor whose rights the run has, if those differ from its user's.
+    pub(crate) inherited: Option<Ancestor>,
+}
+
+/// The run from which a workflow has its rights. The order of the fields is part of the format.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Ancestor {
+    /// When that run started.
+    pub started_ms: u64,
+    /// How far back it is: 0 for the run itself, and 1 for its parent.
+    pub generations: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,8 +44,8 @@ impl Encode for Course {
         if self.run > 0 {
             (LATER_RUN, self.run).encode(encoder)?;
         }
-        if let Some(at_ms) = self.inherited_ms {
-            (INHERITED, at_ms).encode(encoder)?;
+        if let Some(ancestor) = self.inherited {
+            (INHERITED, ancestor).encode(encoder)?;
         }
         (self.cancellation as u8).encode(encoder)
     }
@@ -47,8 +57,8 @@ impl<Context> Decode<Context> for Course {
             LATER_RUN => Decode::decode(decoder)?,
             tag => (0, tag),
         };
-        let (inherited_ms, tag) = match tag {
-            INHERITED => (Some(u64::decode(decoder)?), u8::decode(decoder)?),
+        let (inherited, tag) = match tag {
+            INHERITED => (Some(Ancestor::decode(decoder)?), u8::decode(decoder)?),
             tag => (None, tag),
         };
         let cancellation = match tag {
@@ -60,7 +70,7 @@ impl<Context> Decode<Context> for Course {
         Ok(Course {
             cancellation,
             run,
-            inherited_ms,
+            inherited,
         })
     }
 }
@@ -69,14 +79,17 @@ bincode::impl_borrow_decode!(Course);
 
 #[doc(hidden)]
 impl Head {
-    /// The time whose rights of its user the run keeps.
-    pub fn authorized_ms(&self) -> u64 {
-        self.course.inherited_ms.unwrap_or(self.started_ms)
+    /// The run whose rights this one has.
+    pub fn ancestor(&self) -> Ancestor {
+        self.course.inherited.unwrap_or(Ancestor {
+            started_ms: self.started_ms,
+            generations: 0,
+        })
     }
 
-    /// Gives a child the rights of its parent.
-    pub fn inherit_rights(&mut self, authorized_ms: u64) {
-        self.course.inherited_ms = Some(authorized_ms);
+    /// Gives the run the rights of an ancestor, or with `None` its own.
+    pub fn set_ancestor(&mut self, ancestor: Option<Ancestor>) {
+        self.course.inherited = ancestor;
     }
 
     /// Whether it has continued as new.
