@@ -120,7 +120,7 @@ with_python_sdk() {
 }
 
 typescript() {
-  for project in guests/chat guests/board host/clients/typescript; do
+  for project in guest-sdk/typescript guests/chat guests/board host/clients/typescript; do
     if cmp -s $project/package.json $project/node_modules/.installed; then continue; fi
     (cd $project && install npm install --no-audit --no-fund && cp package.json node_modules/.installed)
   done
