@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vnode::procedure_pool::Reservation;
+use vnode::memory_budget::Reservation;
 use vnode_outbound::{Body, Error};
 
 use crate::body::{Breaker, Reader, Writer};

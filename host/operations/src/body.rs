@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use vnode::procedure_pool::Reservation;
+use vnode::memory_budget::Reservation;
 use vnode_outbound::{Body, Error};
 
 const CHUNK_BYTES_MAX: usize = 64 << 10;

@@ -9,7 +9,7 @@ use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use tokio::sync::{oneshot, watch};
-use vnode::procedure_pool::Reservation;
+use vnode::memory_budget::Reservation;
 use vnode_outbound::{Error, Headers, Payload, Response};
 use vnode_protocol::resp::{Protocol, write};
 use vnode_wasm::app::Operation;

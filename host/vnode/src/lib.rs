@@ -50,6 +50,8 @@ pub mod guest_version;
 #[doc(hidden)]
 pub mod history;
 mod job;
+#[doc(hidden)]
+pub mod memory_budget;
 #[cfg(test)]
 mod module_order;
 mod op;

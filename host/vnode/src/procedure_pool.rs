@@ -1,10 +1,8 @@
 //! The instances in which one guest version runs its procedures, and the bounds on those.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -13,17 +11,14 @@ use tokio::time::Instant;
 use vnode_access::lanes::Lanes;
 use vnode_wasm::app::ProcedureInstance;
 
+use crate::memory_budget::{MemoryBudget, Reservation};
+
 /// How many procedures may have an instance of their own at once.
 const PRIVATE_MAX: usize = 8;
 /// How long a procedure stays away from the shared instances after it has failed in one.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 /// The memory of all unfinished procedures, as their [`Reservation`]s count it.
 const BYTES_MAX: usize = 256 << 20;
-/// Further memory for the clients that hold little, so that one client cannot lock the others out.
-const SPARE_BYTES: usize = 32 << 20;
-const LITTLE_BYTES: usize = 2 << 20;
-/// Clients are counted in this many groups, by a hash of their address, which needs no lock.
-const GROUPS: usize = 256;
 
 /// See the module's description.
 pub struct ProcedurePool {
@@ -34,20 +29,7 @@ pub struct ProcedurePool {
     clients: Lanes,
     /// What is known about each procedure, by number.
     habits: Mutex<BTreeMap<u16, Habits>>,
-    usage: Arc<Usage>,
-}
-
-/// The reserved bytes.
-struct Usage {
-    all: AtomicUsize,
-    groups: [AtomicUsize; GROUPS],
-}
-
-impl Usage {
-    #[expect(clippy::indexing_slicing, reason = "every `u8` is below `GROUPS`")]
-    fn of(&self, group: u8) -> &AtomicUsize {
-        &self.groups[usize::from(group)]
-    }
+    memory: MemoryBudget,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -64,13 +46,6 @@ pub(crate) struct Slot {
     pub(crate) generation: u64,
 }
 
-/// The memory that one procedure holds.
-pub struct Reservation {
-    usage: Arc<Usage>,
-    group: u8,
-    bytes: usize,
-}
-
 impl ProcedurePool {
     pub(crate) fn new(executors: usize) -> ProcedurePool {
         ProcedurePool {
@@ -80,10 +55,7 @@ impl ProcedurePool {
             private: Arc::new(Semaphore::new(PRIVATE_MAX)),
             clients: Lanes::default(),
             habits: Mutex::default(),
-            usage: Arc::new(Usage {
-                all: AtomicUsize::new(0),
-                groups: [const { AtomicUsize::new(0) }; GROUPS],
-            }),
+            memory: MemoryBudget::new(BYTES_MAX),
         }
     }
 
@@ -140,79 +112,11 @@ impl ProcedurePool {
 
     /// Whether procedures should give up the memory that they can do without.
     pub fn is_short_of_memory(&self) -> bool {
-        self.usage.all.load(Relaxed) > BYTES_MAX / 4
+        self.memory.used() > BYTES_MAX / 4
     }
 
     /// An empty reservation, for a web client if it has an address.
     pub fn reserve(&self, address: Option<IpAddr>) -> Reservation {
-        let [group, ..] = BuildHasherDefault::<DefaultHasher>::new()
-            .hash_one(address)
-            .to_le_bytes();
-        Reservation {
-            usage: Arc::clone(&self.usage),
-            group,
-            bytes: 0,
-        }
-    }
-}
-
-impl Reservation {
-    /// An empty reservation for the same client.
-    #[must_use]
-    pub fn another(&self) -> Reservation {
-        Reservation {
-            usage: Arc::clone(&self.usage),
-            group: self.group,
-            bytes: 0,
-        }
-    }
-
-    /// The reserved bytes.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Adds to the reservation. Returns false if the procedures now hold too much.
-    #[must_use]
-    pub fn grow(&mut self, bytes: usize) -> bool {
-        self.bytes += bytes;
-        let own = self.usage.of(self.group).fetch_add(bytes, Relaxed) + bytes;
-        let spare = if own <= LITTLE_BYTES { SPARE_BYTES } else { 0 };
-        self.usage.all.fetch_add(bytes, Relaxed) + bytes <= BYTES_MAX + spare
-    }
-
-    /// Sets the reservation. Returns false if it has grown, and the procedures now hold too much.
-    #[must_use]
-    pub fn resize(&mut self, bytes: usize) -> bool {
-        if bytes > self.bytes {
-            return self.grow(bytes - self.bytes);
-        }
-        self.usage
-            .of(self.group)
-            .fetch_sub(self.bytes - bytes, Relaxed);
-        self.usage.all.fetch_sub(self.bytes - bytes, Relaxed);
-        self.bytes = bytes;
-        true
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.usage.of(self.group).fetch_sub(self.bytes, Relaxed);
-        self.usage.all.fetch_sub(self.bytes, Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_that_fills_the_pool_leaves_room_for_the_small_procedures_of_others() {
-        let pool = ProcedurePool::new(1);
-        let reserve = |host| pool.reserve(Some(IpAddr::from([192, 0, 2, host])));
-        let mut large = reserve(1);
-        assert!(large.grow(BYTES_MAX) && !reserve(1).grow(1));
-        assert!(reserve(2).grow(LITTLE_BYTES) && !reserve(2).grow(LITTLE_BYTES + 1));
+        self.memory.reserve(address)
     }
 }

@@ -5,7 +5,7 @@ mod patch;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep};
+use vnode::memory_budget::{MemoryBudget, Reservation};
 use vnode_protocol::app::Visibility;
 use vnode_runtime::pubsub::Dependencies;
 use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness, QueryRun};
@@ -49,7 +50,7 @@ type Key = (Arc<Question>, Option<Caller>);
 pub(crate) struct Live {
     queries: Mutex<BTreeMap<Key, (Arc<Query>, AbortHandle)>>,
     running: Semaphore,
-    value_bytes: Arc<AtomicUsize>,
+    values: MemoryBudget,
     next_watcher: AtomicU64,
     runs: AtomicU64,
 }
@@ -80,7 +81,7 @@ pub(crate) struct Answer {
     pub(crate) audience: Audience,
     /// The last patch that a watcher has needed, and the answer to which it applies.
     patch: Mutex<(Weak<Answer>, Option<Arc<str>>)>,
-    _memory: Option<Memory>,
+    _memory: Option<Reservation>,
 }
 
 impl Answer {
@@ -117,15 +118,6 @@ pub(crate) struct Audience {
     pub(crate) only: Option<Caller>,
 }
 
-/// One value's reservation in [`Live::value_bytes`].
-struct Memory(Arc<AtomicUsize>, usize);
-
-impl Drop for Memory {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
-    }
-}
-
 /// One watcher of a query. The query stops when its last watcher is dropped.
 pub(crate) struct Subscription {
     web: Arc<Web>,
@@ -149,7 +141,7 @@ impl Default for Live {
         Live {
             queries: Mutex::default(),
             running: Semaphore::new(RUNS_MAX),
-            value_bytes: Arc::default(),
+            values: MemoryBudget::new(VALUES_BYTES_MAX),
             next_watcher: AtomicU64::new(0),
             runs: AtomicU64::new(0),
         }
@@ -162,13 +154,14 @@ impl Live {
         (self.queries.lock().len(), self.runs.load(Relaxed))
     }
 
-    fn reserve(&self, bytes: usize) -> Result<Option<Memory>, Refusal> {
+    /// Reserves memory for a value, on the account of the address that has started its query.
+    fn reserve(&self, address: IpAddr, bytes: usize) -> Result<Option<Reservation>, Refusal> {
         if bytes <= SMALL_BYTES {
             return Ok(None);
         }
-        let before = self.value_bytes.fetch_add(bytes, Relaxed);
-        let memory = Memory(Arc::clone(&self.value_bytes), bytes);
-        (before + bytes <= VALUES_BYTES_MAX)
+        let mut memory = self.values.reserve(Some(address));
+        memory
+            .grow(bytes)
             .then_some(Some(memory))
             .ok_or_else(Refusal::busy)
     }
@@ -307,7 +300,9 @@ impl Query {
             procedure::serve(&web.runtime, invoke).await,
             site.manifest(),
         );
-        let memory = web.live.reserve(value.as_ref().map_or(0, String::len));
+        let memory = web
+            .live
+            .reserve(address, value.as_ref().map_or(0, String::len));
         let (found, is_complete) = match memory {
             _ if run.is_incomplete() => (Err(Refusal::unavailable()), false),
             Err(busy) => (Err(busy), false),
@@ -347,4 +342,4 @@ impl Query {
 }
 
 /// A run's value in JSON with its memory reservation, or its error.
-type Found = Result<(String, Option<Memory>), Refusal>;
+type Found = Result<(String, Option<Reservation>), Refusal>;
