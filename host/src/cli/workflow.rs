@@ -128,15 +128,20 @@ fn details(details: &WorkflowDetails) -> String {
         .column("STATE", |one| &one.state)
         .column(">ATTEMPTS", |one| one.attempts)
         .column("BEGUN", |one| time(one.begun_at_ms))
-        .column("OUTCOME", |one| cell(&outcome(one)));
+        .column("OUTCOME", outcome);
     format!("{facts}\n{table}")
 }
 
 fn outcome(step: &WorkflowStep) -> String {
     let due = step.due_at_ms.map(|ms| format!("until {}", time(ms)));
     match step.state.as_str() {
-        "completed" => text(&step.result),
-        _ => Vec::from_iter(due.into_iter().chain(step.error.clone())).join(": "),
+        "completed" => cell(&text(&step.result)),
+        // An error is shown whole, because it may end with a hint.
+        _ => one_line(
+            Vec::from_iter(due.into_iter().chain(step.error.clone()))
+                .join(": ")
+                .trim_end(),
+        ),
     }
 }
 

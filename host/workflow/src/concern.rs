@@ -22,10 +22,13 @@ pub enum Concern {
     UnreadEvents,
     /// One of its steps keeps failing.
     FailingStep,
+    /// It has failed because its last step ran out of attempts.
+    Halted,
 }
 
 impl Concern {
-    /// The concern of a workflow. `entries` must include its unfinished steps.
+    /// The concern of a workflow. `entries` must include its unfinished steps and the last
+    /// finished one, in order.
     pub fn of<'a>(
         head: &Head,
         entries: impl IntoIterator<Item = &'a Entry>,
@@ -41,8 +44,11 @@ impl Concern {
         };
         if head.is_stuck() {
             Some(Concern::Stuck)
+        } else if head.has_lost_events() {
+            Some(Concern::UnreadEvents)
         } else if head.is_finished() {
-            head.has_lost_events().then_some(Concern::UnreadEvents)
+            let last = entries.into_iter().last()?;
+            head.is_halted_by(last).then_some(Concern::Halted)
         } else {
             let has_failing_step = entries.into_iter().any(keeps_failing);
             has_failing_step.then_some(Concern::FailingStep)
@@ -55,6 +61,7 @@ impl Concern {
             Concern::Stuck => &["stuck"],
             Concern::UnreadEvents => &["unread", "events"],
             Concern::FailingStep => &["step", "keeps", "failing"],
+            Concern::Halted => &["ran", "out", "of", "attempts"],
         }
     }
 

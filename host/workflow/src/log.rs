@@ -215,6 +215,25 @@ impl Head {
         self.has_failed() && !self.events.is_empty()
     }
 
+    /// Whether it has failed with `last`, its last step, and that step can begin again.
+    fn can_retry(&self, last: &Entry) -> bool {
+        self.has_failed()
+            && self.delivered.last().is_some_and(|at| at + 1 == self.steps)
+            && last.result().is_some_and(|result| {
+                result.starts_with(b"-")
+                    && !result.starts_with(UNSTORED.as_bytes())
+                    && result != ERASED_REPLY
+            })
+    }
+
+    /// Whether it has failed because `last` ran out of attempts. The error of a call that is tried
+    /// only once is an ordinary answer.
+    pub(crate) fn is_halted_by(&self, last: &Entry) -> bool {
+        (last.kind == Kind::Http || last.attempts > 1)
+            && !self.is_cancelled()
+            && self.can_retry(last)
+    }
+
     fn has_failed(&self) -> bool {
         self.state_name() == "failed"
     }
@@ -385,6 +404,20 @@ impl Log {
         Ok(true)
     }
 
+    /// Gives up a failed workflow that the status reports: discards its events, and ends it as
+    /// cancelled if it ran out of attempts. Returns false for any other workflow.
+    #[doc(hidden)]
+    pub fn dismiss(&mut self, now_ms: u64) -> bool {
+        let last = self.entries.last();
+        if last.is_some_and(|last| self.head.is_halted_by(last)) {
+            self.finish(error("CANCELLED", "the workflow was terminated"), now_ms);
+        } else if !self.head.has_lost_events() {
+            return false;
+        }
+        self.head.events.clear();
+        true
+    }
+
     /// Abandons the steps of a terminated workflow. Returns the positions of those that have tasks.
     #[doc(hidden)]
     pub fn abandon_steps(&mut self) -> Vec<usize> {
@@ -440,17 +473,10 @@ impl Log {
     /// begins again.
     pub fn retry(&mut self, now_ms: u64) -> Result<(), Refusal> {
         if self.head.is_finished() {
-            let last = self.head.delivered.last().copied();
-            let is_last = last.is_some_and(|at| at + 1 == self.entries.len());
-            let entry = self.entries.last_mut().filter(|entry| {
-                is_last
-                    && entry.result().is_some_and(|result| {
-                        result.starts_with(b"-")
-                            && !result.starts_with(UNSTORED.as_bytes())
-                            && result != ERASED_REPLY
-                    })
-            });
-            let entry = entry.filter(|_| self.head.has_failed());
+            let entry = self
+                .entries
+                .last_mut()
+                .filter(|last| self.head.can_retry(last));
             let entry = entry.ok_or(Refusal::Final)?;
             entry.last_error = entry.result().and_then(error_text);
             (entry.phase, entry.begun_ms, entry.attempts) = (Phase::Abandoned, now_ms, 0);

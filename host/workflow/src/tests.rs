@@ -412,6 +412,27 @@ fn a_step_that_keeps_failing_is_a_concern_however_slowly_it_is_retried() {
 }
 
 #[test]
+fn a_workflow_that_ran_out_of_attempts_is_a_concern_until_it_is_retried_or_dismissed() {
+    let concern = |log: &Log| Concern::of(&log.head, &log.entries, 0);
+    for (text, attempts, wanted) in [
+        ("c:a", 1, None),
+        ("c:a*", 3, Some(Concern::Halted)),
+        ("h:a*", 3, Some(Concern::Halted)),
+    ] {
+        let mut run = Run::start(text);
+        for attempt in 1..=attempts {
+            run.end("a", NO);
+            run.at(attempt * 100);
+        }
+        assert_eq!(concern(&run.log), wanted, "{text}");
+        let mut retried = run.log.clone();
+        retried.retry(400).unwrap();
+        assert_eq!(run.log.dismiss(400), wanted.is_some());
+        assert_eq!((concern(&retried), concern(&run.log)), (None, None));
+    }
+}
+
+#[test]
 fn a_log_and_its_tasks_have_a_fixed_encoding() {
     let mut run = Run::start("c:a h:b&s:9");
     run.end("a", OK);

@@ -170,6 +170,13 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
     for (_, problem) in table {
         await_problem(node, problem);
     }
+    let log = node.must(&["logs", "steps", "--limit", "1000"]);
+    for line in [
+        "give-up has failed with",
+        "workflow fail keeps failing in its call of steps.",
+    ] {
+        assert!(log.contains(line), "{log}");
+    }
     for (id, code) in [("give-up", "events_unread"), ("fail", "effects_failing")] {
         node.must(&["workflow", "terminate", "steps", id, "--force"]);
         eventually(code, || problem(node, code).is_none().then_some(()));

@@ -64,6 +64,7 @@ pub(super) async fn run(
             }
         },
     };
+    trouble::log_failing_step(service, (action, attempt), &result);
     Ok(Some(attempt.ended(result, retry_after_ms)))
 }
 

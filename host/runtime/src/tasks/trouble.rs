@@ -43,6 +43,31 @@ pub(super) fn note_group(service: &Service, stored: &StoredTask, group: u64) {
     );
 }
 
+/// Logs a step's third failure, from which on the status reports it. The error's message is left
+/// out, because it may quote users' data.
+pub(super) fn log_failing_step(
+    service: &Service,
+    (action, attempt): (&Action, Attempt<'_>),
+    result: &[u8],
+) {
+    let Some([id, _, number, _]) = action.invocation().map(|run| run.args.as_slice()) else {
+        return;
+    };
+    if number != b"3" || !result.starts_with(b"-") {
+        return;
+    }
+    let step = if let Action::Http { request, .. } = action {
+        format!("request to {}", origin_of(&request.url))
+    } else if let Some((call, _)) = attempt.call() {
+        let receiver = call.service.as_deref().unwrap_or(service.name());
+        format!("call of {receiver}.{}", call.run.command)
+    } else {
+        return;
+    };
+    let line = format!("workflow {} keeps failing in its {step}", id.escape_ascii());
+    service.log.line(None, tracing::Level::WARN, &line);
+}
+
 /// Reports a task that starts if its chain is endless. Returns the chain for its command.
 /// `waiting` counts the long chains that wait for a slot.
 pub(super) fn follow_chain(

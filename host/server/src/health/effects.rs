@@ -49,6 +49,7 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             problems.push(Problem::new("workflows_stuck", text, hint).about(name));
         }
         problems.extend(unread_events(name, Concern::UnreadEvents.count(&census)));
+        problems.extend(out_of_attempts(name, Concern::Halted.count(&census)));
         let stranded = census::stranded(runtime, service, &census);
         let stranded = stranded.first().map(ToString::to_string).or_else(|| {
             let stored = count(workflows, "workflow");
@@ -75,6 +76,16 @@ fn unread_events(name: &str, workflows: u64) -> Option<Problem> {
          one, and `host workflow terminate {name} ID` discards its events"
     );
     (workflows > 0).then(|| Problem::new("events_unread", text, hint).about(name))
+}
+
+fn out_of_attempts(name: &str, workflows: u64) -> Option<Problem> {
+    let failed = count(workflows, "workflow");
+    let text = format!("{failed} of {name} failed because a step ran out of attempts");
+    let hint = format!(
+        "see `host workflow list {name} --state failed`; `host workflow retry {name} ID` continues \
+         one, and `host workflow terminate {name} ID` gives it up"
+    );
+    (workflows > 0).then(|| Problem::new("workflows_halted", text, hint).about(name))
 }
 
 /// Reports the pending tasks or the workflows of a removed service.

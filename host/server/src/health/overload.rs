@@ -54,7 +54,11 @@ fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
     let (name, table) = (service.name(), runtime.registry.command_table());
     let version = table.guest_version(service.index.into())?;
     let (command, how, remedy) = match version.failing_command() {
-        Some(command) => (command, "trapping or exceeding a limit", "deploy a fix"),
+        Some(command) => (
+            command,
+            "trapping, exceeding a limit or failing to fetch",
+            "fix the guest or its endpoint",
+        ),
         None => (
             version.unindexed_command()?,
             "answering INDEXING",
@@ -78,7 +82,8 @@ fn failing_tasks(view: &View, service: &Service) -> Option<Problem> {
     let text = format!("{name} has {tasks} that keep failing");
     let hint = format!(
         "fix their command or endpoint before their attempts run out; `host effects pause {name}` \
-         suspends the tasks until then"
+         suspends the tasks until then, and `host logs {name}` names any workflows and what they \
+         call"
     );
     Some(Problem::new("effects_failing", text, hint).about(name))
 }

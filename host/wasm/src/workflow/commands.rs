@@ -214,10 +214,7 @@ impl Serving<'_> {
             (Command::Signal, [name, payload]) => log.signal(name, payload)?,
             (Command::Cancel, _) => log.cancel(),
             (Command::Retry, _) => log.retry(self.now_ms).map(|()| true)?,
-            (Command::Terminate, _) if log.head.has_lost_events() => {
-                log.head.events.clear();
-                true
-            }
+            (Command::Terminate, _) if log.head.is_finished() => log.dismiss(self.now_ms),
             (Command::Terminate, [b"force"]) => log.cancel() && self.terminate(log)?,
             (Command::Terminate, _) => self.terminate(log)?,
             (Command::Step, _) => tasks::record_at(log, args, self.now_ms).is_some(),
@@ -328,6 +325,11 @@ fn report_state(head: &Head, lines: &GuestLog) {
     };
     if let State::Stuck { why, .. } = &head.state {
         say(Level::ERROR, &format!("is stuck: {why}"));
+    }
+    if let ("failed", Some(error)) = (head.state_name(), head.error()) {
+        // The message may quote users' data, which could not be erased from the log.
+        let code = error.split(' ').next().unwrap_or_default();
+        say(Level::WARN, &format!("has failed with {code:.40}"));
     }
     if head.value().is_some() && head.is_cancelled() {
         say(Level::WARN, "has completed although it was cancelled");

@@ -215,8 +215,8 @@ impl Procedure<'_> {
             round = match self.step(host).await? {
                 Next::Round(round) => round,
                 Next::Finished(outcome) => {
-                    if open.operations.has_responded() && !open.operations.is_client_gone() {
-                        self.log_late_error(outcome.reply());
+                    if !open.operations.is_client_gone() {
+                        self.report_error(outcome.reply(), open.operations.has_responded());
                     }
                     return Ok(outcome);
                 }
@@ -226,16 +226,23 @@ impl Procedure<'_> {
         }
     }
 
-    /// Logs an error that cannot reach the client, because its response has begun.
-    fn log_late_error(&self, reply: &[u8]) {
-        if let Some(error) = reply.strip_prefix(b"-") {
-            let (name, error) = (
-                &self.log.name,
-                String::from_utf8_lossy(error.trim_ascii_end()),
-            );
-            let line = format!("{name} failed after its response had begun: {error}");
-            self.service.log.line(None, tracing::Level::WARN, &line);
+    /// Logs the procedure's error if it is that of a fetch, which also counts for the status, or if
+    /// it cannot reach the client, because the response has begun.
+    fn report_error(&self, reply: &[u8], has_responded: bool) {
+        let Some(error) = reply.strip_prefix(b"-") else {
+            return;
+        };
+        let error = String::from_utf8_lossy(error.trim_ascii_end());
+        let (name, is_of_fetch) = (&self.log.name, error.starts_with("FETCH"));
+        if is_of_fetch {
+            self.serving.version().note_failure(self.number);
         }
+        let line = match (has_responded, is_of_fetch) {
+            (true, _) => format!("{name} failed after its response had begun: {error}"),
+            (false, true) => format!("{name} failed: {error}"),
+            (false, false) => return,
+        };
+        self.service.log.line(None, tracing::Level::WARN, &line);
     }
 
     fn must_drop_log(&self, bytes: usize, is_streaming: bool) -> bool {
