@@ -226,7 +226,7 @@ pub(super) enum Command {
     #[command(subcommand)]
     Vnode(Vnode),
     /// List the keys that clients use most, across the cluster
-    HotKeys(Limit),
+    HotKeys(HotKeysArgs),
     /// Measure throughput and latency under load, and verify the replies
     #[command(subcommand)]
     Bench(Bench),

@@ -15,7 +15,7 @@ use super::report::{Exit, Failure};
 use super::rollout::{UPLOADING, component};
 use super::services;
 use super::table::{Table, optional};
-use super::{effects, history, web};
+use super::{effects, filter, history, preview, web};
 use crate::text::warn;
 
 pub(super) fn deploy(session: &mut Session<'_>, args: &Deploy) -> anyhow::Result<Exit> {
@@ -78,6 +78,9 @@ pub(super) fn set(session: &mut Session<'_>, args: &SetService) -> anyhow::Resul
             "specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings"
         ));
     }
+    if args.dry_run {
+        return preview::settings(session, args);
+    }
     let client = session.long_timeout_client()?;
     let (mut body, mut text) = (Value::Null, String::new());
     if let Some(change) = web {
@@ -118,12 +121,7 @@ fn unfinished_workflows(client: &Client, name: &str) -> Option<String> {
 /// Shows what removing a service would do.
 fn preview_removal(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let all = client.fetch(routes::list_services())?;
-    let mut known = all.services.iter().chain(&all.removed);
-    let Some(Service { name, .. }) = known.find(|one| one.name.eq_ignore_ascii_case(name)) else {
-        let failure = Failure::new(format!("there is no service {name}"));
-        bail!(failure.next("`host service list` lists the services"));
-    };
+    let name = &filter::known_name(&client, name)?;
     let mut data = vec!["its rows".to_owned()];
     data.extend(unfinished_workflows(&client, name));
     data.extend(effects::pending(&client, name));

@@ -34,7 +34,10 @@ pub(super) fn run(
         Command::Service(Service::Show { service }) => deploy::show(session, service),
         Command::Service(Service::Set(args)) => deploy::set(session, args),
         Command::Service(Service::Remove(args)) => deploy::remove(session, args),
-        Command::Guest(Guest::Show) => services::show(session),
+        Command::Guest(Guest::Show(only)) => match &only.service {
+            Some(service) => deploy::show(session, service),
+            None => services::show(session),
+        },
         Command::Guest(Guest::Shadow(args)) => shadow::shadow(session, args),
         Command::Guest(Guest::Upgrade(Upgrade {
             version,
@@ -58,7 +61,7 @@ pub(super) fn run(
         Command::Secret(command) => secret::run(session, command),
         Command::Logs(args) => observe::logs(session, args),
         Command::Workflow(command) => workflow::run(session, command),
-        Command::Effects(Effects::Status) => effects::status(session),
+        Command::Effects(Effects::Status(only)) => effects::status(session, only),
         Command::Effects(Effects::Pause { service }) => {
             effects::act(session, routes::pause_effects(service))
         }
@@ -108,9 +111,9 @@ pub(super) fn run(
             Some(Ring::Preflist(args)) => ring::preflist(session, args),
             Some(Ring::Partition { id }) => ring::partition(session, *id),
         },
-        Command::Vnode(Vnode::List) => vnode::list(session),
+        Command::Vnode(Vnode::List(only)) => vnode::list(session, only),
         Command::Vnode(Vnode::Show { id }) => vnode::show(session, id),
-        Command::HotKeys(limit) => observe::hot_keys(session, limit),
+        Command::HotKeys(args) => observe::hot_keys(session, args),
         Command::Bench(command) => bench::run(session, command),
         Command::Scrub(args) => scrub::run(session, args),
         Command::Recover(args) => recover::run(session, args),

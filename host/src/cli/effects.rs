@@ -1,11 +1,13 @@
 //! `host effects`: counts, pauses and resumes pending timers, messages and HTTP requests. Other
 //! commands also use this module to print those counts.
 
-use vnode_api::effects::Effects;
+use vnode_api::effects::{AllEffects, Effects};
 use vnode_api::routes::{self, Request};
 use vnode_api::text::count;
 
+use super::args::ServiceFilter;
 use super::client::Client;
+use super::filter::narrow;
 use super::output::Session;
 use super::report::Exit;
 use super::table::Table;
@@ -22,9 +24,11 @@ pub(super) fn act(
     session.print_either(&body, &format!("{}\n", summary(&effects)))
 }
 
-pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
+pub(super) fn status(session: &mut Session<'_>, only: &ServiceFilter) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
-    let (all, body) = client.call(routes::list_effects())?;
+    let body = client.send(routes::list_effects())?;
+    let body = narrow(&client, body, "services", only)?;
+    let all: AllEffects = client.view(&body)?;
     let count = |one: &Effects, n: u64| format!("{n}{}", if one.complete { "" } else { "+" });
     let table = Table::of(&all.services)
         .column("SERVICE", |one| &one.service)
@@ -33,7 +37,10 @@ pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
         .column(">MESSAGES", |one| count(one, one.messages))
         .column(">REQUESTS", |one| count(one, one.requests))
         .column(">DEAD", |one| count(one, one.dead_letters));
-    let text = table.or("no service uses timers, messages or requests");
+    let text = match &only.service {
+        Some(name) => table.or(&format!("{name} uses no timers, messages or requests")),
+        None => table.or("no service uses timers, messages or requests"),
+    };
     session.print_either(&body, &text)?;
     all.services.iter().for_each(warn_of_stranded);
     Ok(Exit::Ok)

@@ -93,7 +93,7 @@ released! {
     "man" Man { dir: PathBuf },
     "import" Import(value: args::Import),
     "logs" Logs(value: args::LogsArgs),
-    "hot-keys" HotKeys(value: args::Limit),
+    "hot-keys" HotKeys(value: args::HotKeysArgs),
     "user" User(value: args::User),
     "export" Export { service: String },
     "backup" Backup(value: args::Backup),

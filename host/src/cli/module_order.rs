@@ -12,11 +12,11 @@ use self::checker::{Source, backward_imports, sources};
 const ORDER: &str = "
     language templates args
     trust client resp_tls report json_error output progress interrupt
-    table command_table reply writes safety
+    table command_table reply writes safety filter
     status vnode ring transfers wait changes plan cluster
     observe settings tls users scrub recover bench shell
     effects dead_letters workflow quota secret web guest rollout shadow services
-    backup export import history deploy
+    backup export import history preview deploy
     call new build dev generate
     dispatch legacy mod";
 

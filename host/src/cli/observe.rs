@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use vnode_api::observe::{LimitQuery, LogEntry, LogLevel, LogsQuery, SetLogLevel, StageTimes};
+use serde_json::Value;
+use vnode_api::observe::{
+    HotKeys, LimitQuery, LogEntry, LogLevel, LogsQuery, SetLogLevel, StageTimes,
+};
 use vnode_api::routes;
 
-use super::args::{LOG_PAGE_MAX, Limit, LogsArgs};
+use super::args::{HotKeysArgs, LOG_PAGE_MAX, Limit, LogsArgs};
+use super::filter::narrow;
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::Table;
@@ -100,9 +104,19 @@ fn warn_of_unresponsive<'a>(nodes: impl IntoIterator<Item = &'a String>) {
     }
 }
 
-pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
+pub(super) fn hot_keys(session: &mut Session<'_>, args: &HotKeysArgs) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let (hot, body) = client.call(routes::hot_keys(&limit.query()))?;
+    let mut query = args.rows.query();
+    if args.only.service.is_some() {
+        // The node's limit also counts the keys of other services.
+        query.limit = Some(LOG_PAGE_MAX);
+    }
+    let body = client.send(routes::hot_keys(&query))?;
+    let mut body = narrow(&client, body, "keys", &args.only)?;
+    if let Some(Value::Array(keys)) = body.get_mut("keys") {
+        keys.truncate(args.rows.limit as usize);
+    }
+    let hot: HotKeys = client.view(&body)?;
     warn_of_unresponsive(&hot.silent);
     let table = Table::of(&hot.keys)
         .column(">PER SECOND", |one| format!("{:.0}", one.per_second))

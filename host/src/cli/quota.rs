@@ -6,6 +6,7 @@ use vnode_api::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
 use vnode_api::routes;
 
 use super::args;
+use super::filter::narrow;
 use super::output::Session;
 use super::report::Exit;
 use super::table::{Table, optional, size};
@@ -13,8 +14,10 @@ use super::table::{Table, optional, size};
 pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::Result<Exit> {
     let client = session.long_timeout_client()?;
     let (body, table) = match command {
-        args::Quota::List => {
-            let (Quotas { services }, body) = client.call(routes::list_quotas())?;
+        args::Quota::List(only) => {
+            let body = client.send(routes::list_quotas())?;
+            let body = narrow(&client, body, "services", only)?;
+            let Quotas { services } = client.view(&body)?;
             (body, table(&services))
         }
         args::Quota::Set {

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use vnode_api::routes;
 use vnode_api::service::VnodesQuery;
 
+use super::args::ServiceFilter;
 use super::client::{Client, ClientError};
+use super::filter::narrow;
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::{Table, optional, size};
@@ -24,10 +26,10 @@ pub(super) fn fetch(client: &Client) -> Result<Value, ClientError> {
     client.send(routes::list_vnodes(&VnodesQuery::default()))
 }
 
-/// Lists all vnodes of the node.
-pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
+/// Lists the vnodes of the node.
+pub(super) fn list(session: &mut Session<'_>, only: &ServiceFilter) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = fetch(&client)?;
+    let body = narrow(&client, fetch(&client)?, "vnodes", only)?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);

@@ -29,7 +29,9 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         ""
     };
     writeln!(out, "node      {}   ({new}{})", shared.name, data.display())?;
+    let mut has_services = false;
     for service in shared.serving() {
+        has_services = true;
         let command_table = shared.runtime().registry.command_table();
         let Some(guest_version) = command_table.guest_version(service.index.into()) else {
             continue;
@@ -114,16 +116,20 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own += 1;
         down += usize::from(cell.figures.down.is_some());
     }
+    let vnodes = match own {
+        0 => String::new(),
+        _ => format!("{}/{own} vnodes ", own - down),
+    };
     writeln!(
         out,
-        "ready     {}/{} vnodes in {} ms{}",
-        own - down,
-        own,
+        "ready     {vnodes}in {} ms{}",
         node.started_in().as_millis(),
         if coordinator.runtime.cluster.is_orphaned() {
             "   note: the membership is lost, so commands are refused; run `host status`"
         } else if down > 0 {
             "   note: some vnodes failed to start; run `host status` for the cause"
+        } else if !has_services {
+            "   note: no services yet; they come from the cluster, or from `host service deploy`"
         } else {
             ""
         }

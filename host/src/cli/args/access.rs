@@ -7,7 +7,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{ArgGroup, Args, Subcommand};
 use vnode_ring::access::{Role, check_name};
 
-use super::values::{duration, service_name};
+use super::values::{ServiceFilter, duration, service_name};
 
 /// Subcommands of `host user`.
 #[derive(Debug, Subcommand)]
@@ -110,7 +110,7 @@ fn secret_name(text: &str) -> Result<String, String> {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Quota {
     /// List the quota of each service
-    List,
+    List(ServiceFilter),
     /// Change limits of a service's quota; each applies to every node separately, and 0 removes it
     #[command(group = ArgGroup::new("limit").required(true).multiple(true))]
     Set {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::values::{OptionalService, default_service, duration};
+use super::values::{OptionalService, ServiceFilter, default_service, duration};
 
 /// Subcommands of `host cluster`.
 #[derive(Debug, Subcommand)]
@@ -157,7 +157,7 @@ pub struct Preflist {
 #[derive(Debug, Subcommand)]
 pub enum Vnode {
     /// List the node's vnodes
-    List,
+    List(ServiceFilter),
     /// Show one vnode, or all vnodes of a partition
     Show {
         /// SERVICE/PARTITION, or a partition number

@@ -4,12 +4,12 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use vnode_api::workflows::STATES;
 
-use super::values::service_name;
+use super::values::{ServiceFilter, service_name};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Effects {
     /// Count the pending timers, messages and HTTP requests of each service
-    Status,
+    Status(ServiceFilter),
     /// Pause a service's timers, messages and HTTP requests; the service still runs client commands
     Pause {
         /// Name of the service

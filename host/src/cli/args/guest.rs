@@ -6,14 +6,14 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::history::Replay;
-use super::values::{OptionalService, default_service, duration, service_name};
+use super::values::{OptionalService, ServiceFilter, default_service, duration, service_name};
 use super::web::StaticFiles;
 
 /// Subcommands of `host guest`.
 #[derive(Debug, Subcommand)]
 pub enum Guest {
     /// Show each guest's version, digest, replication, commands and rollout state
-    Show,
+    Show(ServiceFilter),
     /// Run a new version on copies of live commands, discard its writes and report the differences
     Shadow(Shadow),
     /// Roll out a new version to all nodes without downtime; rolls back automatically if the new

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::run::RunArgs;
-use super::values::duration;
+use super::values::{ServiceFilter, duration};
 
-/// Maximum number of log entries that a node returns in one response.
+/// Maximum number of log entries or hot keys that a node returns in one response.
 pub(crate) const LOG_PAGE_MAX: u32 = 1000;
 
 /// Subcommands of `host node`.
@@ -36,6 +36,15 @@ pub struct LogsArgs {
     /// How many of the newest lines to print first
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = limits())]
     pub(crate) limit: u32,
+}
+
+/// The arguments of `host hot-keys`.
+#[derive(Args, Debug)]
+pub struct HotKeysArgs {
+    #[command(flatten)]
+    pub(crate) only: ServiceFilter,
+    #[command(flatten)]
+    pub(crate) rows: Limit,
 }
 
 /// The `--limit` option of commands that print a list.

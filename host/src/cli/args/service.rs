@@ -57,6 +57,9 @@ pub struct SetService {
     /// Name of the service
     #[arg(value_parser = service_name)]
     pub(crate) service: String,
+    /// Only show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) settings: ServiceSettings,
     #[command(flatten)]

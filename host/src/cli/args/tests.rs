@@ -58,6 +58,7 @@ fn meaning(line: &str) -> String {
         Command::Ring {
             command: Some(Ring::Preflist(args)),
         } => format!("{} {}", named(&args.service), args.key.display()),
+        Command::Guest(Guest::Show(only)) => only.service.unwrap(),
         Command::Recover(args) => format!("applies={}", args.force),
         other => panic!("{line}: {other:?}"),
     }
@@ -112,6 +113,7 @@ s
   guest finalize --service s
   changes s --follow
   guest pause s
+  guest show s
   history changes s --follow
 
 s force=true

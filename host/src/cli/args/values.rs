@@ -27,6 +27,14 @@ impl OptionalService {
     }
 }
 
+/// The first argument of a command that reports on all services unless one is named.
+#[derive(Args, Debug)]
+pub struct ServiceFilter {
+    /// Name of the service [default: all services]
+    #[arg(value_parser = service_name)]
+    pub(crate) service: Option<String>,
+}
+
 /// States another default in the help of an [`OptionalService`]. It is passed to `mut_args`,
 /// because `mut_arg` would move the service behind the other arguments.
 pub(super) fn default_service(default: &str) -> impl Fn(clap::Arg) -> clap::Arg {
