@@ -17,7 +17,7 @@ use crate::text;
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for slow requests, in which a node compiles a component or all nodes apply a change.
-const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The ANSI codes of the text styles.
 const PLAIN: u8 = 0;

@@ -7,12 +7,16 @@ use vnode_api::routes;
 
 use super::args;
 use super::filter::narrow;
-use super::output::Session;
+use super::output::{SLOW_REQUEST_TIMEOUT, Session};
 use super::report::Exit;
 use super::table::{Table, optional, size};
 
 pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::Result<Exit> {
-    let client = session.long_timeout_client()?;
+    let client = match command {
+        // Clap also copies this `--timeout`, which is a quota, into the global option.
+        args::Quota::Http { .. } => session.client_within(SLOW_REQUEST_TIMEOUT)?,
+        _ => session.long_timeout_client()?,
+    };
     let (body, table) = match command {
         args::Quota::List(only) => {
             let body = client.send(routes::list_quotas())?;
