@@ -29,7 +29,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         (_, "users" | "backups" | "plan" | "slowlog", _) | (_, "services", "export" | "import") => {
             "admin"
         }
-        (_, "services", "quota") => "admin",
+        ("PATCH", "services", _) if path.contains("/quota") => "admin",
         ("GET", "services", "dead-letters" | "secrets") => "deploy",
         ("GET", "services", "{id}") if path.contains("/workflows/") => "deploy",
         ("GET", ..) => "read",

@@ -152,6 +152,7 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
         ("fail", "effects_failing steps has steps of workflows"),
         ("continue", "effects_looping steps has steps of workflows"),
         ("spin", "workflows_stuck 1 workflow of steps"),
+        ("halt", "workflows_halted 1 workflow of steps"),
         ("give-up", "events_unread 1 workflow of steps"),
     ];
     for (how, _) in table {
@@ -177,7 +178,11 @@ fn workflows_that_keep_failing_spinning_or_continuing_are_named_while_others_fin
     ] {
         assert!(log.contains(line), "{log}");
     }
-    for (id, code) in [("give-up", "events_unread"), ("fail", "effects_failing")] {
+    for (id, code) in [
+        ("halt", "workflows_halted"),
+        ("give-up", "events_unread"),
+        ("fail", "effects_failing"),
+    ] {
         node.must(&["workflow", "terminate", "steps", id, "--force"]);
         eventually(code, || problem(node, code).is_none().then_some(()));
     }

@@ -55,12 +55,15 @@ workflows! {
         workflow::step("deposit", deposit.on("wallet")).await.map(drop)
     }
 
-    /// Keep failing, fail after an event, spin, or keep continuing as new
+    /// Keep failing, run out of attempts, fail after an event, spin, or keep continuing as new
     #[workflow]
     async fn restless(id: String, how: String) -> Result<()> {
         let retry = workflow::Retry::attempts(100);
         match &*how {
             "fail" => workflow::step("fail", Counter(0).refuse()).retry(retry).await,
+            "halt" => {
+                workflow::step("fail", Counter(0).refuse()).retry(workflow::Retry::attempts(2)).await
+            }
             "give-up" => {
                 workflow::event::<String>("go").await?;
                 workflow::step("fail", Counter(0).refuse()).await
