@@ -126,6 +126,9 @@ impl Turn {
         let state = runner.state()?;
         if !matches!(prepared, Ok(Ok(()))) {
             state.roll_back_to_savepoint();
+            if let Ok(Err(failure)) = &prepared {
+                version.note_refusal(request.command, failure.code());
+            }
         }
         match prepared {
             Ok(result) => self.ran.push(Step {
