@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -149,7 +150,13 @@ impl Membership {
         );
         let peers = Arc::clone(cluster.peers()).serve(listener, handlers);
         tokio::spawn(essential("peer listener", peers));
-        let views = driver::publish(cluster, coordinator, sight.clone());
+        let mut views = Box::pin(driver::publish(cluster, coordinator, sight.clone()));
+        // Its first step registers the peers' addresses, which the checks at startup need at once.
+        let first = views.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(
+            first.is_pending(),
+            "it runs as long as `liveness` and the cluster"
+        );
         tokio::spawn(essential("cluster view", views));
         tasks::start(shared, sight);
         let shared = Arc::clone(shared);
