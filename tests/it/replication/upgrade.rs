@@ -336,25 +336,25 @@ fn release_0_1_1_refuses_to_restore_a_backup_of_a_later_feature_level() {
 #[ignore = "needs the released host: make upgrade-test"]
 fn an_import_during_an_upgrade_is_refused_until_the_operator_removes_the_token_key() {
     let mut cluster = released_cluster(&Release::third(), 2);
-    crate::strong::deploy(cluster.node(1), "desk", &[]);
+    crate::strong::deploy(cluster.node(1), "parity-rust", &[]);
     stop(&mut cluster, 1);
     start(&mut cluster, 1, &host());
     let (node, file) = (cluster.node(1), cluster.folder().join("rows"));
-    let token = crate::strong::retry(node, "desk.TOKEN ada 3600").text();
+    let token = crate::strong::retry(node, "parity.LOGIN ada secret").text();
     let statuses = || {
         [1, 2].map(|nth| {
             Site::of(cluster.node(nth))
                 .signed_in(&token)
-                .get("/me")
+                .call("parity/WHOAMI", &serde_json::json!([]))
                 .status
         })
     };
     assert_eq!((level(node), statuses()), (3, [200; 2]));
     std::fs::write(&file, r#"{"key":"a","value":"1"}"#).unwrap();
-    let import = ["import", arg(&file), "--service", "desk"];
+    let import = ["import", arg(&file), "--service", "parity"];
     node.refuses(&import, &["feature level 4"]);
     assert_eq!(statuses(), [200; 2]);
-    node.must(&["secret", "remove", "desk", "VNODE_TOKEN_KEY"]);
+    node.must(&["secret", "remove", "parity", "VNODE_TOKEN_KEY"]);
     node.must(&import);
     assert_eq!(statuses(), [401; 2]);
 }
