@@ -4,10 +4,17 @@ import type * as Standard from 'node:stream/web';
 
 import { runToRest } from '../app/promise.ts';
 
+/** Uses the global type of a stream, which differs from Node's if a project has the DOM's types. */
+type Streams = Omit<typeof Standard, 'ReadableStream'> & {
+  ReadableStream: typeof ReadableStream & {
+    from<T>(chunks: Iterable<T> | AsyncIterable<T>): ReadableStream<T>;
+  };
+};
+
 /** The package keeps the `Promise` that it finds when it loads, which must be that of tasks. */
 export const streams = runToRest(
   // eslint-disable-next-line @typescript-eslint/no-require-imports
-  () => require('web-streams-polyfill') as typeof Standard,
+  () => require('web-streams-polyfill') as Streams,
 );
 
 /** Whether a stream was read or cancelled, which the standard tells only to `fetch`. */
