@@ -4,13 +4,14 @@
 //! Records are internal rows, written in the commit that they describe. They are kept in *buckets*,
 //! one for each range of the largest ring, so a bucket moves with its entities through any resize.
 //!
-//! - `record` defines what is stored, and `keys` where.
+//! - `record` defines what is stored, and `keys` where. `link` ties a transaction's records.
 //! - `buckets` has the ends of a range's buckets, which its primary keeps in memory.
 //! - `write` turns a commit into records.
 //! - `read` pages through records, and `prune` deletes them.
 
 mod buckets;
 pub(crate) mod keys;
+mod link;
 pub(crate) mod prune;
 mod read;
 mod record;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(crate) use self::buckets::Buckets;
 pub use self::buckets::Summary;
 pub use self::keys::{BucketSpan, ChangeId};
+pub use self::link::{Link, Membership};
 pub(crate) use self::read::scan_without_history;
 pub use self::read::{Entry, NewerPage, OlderPage, OlderQuery};
 pub use self::record::{Call, Record, RowChange, Source};

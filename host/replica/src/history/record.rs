@@ -1,12 +1,17 @@
 //! The types of a record. The order of fields and variants is part of the stored format.
 
+use bincode::de::Decoder;
+use bincode::de::read::Reader;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use vnode_store::RowKey;
 
+use super::link::{Link, Membership};
 use crate::tasks::{Action, Deferred, Invocation};
 
 /// What one command, or one action of the host, did to one entity.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// When it was committed, by the service's [`Timeline`](super::Timeline).
     pub time_ms: u64,
@@ -21,6 +26,33 @@ pub struct Record {
     pub call: Call,
     /// The rows that changed, internal ones included.
     pub rows: Vec<RowChange>,
+    /// Set if the change belongs to a transaction across entities. Otherwise it takes no byte, as
+    /// below feature level 4, so nothing may follow an encoded record.
+    pub transaction: Option<Membership>,
+}
+
+impl Encode for Record {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.time_ms, self.hash, self.offset, self.part).encode(encoder)?;
+        (&self.call, &self.rows).encode(encoder)?;
+        (self.transaction.iter()).try_for_each(|member| member.encode(encoder))
+    }
+}
+
+impl<C> Decode<C> for Record {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Record, DecodeError> {
+        let (time_ms, hash, offset, part, call, rows) = Decode::decode(decoder)?;
+        let has_more = decoder.reader().peek_read(1).is_some();
+        Ok(Record {
+            time_ms,
+            hash,
+            offset,
+            part,
+            call,
+            rows,
+            transaction: has_more.then(|| Decode::decode(decoder)).transpose()?,
+        })
+    }
 }
 
 /// The first fields of a [`Record`], which can be decoded without the rest.
@@ -39,6 +71,17 @@ impl Head {
 }
 
 impl Record {
+    /// The transaction across entities that the change belongs to.
+    pub fn link(&self) -> Option<Link> {
+        self.transaction.as_ref().map(|member| member.link)
+    }
+
+    /// When the change took effect. All changes of a transaction do so when it is decided, which
+    /// can be before they are committed.
+    pub fn effective_ms(&self) -> u64 {
+        self.link().map_or(self.time_ms, |link| link.time_ms)
+    }
+
     /// Each changed row with its key in the store.
     pub fn changes(&self) -> impl Iterator<Item = (RowKey<'_>, &RowChange)> {
         let (hash, rows) = (self.hash, self.rows.iter());

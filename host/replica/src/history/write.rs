@@ -9,6 +9,7 @@ use vnode_store::{Batch, Change, RowKey, StoreError};
 
 use super::buckets::{Buckets, stage_record};
 use super::keys::ChangeId;
+use super::link::{Link, Membership};
 use super::record::{Call, Record, RowChange};
 use crate::backup::is_transient;
 use crate::rows::RowStore;
@@ -22,7 +23,18 @@ const COPIES_BYTES_MAX: usize = 64 * 1024;
 
 /// The calls whose changes are part of the next commit.
 #[derive(Default)]
-pub(crate) struct Calls(Vec<(Call, Batch)>);
+pub(crate) struct Calls {
+    noted: Vec<(Cause, Batch)>,
+    /// The transactions that the commit decides, until their leads are noted.
+    decided: Vec<Membership>,
+}
+
+#[derive(Default)]
+struct Cause {
+    call: Call,
+    /// The entity that the call ran on, if it is a part of a transaction across entities.
+    part: Option<(u64, Membership)>,
+}
 
 /// The rows that one call has changed, by the hash of their entity.
 type Entities = BTreeMap<u64, Vec<RowChange>>;
@@ -31,19 +43,33 @@ impl Calls {
     /// Adds a call. `writes` has the rows as the call left them. The last call of a commit needs
     /// none, because all remaining changes are attributed to it.
     pub(crate) fn push(&mut self, call: Call, writes: Batch) {
-        self.0.push((call, writes));
+        self.noted.push((Cause { call, part: None }, writes));
+    }
+
+    /// Keeps the entities of a transaction for its lead.
+    pub(crate) fn decide(&mut self, lead: Membership) {
+        self.decided.push(lead);
+    }
+
+    /// Like [`push`](Self::push), for what a transaction does to one entity.
+    pub(crate) fn push_part(&mut self, (link, hash): (Link, u64), call: Call, writes: Batch) {
+        let is_own = |lead: &mut Membership| lead.link == link && link.lead == hash;
+        let lead = self.decided.extract_if(.., is_own).next();
+        let others = lead.map(|lead| lead.others).unwrap_or_default();
+        let part = Some((hash, Membership { link, others }));
+        self.noted.push((Cause { call, part }, writes));
     }
 
     #[inline]
     pub(crate) fn clear(&mut self) {
-        if !self.0.is_empty() {
-            self.0.clear();
+        if !self.noted.is_empty() {
+            *self = Calls::default();
         }
     }
 
     /// The timestamp of the last call; 0 if there is none.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.0.last().map_or(0, |(call, _)| call.now_ms)
+        self.noted.last().map_or(0, |(cause, _)| cause.call.now_ms)
     }
 
     /// Pairs each call with the rows that it changed. `staged` is not applied to `store` yet.
@@ -51,9 +77,9 @@ impl Calls {
         mut self,
         store: &mut RowStore,
         staged: &Batch,
-    ) -> Result<Vec<(Call, Entities)>, StoreError> {
-        let last = self.0.pop().map(|(call, _)| call).unwrap_or_default();
-        let (mut calls, writes): (Vec<_>, Vec<_>) = self.0.into_iter().unzip();
+    ) -> Result<Vec<(Cause, Entities)>, StoreError> {
+        let last = self.noted.pop().map(|(call, _)| call).unwrap_or_default();
+        let (mut calls, writes): (Vec<_>, Vec<_>) = self.noted.into_iter().unzip();
         calls.push(last);
         let mut current = BTreeMap::<RowKey<'_>, Option<&[u8]>>::new();
         let mut all = Vec::with_capacity(calls.len());
@@ -96,9 +122,15 @@ impl Buckets {
         let attributed = calls.attribute(store, &staged);
         *store.staged_mut() = staged;
         let (mut nth, mut bytes) = (0, 0);
-        for (mut call, mut entities) in attributed? {
+        for (Cause { mut call, mut part }, mut entities) in attributed? {
             withhold_sensitive(node, &mut call, &mut entities);
-            for record in records(call, entities, time_ms) {
+            // The feed looks for the record of each part, even if no row has changed.
+            if let Some((hash, _)) = part {
+                entities.entry(hash).or_default();
+            }
+            for mut record in records(call, entities, time_ms) {
+                let own = part.take_if(|(hash, _)| *hash == record.hash);
+                record.transaction = own.map(|(_, member)| member);
                 bytes += self.append(store, (position, nth), record)?;
                 nth += 1;
                 if bytes > COMMIT_BYTES_MAX {
@@ -177,5 +209,6 @@ fn records(call: Call, entities: Entities, time_ms: u64) -> impl Iterator<Item =
         part: (part, parts),
         call: first.take().unwrap_or_else(|| copy.clone()),
         rows,
+        transaction: None,
     })
 }

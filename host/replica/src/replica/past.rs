@@ -10,8 +10,8 @@ use vnode_store::{Batch, Commit, RowKey, StoreError};
 
 use crate::erasure::{self, Erase};
 use crate::history::{
-    BucketSpan, Buckets, Call, Calls, ChangeId, NewerPage, OlderPage, OlderQuery, Source, Summary,
-    Timeline, prune,
+    BucketSpan, Buckets, Call, Calls, ChangeId, Link, Membership, NewerPage, OlderPage, OlderQuery,
+    Source, Summary, Timeline, prune,
 };
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
@@ -50,6 +50,39 @@ impl History<'_> {
     /// `writes` must have the rows as this call has left them.
     pub fn note_call(&mut self, call: Call, writes: Batch) {
         self.recorder.calls.push(call, writes);
+    }
+
+    /// Gives a time to the transaction that the next commit decides. `written` has the hashes of
+    /// the entities that get a record, and starts with the first that this commit notes.
+    pub fn decide(
+        &mut self,
+        id: u128,
+        mut written: Vec<u64>,
+        now_ms: u64,
+    ) -> Result<Link, StoreError> {
+        let era = self.recorder.timeline.era();
+        let Some(&lead) = written.first().filter(|_| era != 0) else {
+            return Ok(Link::default());
+        };
+        self.recorder.buckets = Some(self.take_buckets((era, now_ms))?);
+        let Position { term, number } = self.log.next_position().ok_or(StoreError::Closed)?;
+        written.retain(|hash| *hash != lead);
+        let link = Link {
+            id,
+            time_ms: self.record_time(now_ms),
+            lead,
+            position: (term, number),
+            entities: written.len() + 1,
+        };
+        let others = written;
+        self.recorder.calls.decide(Membership { link, others });
+        Ok(link)
+    }
+
+    /// Like [`note_call`](Self::note_call), for what a transaction does to one of its entities.
+    pub fn note_part(&mut self, link: Link, hash: u64, call: Call, writes: Batch) {
+        self.recorder.timeline.observe(link.time_ms);
+        self.recorder.calls.push_part((link, hash), call, writes);
     }
 
     /// Commits the staged changes, and their records, as the next log entry.

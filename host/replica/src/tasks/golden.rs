@@ -136,6 +136,7 @@ fn a_record_of_the_history_matches_golden_bytes() {
         after: Some(b"o".into()),
     };
     let record = history::Record {
+        transaction: None,
         time_ms: 1,
         hash: 2,
         offset: 3,
