@@ -2,8 +2,40 @@
 //! freed on another, which is slow with the system allocator.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::time::Duration;
 
 use mimalloc::MiMalloc;
+
+const RELEASE_EVERY: Duration = Duration::from_secs(5);
+
+#[expect(
+    unsafe_code,
+    reason = "libmimalloc-sys links this function, but does not declare it"
+)]
+// SAFETY: this is the signature in mimalloc.h, and any thread may call the function at any time.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// Starts a thread that returns free memory to the system. mimalloc itself does so only while it
+/// frees more memory, so an idle node would stay large.
+///
+/// # Errors
+/// If the thread cannot start.
+#[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
+pub fn release_in_background() -> std::io::Result<()> {
+    let release = || {
+        // mimalloc ignores the call from a thread that has never allocated.
+        drop(std::hint::black_box(Box::new(0_u8)));
+        loop {
+            std::thread::sleep(RELEASE_EVERY);
+            mi_collect(true);
+        }
+    };
+    let thread = std::thread::Builder::new().name("memory-release".into());
+    thread.spawn(release).map(drop)
+}
 
 /// [`MiMalloc`], except that it asks for an alignment only if a plain block may lack it.
 ///

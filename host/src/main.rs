@@ -9,7 +9,7 @@ use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, reload};
 use vnode_config::{Config, LogFormat, expand_log_targets};
-use vnode_host::allocator::Allocator;
+use vnode_host::allocator::{self, Allocator};
 use vnode_host::cli::{self, Exit, Invocation, JsonError};
 use vnode_host::text;
 use vnode_host::text::log::{JsonLog, TextFields};
@@ -75,6 +75,7 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
+    allocator::release_in_background().context("cannot start a thread")?;
     // The path is read now, because it changes if an upgrade replaces the file.
     let program = std::env::current_exe().ok();
     let ending = vnode_server::node::run_process(*config, Some(log_level), program.is_some())?;

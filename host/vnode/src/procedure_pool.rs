@@ -44,6 +44,8 @@ pub(crate) struct Slot {
     pub(crate) instance: Option<Box<ProcedureInstance>>,
     /// The number of instances that the slot has had.
     pub(crate) generation: u64,
+    /// Whether a procedure has used the slot since the last idle check.
+    is_used: bool,
 }
 
 impl ProcedurePool {
@@ -60,7 +62,21 @@ impl ProcedurePool {
     }
 
     pub(crate) fn slot(&self, slot: usize) -> Option<MutexGuard<'_, Slot>> {
-        self.slots.get(slot).map(Mutex::lock)
+        let mut slot = self.slots.get(slot)?.lock();
+        slot.is_used = true;
+        Some(slot)
+    }
+
+    /// Stops the instances that have been unused since the last call, unless a procedure may be
+    /// waiting in one.
+    #[doc(hidden)]
+    pub fn stop_idle(&self) {
+        for mut slot in self.slots.iter().filter_map(Mutex::try_lock) {
+            // Each procedure holds memory from before its first step until its end.
+            if !std::mem::take(&mut slot.is_used) && self.memory.used() == 0 {
+                slot.instance = None;
+            }
+        }
     }
 
     /// Gives an idle instance to a slot that has none. Starting one may take longer than an

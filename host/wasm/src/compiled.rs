@@ -10,6 +10,8 @@ mod libraries;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use rayon::ThreadPoolBuilder;
+use rayon::prelude::*;
 use vnode_protocol::app::sections;
 use wasmtime::Module;
 use wasmtime::component::{Component, Linker};
@@ -50,17 +52,26 @@ impl Compiled {
                 None => Module::from_binary(engine.wasmtime(), bytes),
             })
         };
-        let component = part(&parts.components, &split.component, |digest| match cache {
-            Some(cache) => cache.component(engine, digest, &split.component),
-            None => Component::from_binary(engine.wasmtime(), &split.component),
-        })?;
-        Ok(Compiled {
-            component,
-            libraries: split
+        let component = || {
+            part(&parts.components, &split.component, |digest| match cache {
+                Some(cache) => cache.component(engine, digest, &split.component),
+                None => Component::from_binary(engine.wasmtime(), &split.component),
+            })
+        };
+        let libraries = || {
+            split
                 .libraries
-                .iter()
+                .par_iter()
                 .map(library)
-                .collect::<Result<_, _>>()?,
+                .collect::<Result<Vec<_>, _>>()
+        };
+        // wasmtime would use rayon's global pool. Those threads never end, so the allocator would
+        // keep their memory.
+        let pool = ThreadPoolBuilder::new().thread_name(|nth| format!("compile-{nth}"));
+        let (component, libraries) = pool.build()?.join(component, libraries);
+        Ok(Compiled {
+            component: component?,
+            libraries: libraries?,
         })
     }
 

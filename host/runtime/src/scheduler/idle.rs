@@ -28,6 +28,7 @@ pub async fn stop_idle(runtime: Arc<Runtime>, timeout: Duration) {
 fn sweep(runtime: &Runtime) {
     for version in runtime.services().flat_map(|one| one.guest_versions()) {
         vnode_wasm::workflow::stop_idle(&version.guest, runtime.clock.now_ms());
+        version.procedures.stop_idle();
     }
     let cells = runtime.scheduler.cells();
     for number in cells.numbers() {
