@@ -25,8 +25,9 @@ mod pace;
 mod repository;
 mod restore;
 mod segments;
+
 #[doc(hidden)]
-pub mod tables;
+pub use vnode_replica::tables;
 
 pub use self::cluster::{Cluster, ClusterError, Progress};
 pub use self::create::{CreateOptions, create};

@@ -50,6 +50,8 @@ mod rows;
 pub mod salvage;
 mod stamps;
 mod surplus;
+#[doc(hidden)]
+pub mod tables;
 mod tags;
 pub mod tasks;
 #[cfg(test)]

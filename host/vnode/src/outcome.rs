@@ -1,5 +1,7 @@
 //! One guest version's result for a command, and the differences between two such results.
 
+mod table_rows;
+
 use std::collections::BTreeMap;
 
 use vnode_protocol::descriptor::CommandSpec;
@@ -183,9 +185,7 @@ impl Outcome {
     ) -> Vec<Difference> {
         let mut found = Vec::new();
         let key = shown(key);
-        let mut differ = |what, running: String, shadow: String| {
-            let from = excerpt_start(&running, &shadow);
-            let (running, shadow) = (cut_from(&running, from), cut_from(&shadow, from));
+        let mut differ = |what, [running, shadow]: [String; 2]| {
             found.push(Difference {
                 command: command.to_owned(),
                 key: key.clone(),
@@ -197,8 +197,7 @@ impl Outcome {
         if !same_reply(&self.reply, &shadow.reply) {
             differ(
                 Side::Reply,
-                reply_text(&self.reply),
-                reply_text(&shadow.reply),
+                excerpts(&reply_text(&self.reply), &reply_text(&shadow.reply)),
             );
         }
         let mut keys = self.effects.keys().chain(shadow.effects.keys());
@@ -209,7 +208,12 @@ impl Outcome {
                 // not cut it off.
                 lifetime_text(lifetime) + &effect_text(key, values)
             };
-            differ(Side::Effects, of(self), of(shadow));
+            let values = self.written(key).zip(shadow.written(key));
+            let fields = values.and_then(|values| table_rows::describe(key, values.into()));
+            differ(
+                Side::Effects,
+                fields.unwrap_or_else(|| excerpts(&of(self), &of(shadow))),
+            );
         } else if self.deferred != shadow.deferred {
             let pairs = self.deferred.iter().zip(&shadow.deferred);
             let at = pairs.take_while(|(one, other)| one == other).count();
@@ -217,9 +221,13 @@ impl Outcome {
                 let deferred = outcome.deferred.get(at);
                 deferred.map_or_else(|| "nothing more".into(), Deferred::to_string)
             };
-            differ(Side::Effects, of(self), of(shadow));
+            differ(Side::Effects, excerpts(&of(self), &of(shadow)));
         }
         found
+    }
+
+    fn written(&self, key: &[u8]) -> Option<&[u8]> {
+        self.effects.get(key)?.first().map(Vec::as_slice)
     }
 
     fn effect(&self, key: &[u8]) -> (Option<&Vec<Vec<u8>>>, Option<Lifetime>) {
@@ -300,6 +308,12 @@ fn escaped(bytes: &[u8]) -> String {
 /// Escapes untrusted bytes and truncates them to [`SHOWN_MAX`] characters.
 fn shown(bytes: &[u8]) -> String {
     cut(&escaped(bytes))
+}
+
+/// The parts of two texts that show their first difference.
+fn excerpts(one: &str, other: &str) -> [String; 2] {
+    let from = excerpt_start(one, other);
+    [cut_from(one, from), cut_from(other, from)]
 }
 
 /// The character offset at which the displayed excerpts of two texts start: shortly before their
