@@ -31,7 +31,10 @@ pub enum Error {
     #[error(transparent)]
     Denied(#[from] Denial),
     /// The exchange has exceeded this many milliseconds.
-    #[error("the request exceeded its timeout of {0} ms")]
+    #[error(
+        "the request exceeded its timeout of {0} ms; set a longer one on the request, or with \
+         `host quota http SERVICE --timeout`"
+    )]
     Timeout(u64),
     /// The response's body exceeds this many bytes.
     #[error("the response is longer than its limit of {0} bytes")]

@@ -152,6 +152,10 @@ impl Refusal {
         let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
         let text = text.trim_end();
         let (code, message) = text.split_once(' ').unwrap_or((text, ""));
+        // This names only the route or the procedure, and what has taken effect.
+        if code == "TIMEOUT" && message.contains(" exceeded its time limit (command_budget); ") {
+            return Refusal::new(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", message.to_owned());
+        }
         if let Some((_, status, shown)) = HOST_ERRORS.iter().find(|one| one.0.contains(&code)) {
             return Refusal::new(*status, code.to_owned(), *shown).because(text.to_owned());
         }

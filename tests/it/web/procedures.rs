@@ -66,11 +66,9 @@ fn an_internal_command_runs_for_timers_but_for_no_client() {
     }
     let replies = client.pipeline(&["MULTI", "RESET a", "EXEC"].map(line));
     assert!(replies[2].is_error("EXECABORT"), "{replies:?}");
-    assert_eq!(
-        node.post("/v1/services/desk/commands/reset", r#"{"args": ["a"]}"#)
-            .0,
-        404
-    );
+    let (status, problem) = node.post("/v1/services/desk/commands/reset", r#"{"args": ["a"]}"#);
+    assert_eq!(status, 404);
+    assert_has(&format!("{problem:?}"), "is internal");
     let hidden = [
         "desk/RESET",
         "desk/COUNT",
@@ -98,7 +96,7 @@ fn a_procedure_that_fails_does_not_fail_those_that_share_its_instance() {
     assert_has(&error(&node, "FAIL trap"), "GUESTTRAP FAIL failed");
     assert_has(
         &error(&node, "FAIL loop"),
-        "TIMEOUT FAIL exceeded its time limit",
+        "TIMEOUT FAIL exceeded its time limit (command_budget); it has changed nothing",
     );
     assert_has(&error(&node, "FAIL store"), "a procedure has no store");
     assert_has(

@@ -308,7 +308,7 @@ impl Procedure<'_> {
         if self.log.dropped + self.log.rounds.len() <= ROUNDS_MAX {
             spans::note_step(self.runtime, begun);
         }
-        let progress = progress.map_err(|error| self.report(error))?;
+        let progress = progress.map_err(|error| self.report(error, host))?;
         if self.candidate.is_some() {
             Box::pin(self.compare(&progress)).await;
         }
@@ -422,7 +422,7 @@ impl Procedure<'_> {
     }
 
     /// Logs a failure of the guest, and converts it to an error reply.
-    fn report(&self, error: GuestError) -> Failure {
+    fn report(&self, error: GuestError, host: &Calls<'_>) -> Failure {
         let (version, name) = (self.serving.version(), &self.log.name);
         let backtrace = error.backtrace().map(tracing::field::display);
         let service = self.service.name();
@@ -438,8 +438,12 @@ impl Procedure<'_> {
             GuestError::Deadline => Failure::Refused {
                 code: "TIMEOUT".into(),
                 message: format!(
-                    "{name} exceeded its time limit (command_budget); its earlier calls have \
-                     taken effect"
+                    "{name} exceeded its time limit (command_budget); {}",
+                    if host.has_written() {
+                        "its earlier calls have taken effect"
+                    } else {
+                        "it has changed nothing"
+                    }
                 ),
             },
             GuestError::TooBig(why) => Failure::TooBig(why),

@@ -278,15 +278,15 @@ async fn answer(
 }
 
 fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, Problem> {
-    services::find(node, service)?;
+    let index = services::find(node, service)?.index;
+    let table = node.runtime().registry.command_table();
     let named = [service, command].join(".");
-    let Some(Target::Guest(target)) = node
-        .runtime()
-        .registry
-        .command_table()
-        .catalog()
-        .find(named.as_bytes())
-    else {
+    let Some(Target::Guest(target)) = table.catalog().find(named.as_bytes()) else {
+        if table.find(index.into(), command).is_some() {
+            let detail = format!("the command {command:?} of service {service:?} is internal");
+            let hint = "only guests can call it; to call it from here, declare it as trusted";
+            return Err(Problem::not_found(detail).hint(hint));
+        }
         let detail = format!("service {service:?} has no command {command:?}");
         return Err(Problem::not_found(detail).hint("GET /v1/services lists the commands"));
     };
@@ -310,6 +310,11 @@ fn refused(code: String, message: String) -> Problem {
             StatusCode::SERVICE_UNAVAILABLE,
             "too few replicas are available, and nothing was written; GET /v1/status shows the \
              cause",
+        ),
+        // The message says what has taken effect.
+        "TIMEOUT" if message.contains("(command_budget);") => (
+            StatusCode::GATEWAY_TIMEOUT,
+            "do less work in one call, or raise --command-budget",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,

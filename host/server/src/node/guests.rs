@@ -58,9 +58,7 @@ pub enum GuestError {
         source: std::io::Error,
     },
     /// The component failed validation or compilation.
-    #[error(
-        "{source}\n  in: {from}\n  next: create a working guest project with `host new NAME`, or see guest-sdk/README.md and wit/ for what a component must provide"
-    )]
+    #[error("{source}\n  in: {from}\n  next: {}", advice(.source))]
     Load {
         /// The component's file path or built-in name.
         from: String,
@@ -91,6 +89,18 @@ pub enum GuestError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
+}
+
+fn advice(error: &LoadError) -> &'static str {
+    match error {
+        LoadError::TooLarge { .. } => {
+            "remove packages or files from the guest, or raise --component-bytes-max on every node"
+        }
+        _ => {
+            "create a working guest project with `host new NAME`, or see guest-sdk/README.md and \
+             wit/ for what a component must provide"
+        }
+    }
 }
 
 fn names() -> String {

@@ -178,9 +178,10 @@ impl Procedure<'_> {
         loop {
             match open.entries.len() + round.operations.len() + round.calls.len() {
                 0 => {
-                    return Err(
-                        self.report(GuestError::Contract("a procedure waits for no call".into()))
-                    );
+                    return Err(self.report(
+                        GuestError::Contract("a procedure waits for no call".into()),
+                        host,
+                    ));
                 }
                 1..=CALLS_MAX => open.begin(&round.operations, &round.calls),
                 _ => return Err(self.too_big(&format!("{CALLS_MAX} open calls"))),
