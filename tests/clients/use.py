@@ -7,8 +7,10 @@ line.
 import asyncio
 import socket
 import sys
+from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
+import native
 import pytest
 from parity import Book, CallError, Client
 
@@ -21,6 +23,10 @@ def is_up(url: str) -> bool:
 
 
 async def main(urls: list[str]) -> None:
+    async with native.Client(urls) as typed:
+        at, id, data = datetime.now(UTC), 2**64 - 1, b"\xff\0\x80"
+        assert await typed.measure(at, id, data) == [{"at": at, "id": id, "data": data}]
+
     async with Client(urls, timeout=180) as client:
         with pytest.raises(CallError, match="UNAUTHORIZED"):
             await client.add_book("shelf:a", EMMA)

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import process from 'node:process';
 
+import { Client as NativeClient } from './native/index.js';
 import { type Book, Client } from './parity/index.js';
 
 const client = new Client({ url: process.argv.slice(2), timeoutMs: 180_000 });
@@ -15,6 +16,12 @@ assert.equal(await client.addBook('shelf:a', emma), 1);
 assert.deepEqual((await client.books('shelf:a', 'Austen', null)).books, [emma]);
 // @ts-expect-error The key of a stock starts with `stock:`.
 await assert.rejects(client.adjust('tea', 1));
+
+const native = new NativeClient({ url: process.argv.slice(2) });
+const [at, id, data] = [new Date(), 2n ** 64n - 1n, Uint8Array.of(255, 0, 128)];
+assert.deepEqual(await native.measure(at, id, data), [{ at, id, data }]);
+native.connection.close();
+await assert.rejects(client.measure(at.toISOString(), 1, data), { code: 'INEXACT' });
 
 let seen = 0;
 await new Promise<void>((resolve) =>

@@ -23,6 +23,7 @@ from websockets.frames import CloseCode
 
 T = TypeVar("T")
 Message = dict[str, Any]
+Decode = Callable[[Any], Any]
 
 _SCHEMES = {"http": "ws", "https": "wss", "ws": "ws", "wss": "wss"}
 _NOT_RUN = frozenset({"BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE"})
@@ -52,6 +53,10 @@ class CallError(Exception):
     def __str__(self) -> str:
         doubt = "; the call may have been applied" if self.outcome_unknown else ""
         return f"{self.code} {self.message}{doubt}"
+
+
+def _plain(value: Any) -> Any:
+    return value
 
 
 def _error_of(message: Message) -> CallError:
@@ -288,8 +293,8 @@ class Query(Generic[T]):
     `UNAUTHORIZED`, is raised as `CallError`; read on to get the values that follow it.
     """
 
-    def __init__(self, client: "Client", message: Message) -> None:
-        self._client, self._watch = client, _Watch(message)
+    def __init__(self, client: "Client", message: Message, decode: Decode = _plain) -> None:
+        self._client, self._watch, self._decode = client, _Watch(message), decode
         self._close = weakref.finalize(self, client._unwatch, self._watch)
         self._close.atexit = False
 
@@ -307,7 +312,7 @@ class Query(Generic[T]):
 
     async def __anext__(self) -> T:
         self._client._watch(self._watch)
-        value: T = await self._watch.next()
+        value: T = self._decode(await self._watch.next())
         return value
 
     async def __aenter__(self) -> Self:
@@ -420,11 +425,11 @@ class Client:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._closed.wait(), next(delays))
 
-    def _query(self, name: str, args: Sequence[str]) -> Query[Any]:
-        return Query(self, {"service": self._service, "watch": name, "args": list(args)})
+    def _query(self, name: str, args: Sequence[str], decode: Decode = _plain) -> Query[Any]:
+        return Query(self, {"service": self._service, "watch": name, "args": list(args)}, decode)
 
-    def _channel(self, name: str, args: Sequence[str]) -> Channel[Any]:
-        return Channel(self, {"service": self._service, "join": name, "args": list(args)})
+    def _channel(self, name: str, args: Sequence[str], decode: Decode = _plain) -> Channel[Any]:
+        return Channel(self, {"service": self._service, "join": name, "args": list(args)}, decode)
 
     def _watch(self, watch: _Watch) -> None:
         if self._closed.is_set():

@@ -2,7 +2,8 @@
 // it opens again whenever it is lost.
 
 import { delay, Link, type Options, type Status, type Timer } from './link.js';
-import { type Answer, inexactness, patched } from './wire.js';
+import { type Decode, plain } from './values.js';
+import { type Answer, patched } from './wire.js';
 
 export type { Options, Status };
 
@@ -80,6 +81,7 @@ const DELAY_MAX_MS = 2 ** 31 - 1;
 interface Call {
   message: { id: number; call: string; anonymous?: true | undefined };
   resend: Resend;
+  decode: Decode;
   /** Who has made it; see `userOf`. */
   user: string | null;
   /** The token of its latest attempt. */
@@ -105,9 +107,15 @@ interface Subscriber {
   onUserChange(): void;
 }
 
-/** One watch serves all subscribers of equal queries. */
-interface Watch {
+/** What a query or a channel watches. */
+interface Source {
   key: string;
+  message: object;
+  decode: Decode;
+}
+
+/** One watch serves all subscribers of equal queries. */
+interface Watch extends Source {
   message: { id: number; state?: unknown };
   /** The text of the last value, to which the next patch applies. */
   json?: string | undefined;
@@ -183,7 +191,7 @@ export class Connection {
     for (const { subscribers } of watches) notify(subscribers, (each) => each.onUserChange());
   }
 
-  call<T>(name: string, args: readonly string[], resend: Resend): Promise<T> {
+  call<T>(name: string, args: readonly string[], resend: Resend, decode = plain): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.status === 'closed') throw this.closure;
       const id = ++this.lastId;
@@ -194,6 +202,7 @@ export class Connection {
       const call: Call = {
         message,
         resend,
+        decode,
         user: this.user,
         isSent: false,
         isInDoubt: false,
@@ -208,12 +217,12 @@ export class Connection {
     });
   }
 
-  query<T>(name: string, args: readonly string[]): Query<T> {
+  query<T>(name: string, args: readonly string[], decode = plain): Query<T> {
     const message = { service: this.service, watch: name, args };
-    return this.follow(JSON.stringify([name, ...args]), message);
+    return this.follow({ key: JSON.stringify([name, ...args]), message, decode });
   }
 
-  channel<M>(name: string, args: readonly string[]): Channel<M> {
+  channel<M>(name: string, args: readonly string[], decode = plain): Channel<M> {
     const key = JSON.stringify({ name, args });
     const message = { service: this.service, join: name, args, state: null as unknown };
     const setState = (state: unknown = null) => {
@@ -226,7 +235,7 @@ export class Connection {
       const mustJoin = code === 'TOOBIG' || code === 'INVALID';
       this.link.send(mustJoin ? watch.message : { id: watch.message.id, state });
     };
-    return { ...this.follow<Member<M>[]>(key, message), setState };
+    return { ...this.follow<Member<M>[]>({ key, message, decode }), setState };
   }
 
   /** Fails the unanswered calls and the queries with `CLOSED`. A Node process can then exit. */
@@ -265,12 +274,12 @@ export class Connection {
     call.reject(new CallError(code, message, isUnknown));
   }
 
-  private answerCall(call: Call, { value, json = '', error, end }: Answer): void {
+  private answerCall(call: Call, { json = 'null', error, end }: Answer): void {
     if (!error) {
-      const inexact = inexactness(json);
-      if (inexact) return this.fail(call, 'INEXACT', inexact);
+      const result = decoded(call.decode, json);
+      if (result instanceof CallError) return this.fail(call, result.code, result.message);
       this.finish(call);
-      return call.resolve(value);
+      return call.resolve(result.value);
     }
     const { code, message } = error;
     call.isSent = false;
@@ -292,12 +301,12 @@ export class Connection {
     this.transmit(call);
   }
 
-  private follow<T>(key: string, message: object): Query<T> {
+  private follow<T>(source: Source): Query<T> {
     const query: Query<T> = {
       connection: this,
-      key,
+      key: source.key,
       subscribe: (onValue, onError = () => {}, onUserChange = () => {}) =>
-        this.subscribe(key, message, { onValue, onError, onUserChange }),
+        this.subscribe(source, { onValue, onError, onUserChange }),
       [Symbol.asyncIterator]: () => newestValues(query),
     };
     return query;
@@ -307,14 +316,15 @@ export class Connection {
     return [...this.watches.values()].find((each) => each.key === key);
   }
 
-  private subscribe(key: string, message: object, subscriber: Subscriber): () => void {
+  private subscribe(source: Source, subscriber: Subscriber): () => void {
     if (this.status === 'closed') {
       subscriber.onError(this.closure);
       return () => {};
     }
+    const message = { ...source.message, id: 0 };
     const watch =
-      this.watchOf(key) ??
-      this.register({ key, message: { ...message, id: 0 }, subscribers: new Set(), failures: 0 });
+      this.watchOf(source.key) ??
+      this.register({ ...source, message, subscribers: new Set(), failures: 0 });
     watch.subscribers.add(subscriber);
     this.link.start();
     // Later, so that a subscriber never runs before it has the function that stops it.
@@ -343,13 +353,11 @@ export class Connection {
     if (this.watches.delete(id) && endedBy === undefined) this.link.send({ id, cancel: true });
   }
 
-  private answerWatch(watch: Watch, { value, json = '', patch, error, end }: Answer): void {
+  private answerWatch(watch: Watch, { json = 'null', patch, error, end }: Answer): void {
     if (!error) {
       watch.failures = 0;
       watch.json = patch ? patched(watch.json ?? '', patch) : json;
-      const inexact = inexactness(watch.json);
-      if (inexact) return this.publish(watch, new CallError('INEXACT', inexact));
-      return this.publish(watch, { value: patch ? (JSON.parse(watch.json) as unknown) : value });
+      return this.publish(watch, decoded(watch.decode, watch.json));
     }
     const failure = new CallError(error.code, error.message);
     if (end) watch.endedBy = error.code;
@@ -391,6 +399,15 @@ export class Connection {
       call.isSent = false;
       call.isInDoubt = true;
     }
+  }
+}
+
+function decoded(decode: Decode, json: string): { value: unknown } | CallError {
+  try {
+    return { value: decode(json) };
+  } catch (error) {
+    if (error instanceof RangeError) return new CallError('INEXACT', error.message);
+    throw error;
   }
 }
 

@@ -42,14 +42,6 @@ export function patched(json: string, patch: Patch): string {
   return patch.map((piece) => (typeof piece === 'string' ? piece : copy(...piece))).join('');
 }
 
-/** Describes an integer in `json` that a `number` cannot hold, if there is one. */
-export function inexactness(json: string): string | undefined {
-  if (!/\d{16}/.test(json)) return undefined;
-  const numbers = json.replace(/\\./g, '').replace(/"[^"]*"/g, '').match(/[\d.e+-]+/gi);
-  const found = numbers?.find((text) => /^-?\d+$/.test(text) && !Number.isSafeInteger(+text));
-  return found && `JavaScript cannot represent ${found} exactly; let the guest return it as text`;
-}
-
 export function byteLength(text: string): number {
   return encoder.encode(text).length;
 }

@@ -14,20 +14,14 @@ use crate::strong::in_memory;
 
 /// Starts a cluster, and writes a client and its script to a folder.
 fn generate(language: &str, script: &str, folder: &Path) -> Cluster {
-    let (cluster, out) = (
-        cluster_of(3, "parity-rust", &in_memory()),
-        folder.join("parity"),
-    );
-    let generate = [
-        "client",
-        "generate",
-        "parity",
-        "--lang",
-        language,
-        "--out",
-        arg(&out),
-    ];
-    cluster.node(1).must(&generate);
+    let cluster = cluster_of(3, "parity-rust", &in_memory());
+    for (name, flags) in [("parity", &[][..]), ("native", &["--native"])] {
+        let out = folder.join(name);
+        let target = ["parity", "--lang", language, "--out", arg(&out)];
+        cluster
+            .node(1)
+            .must(&[&["client", "generate"][..], &target, flags].concat());
+    }
     std::fs::copy(
         root().join("tests/clients").join(script),
         folder.join(script),

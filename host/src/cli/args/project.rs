@@ -68,6 +68,9 @@ pub(crate) enum Client {
         /// Directory for the client's files; it is created if it does not exist
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
+        /// Give every 64-bit integer and time its native type: bigint, Date or datetime
+        #[arg(long)]
+        native: bool,
     },
 }
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use super::native::MARK;
+
 /// What a client offers.
 pub(super) struct Api {
     pub(super) service: String,
@@ -37,6 +39,10 @@ pub(super) enum Type {
     Boolean,
     Integer,
     Number,
+    /// An integer that JavaScript's numbers may not hold.
+    BigInt,
+    Bytes,
+    Time,
     /// A string that starts with this text.
     Text(String),
     /// A string, an integer or a boolean, as JSON.
@@ -120,6 +126,7 @@ impl Api {
                         .iter()
                         .all(|one| matches!(one, Type::Literal(Value::String(_))));
                 }
+                Type::Bytes | Type::Time => return true,
                 other => return matches!(other, Type::Text(_) | Type::Literal(Value::String(_))),
             };
         }
@@ -190,9 +197,13 @@ impl Type {
 
     fn of_kind(kind: &str, schema: &Value) -> Type {
         let inner = |name| Box::new(schema.get(name).map_or(Type::Any, Type::of));
+        let (is_native, format) = (schema.get(MARK).is_some(), text(schema, "/format"));
         match (kind, items(schema, "/prefixItems")) {
             ("null", _) => Type::Null,
             ("boolean", _) => Type::Boolean,
+            ("string", _) if format == "byte" => Type::Bytes,
+            ("string", _) if is_native && format == "date-time" => Type::Time,
+            ("integer", _) if is_native => Type::BigInt,
             ("integer", _) => Type::Integer,
             ("number", _) => Type::Number,
             ("string", _) => {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::api::{Api, Call, Case, Field, Names, Type, one_line, quoted};
+use super::native::members;
 
 const KEYWORDS: &str = "and as assert async await break class continue def del elif else except \
     False finally for from global if import in is lambda None nonlocal not or pass raise return \
@@ -19,6 +20,10 @@ pub(super) fn files(api: &Api) -> Vec<(&'static str, String)> {
         (
             "_connection.py",
             include_str!("../../../clients/python/_connection.py").into(),
+        ),
+        (
+            "_values.py",
+            include_str!("../../../clients/python/_values.py").into(),
         ),
     ]
 }
@@ -55,18 +60,25 @@ fn package(api: &Api) -> String {
         }
     }
     let mut methods = Names::without(&format!("{KEYWORDS} {USED}"));
-    let methods: String = api
+    let mut methods: String = api
         .calls
         .iter()
         .map(|call| writer.methods(call, &mut methods))
         .collect();
-    let json = if methods.contains("json.dumps(") {
-        "import json\n"
-    } else {
-        ""
+    if methods.contains("_shapes.") {
+        methods += &format!(
+            "\n\n_shapes = _values.Shapes({})\n",
+            api.named_shapes("    ")
+        );
+    }
+    let import = |used: &str, line: &'static str| {
+        let is_used = methods.contains(used) || writer.definitions.contains(used);
+        if is_used { line } else { "" }
     };
+    let json = import("json.dumps(", "import json\n");
+    let values = import("_values.", ", _values");
     format!(
-        "from __future__ import annotations\n\n{json}import typing\n\nfrom . import _connection\n\
+        "from __future__ import annotations\n\n{json}import typing\n\nfrom . import _connection{values}\n\
          from ._connection import CallError as CallError\nfrom ._connection import Query as Query\n\
          {}\n\nclass Client(_connection.Client):\n    _service = {}\n{methods}",
         writer.definitions,
@@ -87,10 +99,10 @@ impl Writer<'_> {
                 "{name}: {}",
                 self.shape(shape, &format!("{lower} {name}"))
             ));
-            args.push(if self.api.is_text(shape) {
-                name
-            } else {
-                format!("json.dumps({name})")
+            args.push(match self.api.encoder(shape) {
+                Some(encode) => format!("_values.{encode}({name})"),
+                None if self.api.is_text(shape) => name,
+                None => format!("json.dumps({name})"),
             });
         }
         if call.is_variadic {
@@ -106,7 +118,12 @@ impl Writer<'_> {
             methods.claim(&lower, Case::Snake),
         );
         let target = format!("{}, [{}]", quoted(&call.name), args.join(", "));
+        let decode = self.api.decoder_argument(&call.reply);
         let called = format!("await self._call({target}, retry={})", quoted(&call.retry));
+        let called = match self.api.decoder(&call.reply) {
+            Some(decode) => format!("{decode}({called})"),
+            None => called,
+        };
         let body = match call.reply {
             Type::Null => called,
             _ => format!("return typing.cast({}, {called})", quoted(&reply)),
@@ -116,15 +133,16 @@ impl Writer<'_> {
         if call.is_live {
             let name = methods.claim(&format!("watch {lower}"), Case::Snake);
             text += &format!(
-                "\n    def {name}({parameters}) -> Query[{reply}]:\n{about}        return self._query({target})\n"
+                "\n    def {name}({parameters}) -> Query[{reply}]:\n{about}        return self._query({target}{decode})\n"
             );
         }
         if let Some(member) = self.api.member_of(call) {
+            let decode = self.api.decoder_argument(&members(member));
             let name = methods.claim(&format!("{lower} channel"), Case::Snake);
             let member = self.shape(member, &format!("{lower} member"));
             text += &format!(
                 "\n    def {name}({parameters}) -> _connection.Channel[{member}]:\n\
-                 {about}        return self._channel({target})\n"
+                 {about}        return self._channel({target}{decode})\n"
             );
         }
         text
@@ -139,7 +157,9 @@ impl Writer<'_> {
             Type::Any => "typing.Any".into(),
             Type::Null => "None".into(),
             Type::Boolean => "bool".into(),
-            Type::Integer => "int".into(),
+            Type::Integer | Type::BigInt => "int".into(),
+            Type::Bytes => "_values.Bytes".into(),
+            Type::Time => "_values.Time".into(),
             Type::Number => "float".into(),
             Type::Text(_) => "str".into(),
             Type::Literal(Value::Bool(true)) => "typing.Literal[True]".into(),

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::api::{Api, Call, Case, Field, Names, Type, one_line, quoted};
+use super::native::members;
 
 const KEYWORDS: &str = "arguments await break case catch class const continue debugger default \
     delete do else enum eval export extends false finally for function if implements import in \
     instanceof interface let new null package private protected public return static super switch \
     this throw true try typeof var void while with yield JSON rest vnode";
-const TYPES: &str = "Array CallError Client JSON Options Promise Query Record";
+const TYPES: &str = "Array CallError Client JSON Options Promise Query Record Uint8Array";
 
 /// The name and the text of each file.
 pub(super) fn files(api: &Api) -> Vec<(&'static str, String)> {
@@ -21,6 +22,10 @@ pub(super) fn files(api: &Api) -> Vec<(&'static str, String)> {
         (
             "link.ts",
             include_str!("../../../clients/typescript/link.ts").into(),
+        ),
+        (
+            "values.ts",
+            include_str!("../../../clients/typescript/values.ts").into(),
         ),
         (
             "wire.ts",
@@ -80,7 +85,17 @@ fn index(api: &Api) -> String {
             .iter()
             .map(|call| writer.methods(call, &mut methods)),
     );
-    text + "}\n"
+    text += "}\n";
+    if text.contains("_shapes.") {
+        text += &format!(
+            "\nconst _shapes = new _values.Shapes({});\n",
+            api.named_shapes("  ")
+        );
+    }
+    if text.contains("_values.") {
+        text.insert_str(0, "import * as _values from \"./values.js\";\n");
+    }
+    text
 }
 
 impl Writer<'_> {
@@ -90,10 +105,10 @@ impl Writer<'_> {
         for (name, shape) in &call.parameters {
             let name = names.claim(name, Case::Camel);
             parameters.push(format!("{name}: {}", self.shape(shape)));
-            args.push(if self.api.is_text(shape) {
-                name
-            } else {
-                format!("JSON.stringify({name})")
+            args.push(match self.api.encoder(shape) {
+                Some(encode) => format!("_values.{encode}({name})"),
+                None if self.api.is_text(shape) => name,
+                None => format!("JSON.stringify({name})"),
             });
         }
         if call.is_variadic {
@@ -103,6 +118,7 @@ impl Writer<'_> {
         let (parameters, reply) = (parameters.join(", "), self.shape(&call.reply));
         let (about, lower) = (comment("  ", &call.summary), call.name.to_ascii_lowercase());
         let target = format!("{}, [{}]", quoted(&call.name), args.join(", "));
+        let decode = self.api.decoder_argument(&call.reply);
         let mut method = |name: &str, returns: String, body: String| {
             let name = methods.claim(name, Case::Camel);
             format!(
@@ -112,20 +128,21 @@ impl Writer<'_> {
         let mut text = method(
             &lower,
             format!("Promise<{reply}>"),
-            format!("call({target}, {})", quoted(&call.retry)),
+            format!("call({target}, {}{decode})", quoted(&call.retry)),
         );
         if call.is_live {
             text += &method(
                 &format!("watch {lower}"),
                 format!("vnode.Query<{reply}>"),
-                format!("query({target})"),
+                format!("query({target}{decode})"),
             );
         }
         if let Some(member) = self.api.member_of(call) {
+            let decode = self.api.decoder_argument(&members(member));
             text += &method(
                 &format!("{lower} channel"),
                 format!("vnode.Channel<{}>", self.shape(member)),
-                format!("channel({target})"),
+                format!("channel({target}{decode})"),
             );
         }
         text
@@ -140,6 +157,12 @@ impl Writer<'_> {
             Type::Null => "null".into(),
             Type::Boolean => "boolean".into(),
             Type::Integer | Type::Number => "number".into(),
+            Type::BigInt => "bigint".into(),
+            Type::Bytes => "Uint8Array".into(),
+            Type::Time if self.types.values().any(|name| name == "Date") => {
+                "globalThis.Date".into()
+            }
+            Type::Time => "Date".into(),
             Type::Text(prefix) if prefix.is_empty() => "string".into(),
             Type::Text(prefix) => format!("`{prefix}${{string}}`"),
             Type::Literal(value) => value.to_string(),
