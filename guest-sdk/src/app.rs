@@ -38,6 +38,7 @@
 mod entity;
 pub(crate) mod export;
 mod macros;
+mod native;
 #[doc(hidden)]
 pub mod types;
 #[doc(hidden)]
@@ -49,6 +50,8 @@ use std::time::Duration;
 pub use self::entity::{Commands, Entity};
 #[doc(hidden)]
 pub use self::entity::{SpecTable, entity_of, stub};
+#[cfg(feature = "time")]
+pub use self::native::{Time, now};
 use crate::web::{Request, Response};
 use crate::{Error, Reply, Result};
 

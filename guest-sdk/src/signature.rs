@@ -209,7 +209,12 @@ impl Text {
 
     /// The command name for a method: its name in upper case.
     pub const fn name(method: &str) -> Text {
-        let mut text = Text::EMPTY.and(unraw(method));
+        Text::prefixed_name("", method)
+    }
+
+    /// The same after a prefix.
+    pub const fn prefixed_name(prefix: &str, method: &str) -> Text {
+        let mut text = Text::EMPTY.and(prefix).and(unraw(method));
         text.bytes.make_ascii_uppercase();
         text
     }

@@ -403,7 +403,9 @@ pub(crate) const fn validation_error(commands: &[CommandSpec]) -> Option<&'stati
         let mut others = tail;
         while let [other, more @ ..] = others {
             if same(spec.name.as_bytes(), other.name.as_bytes()) {
-                return Some("COMMANDS lists a name twice");
+                return Some(
+                    "COMMANDS lists a name twice; rename one, or give its entity a #[namespace]",
+                );
             }
             others = more;
         }

@@ -58,7 +58,9 @@ fn conforms(file: &Path, more: fn(&Node)) {
         node,
         provider,
     };
+    app.values();
     app.migrates_to(file);
+    app.values();
     app.tables();
     app.identity();
     app.routes();
@@ -158,6 +160,17 @@ impl App {
         assert_eq!(self.ending("old"), "completed now false: go count");
         assert_eq!(self.ending(&new), "completed now true: count count#2 go");
         assert_eq!(self.value("IS_DONE", &json!([new])), true);
+    }
+
+    /// A second run adds no record, because every language makes the same keys.
+    fn values(&self) {
+        let (early, late) = ("1969-12-31T23:59:59.250", "2026-01-01T00:00:00");
+        self.value("MEASURE", &json!([format!("{late}Z"), u64::MAX, "/wCA"]));
+        let samples = self.value("MEASURE", &json!([format!("{early}Z"), 1, ""]));
+        assert_eq!(samples.as_array().unwrap().len(), 2, "{samples}");
+        assert!(samples[0]["at"].as_str().unwrap().starts_with(early));
+        assert_eq!(samples[1]["id"], u64::MAX);
+        assert_eq!(samples[1]["data"], "/wCA");
     }
 
     fn tables(&self) {
@@ -372,7 +385,7 @@ impl App {
             Vec::from_iter(paths.map(|path| path.trim_start_matches("/_vnode/call/parity/")));
         paths.retain(|path| !path.starts_with("/relay/"));
         paths.sort_unstable();
-        let public = "/echo/{rest} /hooks/{id} /shelves/{name} add_book adjust books gamble is_done login recall stocks whoami";
+        let public = "/echo/{rest} /hooks/{id} /shelves/{name} add_book adjust books gamble is_done login measure recall stocks whoami";
         assert_eq!(paths.join(" "), public);
         let book = &document["components"]["schemas"]["Book"]["properties"];
         assert_eq!(

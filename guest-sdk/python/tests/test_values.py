@@ -130,10 +130,10 @@ def test_a_result_of_the_wrong_type_is_a_bug_and_such_a_reply_an_error() -> None
 def test_an_unsupported_field_is_named_every_time() -> None:
     @dataclass
     class Photo:
-        pixels: bytes
+        pixels: complex
 
     for _ in range(2):
-        with pytest.raises(TypeError, match=r"Photo\.pixels: bytes cannot be written as JSON"):
+        with pytest.raises(TypeError, match=r"Photo\.pixels: complex cannot be written as JSON"):
             codec_of(Photo)
 
 

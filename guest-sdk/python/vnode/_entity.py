@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import update_wrapper
+from functools import cache, update_wrapper
 from types import MethodType
 from typing import (
     Any,
@@ -36,6 +36,7 @@ class Entity(Generic[Id]):
     """
 
     _prefix: ClassVar[str | None] = None
+    _command_prefix: ClassVar[str] = ""
     _id_codec: ClassVar[Codec]
 
     def __init__(self, id: Id) -> None:
@@ -53,10 +54,11 @@ class Entity(Generic[Id]):
         return f"<{type(self).__name__} {self.key}>"
 
     @classmethod
-    def _declare(cls, prefix: str) -> None:
+    def _declare(cls, prefix: str, namespace: str) -> None:
         bases = (base for one in cls.__mro__ for base in vars(one).get("__orig_bases__", ()))
         hint = next((get_args(base)[0] for base in bases if get_origin(base) is Entity), str)
         cls._prefix, cls._id_codec = prefix, codec_of(hint)
+        cls._command_prefix = namespace and f"{namespace.upper()}_"
 
     @classmethod
     def _at(cls, key: bytes, command: str) -> "Entity[Any]":
@@ -87,15 +89,21 @@ class Method(Generic[P, T]):
 
     def __init__(self, function: Callable[..., T], kind: Kind, policy: Policy, waits: bool) -> None:
         self.function, self.kind, self.policy, self.waits = function, kind, policy, waits
-        self.signature = signature = Signature(function, is_method=True)
-        decode = typed(signature.result)
+        self.signature = Signature(function, is_method=True)
+        self._stub = cache(self._make_stub)
+
+    def _make_stub(self, prefix: str) -> Callable[..., Invocation[T]]:
+        """Entities in different namespaces may inherit the same method."""
+        signature, kind, decode = self.signature, self.kind, typed(self.signature.result)
 
         def invoke(entity: Entity[Any], /, *args: object, **kwargs: object) -> Invocation[T]:
             words = [entity.key, *signature.encode_arguments(args, kwargs)]
-            call: Invocation[T] = Invocation(signature.name, words, decode)
+            call: Invocation[T] = Invocation(prefix + signature.name, words, decode)
             return must_use(call) if kind == "write" else call
 
-        self._invoke = update_wrapper(invoke, function)
+        update_wrapper(invoke, self.function)
+        invoke.__name__ = prefix.lower() + invoke.__name__
+        return invoke
 
     @overload
     def __get__(
@@ -104,7 +112,8 @@ class Method(Generic[P, T]):
     @overload
     def __get__(self, entity: Entity[Any], owner: type) -> Callable[P, Invocation[T]]: ...
     def __get__(self, entity: Entity[Any] | None, owner: type) -> Callable[..., Invocation[T]]:
-        return self._invoke if entity is None else MethodType(self._invoke, entity)
+        stub = self._stub(getattr(owner, "_command_prefix", ""))
+        return stub if entity is None else MethodType(stub, entity)
 
 
 class DeclareMethod:
@@ -148,6 +157,7 @@ class EntityCommand(Command):
         self._entity, self._signature = entity, method.signature
         self._is_internal = method.policy.visibility == "internal"
         super().__init__(method.function, method.kind, waits=method.waits)
+        self.name = entity._command_prefix + self.name
 
     def _read_signature(self) -> None:
         self.syntax, self.arity = self._signature.syntax, self._signature.arity

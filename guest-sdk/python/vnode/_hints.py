@@ -1,6 +1,7 @@
 """Finds the codec of a type hint."""
 
 import dataclasses
+from binascii import a2b_base64, b2a_base64
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime
 from enum import Enum
@@ -22,8 +23,8 @@ from . import _codecs as codecs
 from ._codecs import Codec, Mismatch, Within
 
 _SUPPORTED = (
-    "str, int, float, bool, None, date, datetime, UUID, an Enum, a Literal, a dataclass, Any, "
-    "or a list, tuple, dict or union of those"
+    "str, bytes, int, float, bool, None, date, datetime, UUID, an Enum, a Literal, a dataclass, "
+    "Any, or a list, tuple, dict or union of those"
 )
 
 
@@ -31,6 +32,8 @@ class _Dynamic(codecs.Anything):
     """`Any`. A value is written by its class, and read as plain JSON."""
 
     def dump(self, value: Any) -> Any:
+        if isinstance(value, bytes):
+            raise Mismatch("bytes would be read as text; annotate them as bytes")
         try:
             codec = codec_of(type(value))
         except TypeError as unsupported:
@@ -45,6 +48,12 @@ _known: dict[object, Codec] = {
     int: codecs.Number(int, Within()),
     float: codecs.Number(float, Within()),
     str: codecs.Text(),
+    bytes: codecs.Formatted(
+        bytes,
+        "byte",
+        lambda text: a2b_base64(text, strict_mode=True),
+        lambda data: b2a_base64(data, newline=False).decode(),
+    ),
     date: codecs.Formatted(date, "date", date.fromisoformat, date.isoformat),
     datetime: codecs.Formatted(datetime, "date-time", datetime.fromisoformat, datetime.isoformat),
     UUID: codecs.Formatted(UUID, "uuid", UUID, str),
@@ -80,6 +89,8 @@ def _build(hint: Any) -> Codec:
     if origin is Literal:
         return codecs.Choice(args)
     if origin in (Union, UnionType):
+        if str in args and bytes in args:
+            raise TypeError("str | bytes is ambiguous, because JSON has bytes as base64 text")
         return codecs.Either(
             [codec_of(one) for one in args if one is not NoneType], NoneType in args
         )

@@ -85,5 +85,8 @@ class Service:
     def _claim(self, name: str) -> None:
         """Reserves a name. Commands, procedures and workflows share one namespace."""
         if name in self._names:
-            raise TypeError(f"the name {name} is declared twice; rename one of the functions")
+            raise TypeError(
+                f"the name {name} is declared twice; rename one of the functions, or give its "
+                'entity a namespace, as in @service.entity("cart:", namespace="cart")'
+            )
         self._names.add(name)

@@ -20,6 +20,7 @@ The host may run it again from its start, with the same results, so it must not 
 
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
+from copy import copy
 from datetime import timedelta
 from functools import partial
 from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
@@ -134,10 +135,11 @@ class App(Service):
         self.patch: _DeclareRoute = partial(self.route, "PATCH")
         self.delete: _DeclareRoute = partial(self.route, "DELETE")
 
-    def entity(self, prefix: str) -> Callable[[E], E]:
+    def entity(self, prefix: str, *, namespace: str = "") -> Callable[[E], E]:
         """Declares a subclass of `Entity`, whose keys start with `prefix`.
 
-        Each method with `@read` or `@write` is a command, such as `ADJUST key change`.
+        Each method with `@read` or `@write` is a command, such as `ADJUST key change`. With
+        `namespace="item"` that is `ITEM_ADJUST`, so another entity may have the same method.
         """
         if not isinstance(prefix, str):
             raise TypeError('an entity needs a key prefix, as in @service.entity("item:")')
@@ -145,13 +147,15 @@ class App(Service):
         def declare(entity: E) -> E:
             if not issubclass(entity, Entity):
                 raise TypeError(f"{entity.__name__} must derive from Entity[str] or the like")
-            entity._declare(prefix)
+            entity._declare(prefix, namespace)
             bases = reversed(inspect.getmro(entity))
             for method in {k: v for base in bases for k, v in vars(base).items()}.values():
                 if isinstance(method, Method):
-                    self._add(EntityCommand(entity, method))
-                    self._describe(method.signature, method.policy)
-                    self.prefixes[method.signature.name] = prefix
+                    self._add(command := EntityCommand(entity, method))
+                    signature = copy(method.signature)
+                    signature.name = command.name
+                    self._describe(signature, method.policy)
+                    self.prefixes[command.name] = prefix
             return entity
 
         return declare

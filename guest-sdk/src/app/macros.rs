@@ -58,8 +58,9 @@ macro_rules! app {
 /// ```
 ///
 /// The entity's key is the prefix and its id, such as `cart:7`. The id is any type with `Display`
-/// and `FromStr`; a struct without a field is a single entity. The command above is `ADD key item`,
-/// so a method's name must be unique in the guest.
+/// and `FromStr`; a struct without a field is a single entity. The command above is `ADD key item`.
+/// With `#[namespace = "cart"]` after the key it is `CART_ADD`, so another type of entity may have
+/// a method of the same name.
 ///
 /// Each method needs a doc comment, and `#[read]` or `#[write]`. The options of
 /// [`Policy`](crate::app::Policy) follow in parentheses. Parameters and results are any types that
@@ -73,6 +74,7 @@ macro_rules! entity {
     (
         $(#[doc = $about:literal])*
         #[key = $prefix:literal]
+        $(#[namespace = $namespace:literal])?
         $visibility:vis struct $entity:ident $(($field:vis $id:ty))?;
 
         impl $same:ident {$(
@@ -93,6 +95,8 @@ macro_rules! entity {
             use $crate::app::{Commands, Entity, Policy, values};
             use $crate::args::Count;
             use $crate::signature::{Parameter, Text, with_words};
+
+            const __COMMAND_PREFIX: &str = concat!($($namespace, "_")?);
 
             trait Bodies {
                 $(fn $name(&self $(, $arg: $type)*) -> $result;)+
@@ -117,7 +121,7 @@ macro_rules! entity {
                         with_words(spec, PARAMETERS).syntax(SYNTAX.as_str()).summary($summary.trim_ascii())
                     }),+],
                     policies: &[$(
-                        Policy::of($crate::entity!(@name $name)) $($($(.$read())*)?)? $($($(.$write())*)?)?
+                        Policy::of($crate::entity!(@command $name)) $($($(.$read())*)?)? $($($(.$write())*)?)?
                             .typed($crate::describe_types!(
                                 [$prefix] ($($arg: $type),*) -> <$result as values::Returns>::Value
                             ))
@@ -139,7 +143,7 @@ macro_rules! entity {
                         &self $(, $arg: impl values::Argument<$type>)*
                     ) -> $crate::procedure::Pending<<$result as values::Returns>::Value> {
                         let args = [$(values::Argument::<$type>::encode(&$arg)),*];
-                        $crate::app::stub::<$result, _>($crate::entity!(@name $name), Entity::key(self), args)
+                        $crate::app::stub::<$result, _>($crate::entity!(@command $name), Entity::key(self), args)
                     }
                 )+
             }
@@ -175,8 +179,13 @@ macro_rules! entity {
         const NAME: &$crate::signature::Text = &$crate::signature::Text::name(stringify!($name));
         NAME.as_str()
     }};
+    (@command $name:ident) => {{
+        const NAME: &$crate::signature::Text =
+            &$crate::signature::Text::prefixed_name(__COMMAND_PREFIX, stringify!($name));
+        NAME.as_str()
+    }};
     (@spec $name:ident $kind:ident [$($option:ident)*]) => {
-        $crate::$kind($crate::entity!(@name $name))
+        $crate::$kind($crate::entity!(@command $name))
     };
     (@spec $($other:tt)*) => {
         compile_error!("a command needs either #[read] or #[write] after its doc comment")

@@ -8,6 +8,18 @@ import { fromText } from '../src/binary.ts';
 import { app, entity, procedure, Response, route, workflow, type Schema } from '../src/index.ts';
 import { toResp } from '../src/resp.ts';
 
+const Bytes = z.instanceof(Uint8Array);
+const Tagged = z.discriminatedUnion('is', [
+  z.object({ is: z.literal('text'), data: z.string() }),
+  z.object({ is: z.literal('blob'), data: Bytes }),
+]);
+const Chain = z.object({
+  id: z.bigint().default(1n),
+  get next() {
+    return Chain.optional();
+  },
+});
+
 test('values survive as arguments and as replies', () => {
   const cases: [Schema, unknown, string][] = [
     [z.string(), '"null" é', '"null" é'],
@@ -18,6 +30,15 @@ test('values survive as arguments and as replies', () => {
     [z.enum(['red', '1']), '1', '"1"'],
     [z.tuple([z.int(), z.number(), z.boolean()]), [-1, 0.5, true], '[-1,0.5,true]'],
     [z.object({ b: z.int(), a: z.string() }), { a: 'a:\r\n', b: 1 }, '{"b":1,"a":"a:\\r\\n"}'],
+    [z.uint64(), 2n ** 64n - 1n, '18446744073709551615'],
+    [z.tuple([z.int64(), z.number()]), [7n, 1e17], '[7,100000000000000000]'],
+    [Chain, { id: 0n, next: { id: -(2n ** 63n) } }, '{"id":0,"next":{"id":-9223372036854775808}}'],
+    [Bytes, Uint8Array.of(255, 0, 128), '/wCA'],
+    [Bytes.nullable(), Uint8Array.of(158, 233, 101), '"null"'],
+    [Tagged, { is: 'text', data: 'AA==' }, '{"is":"text","data":"AA=="}'],
+    [Tagged, { is: 'blob', data: Uint8Array.of(0) }, '{"is":"blob","data":"AA=="}'],
+    [z.date(), new Date(-1), '1969-12-31T23:59:59.999Z'],
+    [z.record(z.string(), z.date()), { a: new Date(0) }, '{"a":"1970-01-01T00:00:00.000Z"}'],
   ];
   for (const [schema, value, argument] of cases) {
     assert.equal(encodeArgument('a', schema, value), fromText(argument));
@@ -37,6 +58,24 @@ test('a client may leave out quotes, and a wrong argument names its parameter', 
     message: /^the argument book is invalid: year: .*expected number/,
   });
   assert.throws(() => decodeArgument('a', z.string(), '\xff'), /not UTF-8/);
+});
+
+test('a value that would change is refused', () => {
+  const cases: [Schema, string][] = [
+    [z.date(), '2026-02-30T00:00:00Z'],
+    [z.date(), '2026-02-03T00:00:00'],
+    [z.bigint(), '1e17'],
+    [z.int(), '9007199254740993'],
+    [Bytes, 'not base64!!'],
+  ];
+  for (const [schema, text] of cases) {
+    assert.throws(() => decodeArgument('a', schema, text), { code: 'INVALID' }, text);
+  }
+});
+
+test('a response keeps bytes and wide integers', () => {
+  assert.equal(Response.json([Uint8Array.of(), { 0: 1 }]).text(), '["",{"0":1}]');
+  assert.equal(Response.json({ a: 2n ** 60n, b: undefined }).text(), '{"a":1152921504606846976}');
 });
 
 test('a reply has sorted fields and no others, unless it is internal JSON', () => {
@@ -90,7 +129,7 @@ test('a bad declaration says what to change', () => {
   assert.throws(() => appOf(declare('isOn'), declare('is_on')), /IS_ON is declared twice/);
   assert.throws(() => declare('no spaces'), /procedure NO SPACES: a name has/);
   assert.throws(
-    () => appOf(declare('when', { at: z.date() })).app!.describeTypes(),
+    () => appOf(declare('when', { at: z.set(z.int()) })).app!.describeTypes(),
     /WHEN.at must describe JSON values/,
   );
   assert.throws(() => app({ name: 'a', statuses: { FINE: 200 } }), /FINE must be from 400/);

@@ -1,10 +1,11 @@
 """The encoding of keys, whose bytes sort like their values. It is that of FoundationDB's tuples."""
 
 import struct
+from datetime import UTC, datetime, timedelta
 from enum import Enum
 from typing import TypeAlias
 
-SortKey: TypeAlias = "str | bytes | int | float | Enum | tuple[SortKey, ...] | None"
+SortKey: TypeAlias = "str | bytes | int | float | datetime | Enum | tuple[SortKey, ...] | None"
 
 NONE = b"\x00"
 ESCAPE = b"\xff"
@@ -31,11 +32,15 @@ def encode_key(key: SortKey) -> bytes:
         return _FLOAT + (bits ^ (2**64 - 1 if bits >> 63 else 2**63)).to_bytes(8)
     if isinstance(key, Enum):
         return encode_key(key.value)
+    if isinstance(key, datetime):
+        if key.tzinfo is None:
+            raise ValueError("a datetime in a key needs a time zone, as in datetime.now(UTC)")
+        return _integer((key - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1))
     if key is None:
         return NONE
     raise TypeError(
         f"a key cannot be {type(key).__name__}; "
-        "use str, bytes, a number, a bool, an Enum, None or a tuple of those"
+        "use str, bytes, a number, a datetime, a bool, an Enum, None or a tuple of those"
     )
 
 

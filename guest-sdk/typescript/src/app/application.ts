@@ -77,7 +77,10 @@ export function app(declaration: AppDeclaration): Service {
 
   const policies: Application['policies'] = new Map();
   const add = (name: string, { visibility = 'trusted', sensitive = false }: Policy = {}) => {
-    if (policies.has(name)) throw new Error(`${name} is declared twice; rename one of them`);
+    if (policies.has(name)) {
+      const namespace = "a namespace, as in entity({ key: 'cart:', namespace: 'cart' }, …)";
+      throw new Error(`${name} is declared twice; rename one, or give its entity ${namespace}`);
+    }
     policies.set(name, { visibility, sensitive });
   };
   const typed = entities.flatMap((type) => type[COMMANDS]);

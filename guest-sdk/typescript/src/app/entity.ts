@@ -81,10 +81,17 @@ function specOf(signature: Signature, command: EntityCommand, example: string, l
   } satisfies Spec;
 }
 
-function define<C extends Commands>(prefix: string, commands: C, example: string, locate: Locate) {
+/** The prefix of an entity's keys, optionally with a word to put before its commands' names. */
+type Naming = string | { key: string; namespace: string };
+
+const prefixOf = (naming: Naming) => (typeof naming === 'string' ? naming : naming.key);
+
+function define<C extends Commands>(naming: Naming, commands: C, example: string, locate: Locate) {
+  const prefix = prefixOf(naming);
+  const lead = typeof naming === 'string' ? '' : `${naming.namespace}_`;
   const methods: Record<string, unknown> = {};
   const declared = Object.entries(commands).map(([method, command]) => {
-    const signature = signatureOf(commandName('command', method), command);
+    const signature = signatureOf(commandName('command', lead + method), command);
     if (signature.params.some(([name]) => name === 'key')) {
       throw new Error(`command ${signature.name}: \`key\` is taken; rename the parameter`);
     }
@@ -101,23 +108,26 @@ function define<C extends Commands>(prefix: string, commands: C, example: string
 }
 
 /**
- * Declares the entities whose keys are `prefix` and an id. The method `addItem` is the command
- * `ADD_ITEM key …`, so its name must be unique in the guest.
+ * Declares the entities whose keys are a prefix and an id. The method `addItem` is the command
+ * `ADD_ITEM key …`. With `{ key: 'cart:', namespace: 'cart' }` it is `CART_ADD_ITEM`, so another
+ * type of entity may have a method of the same name.
  */
 export function entity<C extends Commands>(
-  prefix: string,
+  naming: Naming,
   commands: C,
 ): EntityType & ((id: string | number) => Stub<C>) {
-  const { stub, type } = define(prefix, commands, `${prefix}ID`, (key) =>
+  const prefix = prefixOf(naming);
+  const { stub, type } = define(naming, commands, `${prefix}ID`, (key) =>
     key.startsWith(prefix) ? { key, id: key.slice(prefix.length) } : undefined,
   );
   return Object.assign((id: string | number) => stub(prefix + id), type);
 }
 
 /** Declares the only entity of its type. */
-entity.single = <C extends Commands>(key: string, commands: C): EntityType & Stub<C> => {
+entity.single = <C extends Commands>(naming: Naming, commands: C): EntityType & Stub<C> => {
+  const key = prefixOf(naming);
   const locate = (given: string) => (given === key ? { key, id: '' } : undefined);
-  const { stub, type } = define(key, commands, key, locate);
+  const { stub, type } = define(naming, commands, key, locate);
   return Object.assign(stub(key), type);
 };
 

@@ -3,6 +3,7 @@
 
 import { toTextLossy, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
+import { restore } from './native.ts';
 import { attempt, check, jsonSchemaOf, type Output, type Schema } from './schema.ts';
 
 type Fields = [name: string, value: string][];
@@ -10,6 +11,7 @@ type Fields = [name: string, value: string][];
 /** The members of a JSON Schema that say how to read a field. */
 interface Shape {
   type?: string | string[];
+  format?: string;
   anyOf?: Shape[];
   items?: Shape;
   properties?: Record<string, Shape>;
@@ -67,14 +69,14 @@ export function decode<S extends Schema>(schema: S, fields: Fields, problem: str
     if (isBlank && (refused.has(name) || isNumber(shape))) delete value[name];
     else if (refused.has(name)) value[name] = convert(shape, texts);
   }
-  return check(schema, value, problem);
+  return check(schema, restore(schema, value), problem);
 }
 
 function shapeOf(schema: Schema): Shape {
   try {
     return jsonSchemaOf(schema);
   } catch {
-    // It has a type that JSON lacks, such as a date, so it must convert its fields itself.
+    // It has a type that JSON lacks, such as a set, so it must convert its fields itself.
     return {};
   }
 }
@@ -88,5 +90,5 @@ function convert(shape: Shape, texts: string[]): unknown {
   if (list) return texts.map((item) => convert(list.items ?? {}, [item]));
   if (!text?.trim()) return variant(shape, 'null') ? null : text;
   if (variant(shape, 'boolean') && /^(on|true|false)$/.test(text)) return text !== 'false';
-  return isNumber(shape) ? Number(text) : text;
+  return isNumber(shape) && variant(shape, 'integer')?.format !== 'int64' ? Number(text) : text;
 }

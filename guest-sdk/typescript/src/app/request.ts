@@ -3,7 +3,8 @@
 import { fromBytes, fromText, toJson, toTextLossy } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { bodyFields, decode, encodedFields, percentDecode } from './form.ts';
-import { check, type Output, type Schema } from './schema.ts';
+import { readJson } from './native.ts';
+import { attempt, check, type Output, type Schema } from './schema.ts';
 
 /** The record `app.http-request`. */
 export interface RawRequest {
@@ -63,7 +64,10 @@ export class Request<Param extends string = string> {
   json<S extends Schema>(schema: S): Output<S> {
     const value = toJson(fromBytes(this.body));
     if (value === undefined) throw new CommandError('the body is not JSON', 'INVALID');
-    return check(schema, value, 'the body is invalid');
+    // A route may make a schema for each request, and finding its native types is slow.
+    const result = attempt(schema, value);
+    if (!result.issues) return result.value;
+    return check(schema, readJson(schema, fromBytes(this.body)), 'the body is invalid');
   }
 
   /** An HTML form or a `FormData`, without its files. An array gets every value of its name. */

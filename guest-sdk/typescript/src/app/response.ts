@@ -1,6 +1,7 @@
 // The answer of a route, or of an HTTP step.
 
 import { fromBytes, fromText, toBytes, toHex, toTextLossy, wellFormed } from '../binary.ts';
+import { stringify } from '../json.ts';
 import type { Data } from '../binary.ts';
 
 export interface ResponseOptions {
@@ -36,7 +37,7 @@ export class Response {
   }
 
   static json(value: unknown, options: ResponseOptions = {}): Response {
-    const json = JSON.stringify(value ?? null);
+    const json = stringify(value ?? null);
     return new Response(json, withType('application/json; charset=utf-8', options));
   }
 

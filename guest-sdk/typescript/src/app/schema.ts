@@ -4,7 +4,10 @@ import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/sp
 
 import { CommandError } from '../error.ts';
 
-/** Describes JSON values. It may fill in defaults, but must accept its own output. */
+/**
+ * Describes JSON values, and with Zod also `z.bigint()`, `z.date()` and `z.instanceof(Uint8Array)`.
+ * It may fill in defaults, but must accept its own output.
+ */
 export type Schema<In = unknown, Out = In> = StandardSchemaV1<In, Out> &
   StandardJSONSchemaV1<In, Out>;
 
@@ -36,10 +39,25 @@ export function jsonSchemaOf(schema: Schema): JsonSchema {
   return json;
 }
 
+interface ZodSite {
+  zodSchema: { _zod: { def: { type: string }; bag: { Class?: unknown } } };
+}
+
+/** The JSON Schema of a Zod type that JSON lacks, if the SDK supports it. */
+export function describeNative({ zodSchema }: ZodSite): JsonSchema | undefined {
+  const { def, bag } = zodSchema._zod;
+  if (def.type === 'bigint') return { type: 'integer', format: 'int64', 'x-native': true };
+  if (def.type === 'date') return { type: 'string', format: 'date-time', 'x-native': true };
+  if (bag.Class === Uint8Array) return { type: 'string', format: 'byte', 'x-native': true };
+  // The description leaves out a default that is a `bigint`.
+  return def.type === 'default' || def.type === 'catch' ? {} : undefined;
+}
+
 function convert(schema: Schema): JsonSchema {
   const converter = (schema as Partial<Schema>)['~standard']?.jsonSchema;
   if (!converter) throw new TypeError('it is not a schema with JSON Schema, such as z.string()');
-  const { $defs, ...json } = converter.input({ target: 'draft-2020-12' });
+  const libraryOptions = { unrepresentable: describeNative };
+  const { $defs, ...json } = converter.input({ target: 'draft-2020-12', libraryOptions });
   delete json.$schema;
   const isOptional = !validate(schema, undefined).issues && validate(schema, null).issues;
   return { ...(isOptional ? { anyOf: [json, { type: 'null' }] } : json), $defs };

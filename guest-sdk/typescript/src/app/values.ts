@@ -3,9 +3,11 @@
 // An argument is JSON, except that a string is its bare text. A reply that a client may see is made
 // of RESP values. One that stays inside the service is JSON in a verbatim string, which is faster.
 
-import { fromText, toJson, toText, type Binary } from '../binary.ts';
+import { fromText, toText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
+import { parseExact } from '../json.ts';
 import { Fields, Verbatim, type Reply } from '../reply.ts';
+import { hasNativeTypes, readJson, restore, writeJson } from './native.ts';
 import { fromResp } from './results.ts';
 import { attempt, check, jsonSchemaOf, type Output, type Schema } from './schema.ts';
 
@@ -24,8 +26,10 @@ function isText(schema: Schema): boolean {
 
 export function encodeArgument(name: string, schema: Schema, value: unknown): Binary {
   const checked = check(schema, value, invalid(name));
-  const isBare = typeof checked === 'string' && isText(schema);
-  return fromText(isBare ? checked : JSON.stringify(checked ?? null));
+  if (!isText(schema)) return fromText(writeJson(schema, checked));
+  if (typeof checked === 'string') return fromText(checked);
+  const json = writeJson(schema, checked);
+  return fromText(hasNativeTypes(schema) ? (JSON.parse(json) as string) : json);
 }
 
 export function decodeArgument<S extends Schema>(name: string, schema: S, word: Binary): Output<S> {
@@ -33,12 +37,12 @@ export function decodeArgument<S extends Schema>(name: string, schema: S, word: 
   if (text === undefined) {
     throw new CommandError(`${invalid(name)}: it is not UTF-8 text`, 'INVALID');
   }
-  const json = isText(schema) ? undefined : toJson(word);
-  if (json === undefined) return check(schema, text, invalid(name));
+  const json = isText(schema) ? undefined : readJson(schema, word);
+  if (json === undefined) return check(schema, restore(schema, text), invalid(name));
   const result = attempt(schema, json);
   if (!result.issues) return result.value;
   // A client may also write a choice or an optional string without quotes.
-  const bare = attempt(schema, text);
+  const bare = attempt(schema, restore(schema, text));
   return bare.issues ? check(schema, json, invalid(name)) : bare.value;
 }
 
@@ -52,14 +56,16 @@ function sortFields(_: string, value: Reply): Reply {
 export function encodeReply(returns: Returns, value: unknown, isInternal: boolean): Reply {
   const checked = returns && check(returns, value, 'the reply does not fit `returns`', 'ERR');
   if (!isInternal && typeof checked !== 'object') return checked as Reply;
-  const json = JSON.stringify(checked ?? null);
-  return isInternal ? new Verbatim(json) : (JSON.parse(json, sortFields) as Reply);
+  const json = returns ? writeJson(returns, checked) : 'null';
+  if (isInternal || !returns) return new Verbatim(json);
+  return (hasNativeTypes(returns) ? parseExact : JSON.parse)(json, sortFields) as Reply;
 }
 
 /** Decodes a RESP3 value that `encodeReply` has made. */
 export function decodeReply(returns: Returns, result: Binary): unknown {
   if (!returns) return undefined;
   const value = fromResp(result);
-  const json: unknown = result.startsWith('=') ? JSON.parse(value as string) : value;
-  return check(returns, json, "a command's reply has an unexpected type", 'ERR');
+  const parse = hasNativeTypes(returns) ? parseExact : JSON.parse;
+  const json: unknown = result.startsWith('=') ? parse(value as string) : value;
+  return check(returns, restore(returns, json), "a command's reply has an unexpected type", 'ERR');
 }

@@ -5,6 +5,7 @@ import { wholeNumber } from '../check.ts';
 import type { Reply } from '../reply.ts';
 import { expectUse } from '../unused.ts';
 import { PendingCall } from './call.ts';
+import { restore } from './native.ts';
 import { fromResp } from './results.ts';
 import { check } from './schema.ts';
 import { commandName, decodeArgs, encodeArgs, signatureOf } from './signature.ts';
@@ -64,7 +65,8 @@ export function workflow<P extends Params = NoParams, R extends Returns = undefi
   const decodeStatus = (result: Binary) => {
     const status = fromResp(result) as WorkflowStatus<unknown>;
     if (returns && status.state === 'completed') {
-      status.result = check(returns, status.result, 'the result has an unexpected type', 'ERR');
+      const value = restore(returns, status.result);
+      status.result = check(returns, value, 'the result has an unexpected type', 'ERR');
     }
     return status as WorkflowStatus<Result<R>>;
   };

@@ -2,6 +2,7 @@
 // and marks the value until at most one is left.
 
 import type { Binary } from '../binary.ts';
+import { stringifyExact } from '../json.ts';
 import { warn } from '../log.ts';
 import { ESCAPE, isNone } from './key.ts';
 import { STEP_ROWS, type Header, type Rows, type StoredIndex } from './rows.ts';
@@ -17,8 +18,7 @@ function duplicate<R>(rows: Rows<R>, index: StoredIndex, value: Binary): string 
   const keys = holders(rows, index, value, 2);
   if (keys.length < 2) return undefined;
   const { name, keyOf } = rows.definition;
-  const plain = (_: string, part: unknown) => (typeof part === 'bigint' ? `${part}` : part);
-  const both = keys.map((key) => JSON.stringify(keyOf(rows.read(key)!), plain)).join(' and ');
+  const both = keys.map((key) => stringifyExact(keyOf(rows.read(key)!))).join(' and ');
   return `two records of ${name} have the same ${index.name}: ${both}; change or delete one`;
 }
 

@@ -18,7 +18,7 @@ class Float {
   constructor(readonly value: number) {}
 }
 
-type Part = string | Uint8Array | number | bigint | Float | boolean | null | undefined;
+type Part = string | Uint8Array | number | bigint | Float | Date | boolean | null | undefined;
 
 /** A key of a table or a value of an index. Its numbers are integers, unless they are `float`. */
 export type SortKey = Part | readonly SortKey[];
@@ -36,7 +36,9 @@ export function encode(key: SortKey): Binary {
   if (key instanceof Uint8Array) return BYTES + escaped(fromBytes(key));
   if (key instanceof Float) return FLOAT + sortableBits(key.value);
   if (Array.isArray(key)) return key.map(encode).join('');
-  throw new TypeError('a key is a string, bytes, a number, a boolean, null, or an array of those');
+  // A time is its microseconds since 1970.
+  if (key instanceof Date) return integer(BigInt(key.getTime()) * 1000n);
+  throw new TypeError('a key is text, bytes, a number, a date, a boolean, null, or an array of those');
 }
 
 /** Whether an encoded value starts with null. */

@@ -3,7 +3,7 @@
 // A write drops from the header each index that its guest version does not declare. An index that a
 // rolled-back version has not maintained is therefore filled anew, and never used as it was.
 
-import { fromHex, fromText, toHex, type Binary } from '../binary.ts';
+import { fromHex, toHex, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { firstDuplicate, holders, markShared, unmarkIfResolved } from './duplicates.ts';
 import { isNone } from './key.ts';
@@ -48,7 +48,7 @@ export function change<R>(rows: Rows<R>, key: Binary, before?: R, after?: R): vo
     if (from !== undefined) setEntry(rows, stored, from, key, false);
     if (to !== undefined) setEntry(rows, stored, to, key, true);
   }
-  rows.set(rows.records + key, after === undefined ? undefined : fromText(JSON.stringify(after)));
+  rows.set(rows.records + key, after === undefined ? undefined : rows.encode(after));
   if (before === undefined || after === undefined) {
     header.count += after === undefined ? -1 : 1;
     rows.writeHeader(header);

@@ -8,6 +8,7 @@
 // | 2, index id, 1, value              | the number of records with this value  |
 // | 2, index id, 2, value              | the value, if it is unique but shared  |
 
+import { readJson, writeJson } from '../app/native.ts';
 import { check, type Schema } from '../app/schema.ts';
 import { fromText, toJson, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
@@ -146,9 +147,13 @@ export class Rows<R> {
     return value === undefined ? undefined : this.decode(value);
   }
 
+  encode(record: R): Binary {
+    return fromText(writeJson(this.definition.schema, record));
+  }
+
   decode(value: Binary): R {
     const { name, schema } = this.definition;
-    return check(schema, toJson(value), `a record of ${name} cannot be read`, 'ERR');
+    return check(schema, readJson(schema, value), `a record of ${name} cannot be read`, 'ERR');
   }
 
   /** The records of one step with their primary keys, and the next key. */

@@ -6,6 +6,7 @@ import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
 import type { Route } from '../app/route.ts';
 import { fromBytes, fromData, fromText, toBytes, toJson, type Data } from '../binary.ts';
+import { stringify } from '../json.ts';
 import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
@@ -62,7 +63,7 @@ export function serve(backend: Backend, method: string, target: string, options:
 }
 
 function rawRequest(method: string, target: string, options: RequestOptions): Incoming {
-  const { json, token, body = json === undefined ? '' : JSON.stringify(json) } = options;
+  const { json, token, body = json === undefined ? '' : stringify(json)! } = options;
   const [path = '', ...query] = target.split('?');
   const headers = Object.entries({
     ...(json !== undefined && { 'content-type': 'application/json' }),

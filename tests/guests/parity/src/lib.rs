@@ -2,6 +2,7 @@
 //! TypeScript, which must give the same replies, store the same bytes and take the same steps.
 
 mod probe;
+mod values;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,8 +18,14 @@ const IS_OLD: bool = cfg!(feature = "old");
 
 app! {
     pub struct Parity as "parity" = App::new()
-        .entities(&[Shelf::COMMANDS, Stock::COMMANDS, Note::COMMANDS, probe::Probe::COMMANDS])
-        .procedures(&[PROCEDURES, probe::PROCEDURES])
+        .entities(&[
+            Shelf::COMMANDS,
+            Stock::COMMANDS,
+            Note::COMMANDS,
+            probe::Probe::COMMANDS,
+            values::Lab::COMMANDS,
+        ])
+        .procedures(&[PROCEDURES, probe::PROCEDURES, values::PROCEDURES])
         .workflows(&[WORKFLOWS, probe::WORKFLOWS])
         .routes(routes![
             POST "/shelves/{name}" (Book => u64) => shelve,

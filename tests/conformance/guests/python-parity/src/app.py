@@ -8,6 +8,7 @@ from typing import Annotated
 
 import probe
 import relay
+import values
 from vnode import (
     Error,
     Forbidden,
@@ -35,6 +36,7 @@ service = App(
 
 probe.add_to(service)
 relay.add_to(service)
+values.add_to(service)
 
 Unsigned = Annotated[int, Within(minimum=0)]
 

@@ -7,6 +7,7 @@ import * as z from 'zod';
 
 import { brief, flow, outcome, Probe, proceed } from './probe.ts';
 import { relayRoutes } from './relay.ts';
+import { Lab, measure } from './values.ts';
 
 const HOUR_MS = 3_600_000;
 
@@ -312,8 +313,8 @@ const agent = workflow('agent', {
 
 export default app({
   name: 'parity',
-  entities: [Shelf, Stock, Note, Probe],
-  procedures: [stocks, login, whoami, isDone, proceed, outcome],
+  entities: [Shelf, Stock, Note, Probe, Lab],
+  procedures: [stocks, login, whoami, isDone, proceed, outcome, measure],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
   routes: [shelve, echo, hook, ...relayRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },

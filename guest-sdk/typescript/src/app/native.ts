@@ -1,0 +1,156 @@
+// The native types that JSON lacks: `bigint`, `Uint8Array` and `Date`. A schema says where a value
+// has them, so that they can be restored from an integer, base64 and an RFC 3339 time.
+
+import { toBytes, toJson, toText, type Binary } from '../binary.ts';
+import { parseExact, stringifyExact } from '../json.ts';
+import { describeNative, type Schema } from './schema.ts';
+
+/** The members of a JSON Schema that lead to its native types. */
+interface Shape {
+  'x-native'?: true;
+  type?: string | string[];
+  format?: string;
+  const?: unknown;
+  enum?: unknown[];
+  anyOf?: Shape[];
+  oneOf?: Shape[];
+  allOf?: Shape[];
+  items?: Shape;
+  prefixItems?: Shape[];
+  properties?: Record<string, Shape>;
+  additionalProperties?: Shape;
+  required?: string[];
+  $ref?: string;
+  $defs?: Record<string, Shape>;
+}
+
+const TIME = /^((?:[+-]\d\d)?\d{4}-\d\d-(\d\d))T\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/;
+
+const shapes = new WeakMap<Schema, Shape | null>();
+
+/** Returns null for a schema without native types. */
+function shapeOf(schema: Schema): Shape | null {
+  let shape = shapes.get(schema);
+  if (shape === undefined) shapes.set(schema, (shape = convert(schema)));
+  return shape;
+}
+
+function convert(schema: Schema): Shape | null {
+  let found = false;
+  const unrepresentable = (site: Parameters<typeof describeNative>[0]) => {
+    const json = describeNative(site);
+    found ||= json?.format !== undefined;
+    return json ?? 'any';
+  };
+  try {
+    const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable } };
+    const shape = schema['~standard'].jsonSchema.input(options);
+    return found ? shape : null;
+  } catch {
+    // A table or a body may have a schema without JSON Schema. It converts its own values.
+    return null;
+  }
+}
+
+export function hasNativeTypes(schema: Schema): boolean {
+  return shapeOf(schema) !== null;
+}
+
+/** The JSON of a value that the schema has accepted. */
+export function writeJson(schema: Schema, value: unknown = null): string {
+  return hasNativeTypes(schema) ? stringifyExact(value)! : JSON.stringify(value);
+}
+
+/** Parses JSON as an input for the schema. Returns undefined if the bytes are not JSON. */
+export function readJson(schema: Schema, json: Binary): unknown {
+  if (!hasNativeTypes(schema)) return toJson(json);
+  try {
+    return restore(schema, parseExact(toText(json) ?? ''));
+  } catch {
+    return undefined;
+  }
+}
+
+/** Restores the native types in a JSON value. What does not fit is left for the schema to refuse. */
+export function restore(schema: Schema, value: unknown): unknown {
+  const root = shapeOf(schema);
+  return root ? new Restorer(root).restore(root, value) : value;
+}
+
+class Restorer {
+  constructor(private readonly root: Shape) {}
+
+  restore(given: Shape | undefined, value: unknown): unknown {
+    if (!given || value === null) return value;
+    const shape = this.resolve(given);
+    if (shape['x-native']) return nativeOf(shape.format, value) ?? value;
+    if (shape.allOf) return shape.allOf.reduce((all: unknown, one) => this.restore(one, all), value);
+    const variants = shape.anyOf ?? shape.oneOf;
+    if (variants) return this.restore(variants.find((one) => this.fits(one, value)), value);
+    if (typeof value === 'bigint' && shape.type?.includes('number')) return Number(value);
+    if (Array.isArray(value)) return value.map((item, i) => this.restore(itemOf(shape, i), item));
+    if (typeof value !== 'object' || !shape.type?.includes('object')) return value;
+    return Object.fromEntries(
+      Object.entries(value).map(([name, one]) => [name, this.restore(memberOf(shape, name), one)]),
+    );
+  }
+
+  /** Selects among the variants of a union. */
+  private fits(given: Shape | undefined, value: unknown): boolean {
+    if (!given) return true;
+    const shape = this.resolve(given);
+    if (shape['x-native']) return nativeOf(shape.format, value) !== undefined;
+    const variants = shape.anyOf ?? shape.oneOf;
+    if (variants) return variants.some((one) => this.fits(one, value));
+    if ('const' in shape || shape.enum) return (shape.enum ?? [shape.const]).includes(value);
+    if (shape.type && !typesOf(value).some((type) => shape.type?.includes(type))) return false;
+    if (Array.isArray(value)) return value.every((item, i) => this.fits(itemOf(shape, i), item));
+    if (typeof value !== 'object' || !value) return true;
+    return (
+      (shape.required ?? []).every((name) => name in value) &&
+      Object.entries(value).every(([name, member]) => this.fits(memberOf(shape, name), member))
+    );
+  }
+
+  private resolve(shape: Shape): Shape {
+    if (!shape.$ref) return shape;
+    return this.resolve(this.root.$defs?.[shape.$ref.slice('#/$defs/'.length)] ?? this.root);
+  }
+}
+
+const itemOf = ({ prefixItems, items }: Shape, index: number) => prefixItems?.[index] ?? items;
+
+function memberOf({ properties = {}, additionalProperties }: Shape, name: string) {
+  return Object.hasOwn(properties, name) ? properties[name] : additionalProperties;
+}
+
+function typesOf(value: unknown): string[] {
+  if (typeof value === 'bigint' || typeof value === 'number') return ['integer', 'number'];
+  return [value === null ? 'null' : Array.isArray(value) ? 'array' : typeof value];
+}
+
+/** Returns undefined if the value is not in the format. */
+function nativeOf(format: string | undefined, value: unknown): unknown {
+  if (format === 'int64') {
+    const isExact = typeof value === 'bigint' || Number.isSafeInteger(value);
+    // Forms have only text, and so do clients that cannot write a wide integer in JSON.
+    const isDigits = typeof value === 'string' && /^-?\d{1,20}$/.test(value);
+    return isExact || isDigits ? BigInt(value as string) : undefined;
+  }
+  if (typeof value !== 'string') return undefined;
+  return format === 'byte' ? bytesOf(value) : timeOf(value);
+}
+
+function bytesOf(base64: string): Uint8Array | undefined {
+  try {
+    return base64.length % 4 === 0 ? toBytes(atob(base64)) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function timeOf(text: string): Date | undefined {
+  const [, date = '', day = ''] = TIME.exec(text) ?? [];
+  // `Date` would take 30 February for a day in March.
+  return new Date(date).getUTCDate() === +day ? new Date(text) : undefined;
+}

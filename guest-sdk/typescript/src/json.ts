@@ -1,0 +1,52 @@
+// JSON that keeps bytes and 64-bit integers, in the forms that every SDK and client reads.
+
+import { fromBytes } from './binary.ts';
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/gi;
+
+type Reviver = (name: string, value: never) => unknown;
+
+/** Like `JSON.stringify`, but a `bigint` becomes its digits, and bytes become base64. */
+export function stringifyExact(value: unknown): string | undefined {
+  if (typeof value === 'bigint') return `${value}`;
+  if (value instanceof Uint8Array) return `"${btoa(fromBytes(value))}"`;
+  if (typeof value !== 'object' || !value) return JSON.stringify(value);
+  if ('toJSON' in value && typeof value.toJSON === 'function') return JSON.stringify(value);
+  if (Array.isArray(value)) {
+    return `[${Array.from(value, (item) => stringifyExact(item) ?? 'null').join()}]`;
+  }
+  const members = Object.entries(value).flatMap(([name, member]) => {
+    const json = stringifyExact(member);
+    return json === undefined ? [] : `${JSON.stringify(name)}:${json}`;
+  });
+  return `{${members.join()}}`;
+}
+
+/** Equals `stringifyExact`, and is several times faster for a value that JSON can express. */
+export function stringify(value: unknown): string | undefined {
+  try {
+    const json = JSON.stringify(value);
+    // `JSON.stringify` writes bytes as an object with numbered members.
+    if (!json.includes('{"0":') && !json.includes('{}')) return json;
+  } catch (error) {
+    if (/circular/i.test(String(error))) throw error;
+  }
+  return stringifyExact(value);
+}
+
+/** Like `JSON.parse`, but an integer that a `number` would round becomes a `bigint`. */
+export function parseExact(json: string, reviver?: Reviver): unknown {
+  const rounded: unknown = JSON.parse(json, reviver as never);
+  if (!/\d{16}/.test(json)) return rounded;
+  // A reviver cannot see a number's digits, so each number is replaced by its index in a list.
+  const numbers: (number | bigint)[] = [];
+  const indexed = json.replace(STRING_OR_NUMBER, (text) => {
+    if (text.startsWith('"')) return text;
+    const isWide = /^-?\d{16,310}$/.test(text) && !Number.isSafeInteger(+text);
+    return `${numbers.push(isWide ? BigInt(text) : +text) - 1}`;
+  });
+  return JSON.parse(indexed, (name, value: unknown) => {
+    const exact = typeof value === 'number' ? numbers[value] : value;
+    return reviver ? reviver(name, exact as never) : exact;
+  });
+}
