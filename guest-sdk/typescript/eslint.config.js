@@ -2,10 +2,7 @@ import { defineConfig } from 'eslint/config';
 import typescript from 'typescript-eslint';
 
 /** Node's types declare these for the tests, but a guest does not have them. */
-const NODE_ONLY = [
-  'Blob', 'Buffer', 'FormData', 'URL', 'URLSearchParams', 'process', 'setImmediate',
-  'structuredClone',
-];
+const NODE_ONLY = ['Buffer', 'process', 'setImmediate'];
 
 export default defineConfig(
   { ignores: ['sdk', 'target'] },

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { toResp } from '../src/resp.ts';
-import * as text from '../src/component/text.ts';
+import * as text from '../src/web/text.ts';
 import { OK, Status, toNodes, type Reply } from '../src/reply.ts';
 
 test('a reply has the same shape in both interfaces', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { TextDecoder as GuestDecoder } from '../src/component/text.ts';
+import { TextDecoder as GuestDecoder } from '../src/web/text.ts';
 import { app, arg, call, disconnected, effects, read, route, sleep } from '../src/index.ts';
 import { step, store, upload, workflow, write } from '../src/index.ts';
 import { TestNode, type FetchAnswer } from '../src/testing/index.ts';

@@ -4,6 +4,8 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
+import { AS_WORKER, nativeModules, PRODUCTION } from './packages.js';
+
 /** An import would first scan it for exports, which every save would wait for. */
 export const esbuild = createRequire(import.meta.url)('esbuild');
 
@@ -16,12 +18,13 @@ export const ENTRY = 'src/index.ts';
  */
 export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, 'for-await': false };
 
-/** The path of one of the SDK's component modules, as a string literal. */
-export const component = (file) => JSON.stringify(join(SDK, 'src/component', file));
+/** The path of one of the SDK's modules, as a string literal. */
+export const source = (file) => JSON.stringify(join(SDK, 'src', file));
+export const component = (file) => source(`component/${file}`);
 
 /**
  * Bundles a module that is given as text. Returns its code, its source map, the files that esbuild
- * has read, and the metafile's description of the output.
+ * has read, and the metafile's description of the inputs and the output.
  */
 export async function bundle(contents, options) {
   const { outputFiles, metafile } = await esbuild.build({
@@ -31,12 +34,13 @@ export async function bundle(contents, options) {
     metafile: true,
     bundle: true,
     format: 'esm',
-    platform: 'neutral',
-    mainFields: ['module', 'main'],
     target: 'es2023',
+    ...AS_WORKER,
     ...options,
+    define: { ...PRODUCTION, ...options.define },
+    plugins: [nativeModules, ...(options.plugins ?? [])],
   });
   const text = (suffix) => outputFiles.find(({ path }) => path.endsWith(suffix))?.text;
   const [files, output] = [Object.keys(metafile.inputs), metafile.outputs['guest.js']];
-  return { code: text('.js'), map: text('.map'), files, output };
+  return { code: text('.js'), map: text('.map'), files, inputs: metafile.inputs, output };
 }

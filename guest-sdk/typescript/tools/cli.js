@@ -8,8 +8,7 @@ import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 
 import { build } from './build.js';
-import { esbuild, WITHOUT_ASYNC } from './bundle.js';
-import { guestGlobals } from './globals.js';
+import { bundleTests } from './test-bundle.js';
 
 /** Runs Node, and exits if it fails. */
 function node(...args) {
@@ -26,29 +25,10 @@ function checkTypes() {
   node(program('typescript', 'bin/tsc'));
 }
 
-/** Packages in CommonJS load Node's modules with it. */
-const DEFINE_REQUIRE =
-  'var require = process.getBuiltinModule("module").createRequire(import.meta.url);';
-
-/** Node 20 cannot run TypeScript, so the tests are bundled first. */
 async function test() {
   const outdir = 'target/tests';
   await rm(outdir, { recursive: true, force: true });
-  const options = {
-    entryPoints: ['tests/**/*.test.ts'],
-    outdir,
-    outExtension: { '.js': '.mjs' },
-    bundle: true,
-    format: 'esm',
-    platform: 'node',
-    banner: { js: DEFINE_REQUIRE },
-    sourcemap: 'inline',
-    plugins: [guestGlobals],
-  };
-  // The second attempt allows a top-level `await`, and prints any other error.
-  await esbuild
-    .build({ ...options, supported: WITHOUT_ASYNC, logLevel: 'silent' })
-    .catch(() => esbuild.build(options));
+  await bundleTests(outdir);
   const files = await readdir(outdir, { recursive: true }).catch(() => []);
   const tests = files.filter((file) => file.endsWith('.mjs')).map((file) => join(outdir, file));
   if (tests.length === 0) throw new Error('there are no tests; add a file tests/NAME.test.ts');

@@ -1,64 +1,84 @@
-// The globals that an application gets only if its code names them.
+// The globals that a guest gets only if its code or its packages name them.
 
-import { readFile } from 'node:fs/promises';
-import { extname, join, resolve, sep } from 'node:path';
-
-import { SDK } from './bundle.js';
-import { isOwnFile } from './source-lines.js';
+import { source } from './bundle.js';
 
 export const TIMER_GLOBALS = [
   'AbortController', 'AbortSignal', 'clearInterval', 'clearTimeout', 'queueMicrotask',
   'setInterval', 'setTimeout',
 ];
 
+const COMPRESSION = ['CompressionStream', 'DecompressionStream'];
+
 /** Without the readers, writers and controllers, which come with their streams. */
 export const WEB_GLOBALS = [
   'ByteLengthQueuingStrategy', 'CountQueuingStrategy', 'Headers', 'ReadableStream', 'Request',
   'Response', 'TextDecoderStream', 'TextEncoderStream', 'TransformStream', 'WritableStream',
-  'fetch',
+  'fetch', ...COMPRESSION,
 ];
 
-const byName = (value) =>
-  Object.fromEntries([...TIMER_GLOBALS, ...WEB_GLOBALS].map((name) => [name, value(name)]));
+/** The modules that need nothing from the host, with the globals that they export. */
+const EXPORTED = {
+  'web/blob.ts': ['Blob', 'File'],
+  'web/clone.ts': ['structuredClone'],
+  'web/compression.ts': COMPRESSION,
+  'web/events.ts': ['CustomEvent', 'Event', 'EventTarget', 'MessageEvent'],
+  'web/form-data.ts': ['FormData'],
+  'web/search-params.ts': ['URLSearchParams'],
+  'web/url.ts': ['URL'],
+};
+
+/** The modules whose `install` extends a global, with the code that needs them. */
+const INSTALLED = {
+  'web/legacy-text.ts': /\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i,
+};
+
+/** Node's types declare these for the tests, but a guest does not have them. */
+export const NODE_GLOBALS = [
+  'BroadcastChannel', 'Buffer', 'MessageChannel', 'MessagePort', 'PerformanceObserver',
+  'WebAssembly', 'WebSocket', 'clearImmediate', 'global', 'navigator', 'process', 'setImmediate',
+];
+
+const NAMES = ['TextDecoder', ...TIMER_GLOBALS, ...WEB_GLOBALS, ...Object.values(EXPORTED).flat()];
 
 /** As esbuild's `define`, it tells the globals from local variables of the same names. */
-export const QUALIFIED = byName((name) => `globalThis.${name}`);
+export const QUALIFIED = {
+  ...Object.fromEntries(NAMES.map((name) => [name, `globalThis.${name}`])),
+  self: 'globalThis',
+};
 
 /** The globals of a bundle that was made with `QUALIFIED`. */
 export function globalsIn(code) {
-  return new Set(code.match(/(?<=\bglobalThis\??\.)\w+/g));
+  const uses = code.match(/\bglobalThis(\??\.|\[")\w+|\{[\w\s,:]+\} = globalThis\b/g) ?? [];
+  const names = new Set(uses.join().match(/\w+/g));
+  const hasBlobs = names.has('Blob') || names.has('File');
+  return hasBlobs && code.includes('.stream()') ? names.add('ReadableStream') : names;
+}
+
+/** A module that defines the globals of such a bundle, except those of timers and `fetch`. */
+export function platformOf(code) {
+  const named = globalsIn(code);
+  // Packages often reach the global object through a variable.
+  const isUsed = (name) => named.has(name) || new RegExp(`\\.${name}\\b`).test(code);
+  const exported = Object.entries(EXPORTED)
+    .filter(([, names]) => names.some(isUsed))
+    .map(([file, names]) => `
+      import { ${names} } from ${source(file)};
+      Object.assign(globalThis, { ${names} });`);
+  const installed = Object.entries(INSTALLED)
+    .filter(([, use]) => use.test(code))
+    .map(([file], i) => `import { install as install${i} } from ${source(file)}; install${i}();`);
+  return [...exported, ...installed].join('\n');
 }
 
 /** Node's equivalents, for a check of top-level code. That can neither fetch nor set a timer. */
-export function topLevelGlobals(code) {
+export function topLevelGlobals() {
+  const always = [
+    'CryptoKey', 'DOMException', 'TextEncoder', 'atob', 'btoa', 'crypto',
+    'performance', 'ArrayBuffer', 'Uint8Array',
+  ];
   const refuse = (name) => () => {
     throw new Error(`only a procedure or a route can call ${name}`);
   };
-  const used = globalsIn(code);
-  return byName((name) => {
-    if (!used.has(name)) return undefined;
-    return /^(fetch|set)/.test(name) ? refuse(name) : globalThis[name];
-  });
+  const valueOf = (name) => (/^(fetch|set)/.test(name) ? refuse(name) : globalThis[name]);
+  return Object.fromEntries([...always, ...NAMES].map((name) => [name, valueOf(name)]));
 }
-
-/**
- * A plugin for tests, which gives a guest's globals to the top-level code of `src` and its imports.
- * A client that is made there would otherwise keep Node's `fetch`, and reach the network.
- */
-export const guestGlobals = {
-  name: 'guest globals',
-  setup(build) {
-    const namespace = 'guest-globals';
-    build.onResolve({ filter: /^guest-globals$/ }, (args) => ({ path: args.importer, namespace }));
-    build.onLoad({ filter: /./, namespace }, () => ({
-      contents: `import { useGuestGlobals } from './globals.ts'; export default useGuestGlobals();`,
-      resolveDir: join(SDK, 'src/testing'),
-    }));
-    build.onLoad({ filter: /\.tsx?$/, namespace: 'file' }, async ({ path }) => {
-      if (!path.startsWith(resolve('src') + sep) || !isOwnFile(path, SDK)) return undefined;
-      const source = await readFile(path, 'utf8');
-      const contents = `import __restore from 'guest-globals'; ${source}\n;__restore();`;
-      return { contents, loader: extname(path).slice(1) };
-    });
-  },
-};

@@ -2,7 +2,7 @@
 // guest's own files are appended as the section `vnode-source`. See `wit/source.wit`.
 
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { SourceMap } from 'node:module';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ const SCRIPT = '<input>';
  */
 function checkDeclarations(whole) {
   const console = new Proxy({}, { get: () => () => {} });
-  const globals = { atob, btoa, console, TextDecoder, TextEncoder, ...topLevelGlobals(whole.code) };
+  const globals = { console, ...topLevelGlobals() };
   try {
     runInNewContext(whole.code, globals, { filename: 'guest.js' });
   } catch (error) {
@@ -46,7 +46,7 @@ async function sourceOf({ version, files }) {
   // A second step, because a bundle in CommonJS would take each package for its default export.
   const { code, map } = await esbuild.transform(own.code, {
     format: 'cjs',
-    supported: WITHOUT_ASYNC,
+    supported: { ...WITHOUT_ASYNC, 'dynamic-import': false },
     banner: '(function (require, module) { "use strict";',
     sourcemap: 'external',
   });
@@ -71,7 +71,7 @@ function cacheKey(entry, packageFiles) {
   const hash = createHash('sha256').update(entry);
   for (const file of [...packageFiles, ...settings, ...folders.flatMap(filesIn)].sort()) {
     // A module that a package disables for this platform is listed, but is not a file.
-    if (!file.startsWith('(disabled):')) hash.update(file).update(readFileSync(file));
+    if (existsSync(file)) hash.update(file).update(readFileSync(file));
   }
   return hash.digest('hex');
 }
@@ -82,9 +82,10 @@ async function interpreterFor(world, packages, packageFiles) {
     ${linkerOf(world)}
     import { interpret } from ${component('interpreter.ts')};
     ${names.map((name, i) => `import * as package${i} from ${name};`).join('')}
-    const exported = interpret({ ${names.map((name, i) => `${name}: package${i}`)} }, link);
+    const packages = { ${names.map((name, i) => `${name}: package${i}`)} };
+    const exported = interpret(packages, link, runToRest);
     ${world.exports.map((name) => `export const ${name} = exported('${name}');`).join('')}`;
-  const file = join(CACHE, `${cacheKey(contents + world.imports, packageFiles)}.wasm`);
+  const file = join(CACHE, `${cacheKey(contents + JSON.stringify(world), packageFiles)}.wasm`);
   const cached = await readFile(file).catch(() => undefined);
   if (cached) return cached;
 

@@ -3,7 +3,8 @@
 import { join, relative } from 'node:path';
 
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
-import { globalsIn, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
+import { globalsIn, platformOf, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
+import { tablesAsText } from './packages.js';
 
 /**
  * A feature is used if its `module` is in the bundle, or an application names one of its `globals`.
@@ -16,6 +17,7 @@ const FEATURES = [
   { module: 'migration.ts', glue: 'migration.ts', exports: ['migration'] },
   {
     module: 'app/application.ts',
+    setup: 'promise-globals.ts',
     glue: 'app.ts',
     imports: ['request'],
     exports: ['app', 'signatures'],
@@ -46,7 +48,8 @@ export function worldOf({ code, output: { inputs } }) {
     ({ module, globals }) => !module || isBundled(module) || globals?.some((one) => named.has(one)),
   );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
-  return Object.fromEntries(['imports', 'exports', 'setup', 'glue'].map((one) => [one, all(one)]));
+  const lists = ['imports', 'exports', 'setup', 'glue'].map((field) => [field, all(field)]);
+  return { ...Object.fromEntries(lists), platform: platformOf(code) };
 }
 
 export function witOf({ imports, exports }) {
@@ -70,17 +73,28 @@ package wasi:random@0.2.12 {
 `;
 }
 
-/** Code that sets up the globals, and defines `link`, which turns a program into the exports. */
-export function linkerOf({ setup, glue }) {
+/**
+ * Code that sets up the globals. It defines `link`, which turns a program into the exports, and
+ * `runToRest`, which runs further top-level code.
+ */
+export function linkerOf({ setup, glue, exports }) {
+  const promises = exports.includes('app')
+    ? `import { endTopLevel, runToRest } from ${component('promise-globals.ts')}; endTopLevel();`
+    : 'const runToRest = (action) => action();';
   return `
     ${setup.map((file) => `import ${component(file)};`).join('')}
+    import 'guest-platform';
+    ${promises}
     ${glue.map((file, i) => `import { exportsOf as part${i} } from ${component(file)};`).join('')}
     const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
 }
 
 /** Options for esbuild in this world. Imports that it lacks become empty modules. */
-export function optionsOf({ imports, exports }) {
+export function optionsOf({ imports, exports, platform }) {
   const setup = (build) => {
+    const namespace = 'platform';
+    build.onResolve({ filter: /^guest-platform$/ }, ({ path }) => ({ path, namespace }));
+    build.onLoad({ filter: /./, namespace }, () => ({ contents: platform, resolveDir: SDK }));
     build.onResolve({ filter: OPTIONAL_IMPORT }, ({ path }) => {
       const [, name] = OPTIONAL_IMPORT.exec(path);
       return imports.includes(name) ? undefined : { path: name, namespace: 'absent' };
@@ -89,7 +103,7 @@ export function optionsOf({ imports, exports }) {
   };
   return {
     external: ['vnode:*', 'wasi:*'],
-    plugins: [{ name: 'absent imports', setup }],
+    plugins: [{ name: 'world', setup }, tablesAsText],
     supported: exports.includes('app') ? WITHOUT_ASYNC : {},
   };
 }

@@ -3,6 +3,7 @@
 
 import { toTextLossy, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
+import { partsOf } from './multipart.ts';
 import { restore } from './native.ts';
 import { attempt, check, jsonSchemaOf, type Output, type Schema } from './schema.ts';
 
@@ -34,24 +35,9 @@ export function encodedFields(encoded: Binary): Fields {
 /** The fields of a body, which may be `multipart/form-data` (RFC 7578). Files are left out. */
 export function bodyFields(contentType: string, body: Binary): Fields {
   if (!/^multipart\/form-data/i.test(contentType)) return encodedFields(body);
-  const boundary = parameter(contentType, 'boundary');
-  const fields: Fields = [];
-  for (const part of boundary ? `\r\n${body}`.split(`\r\n--${boundary}`).slice(1) : []) {
-    if (part.startsWith('--')) return fields;
-    const gap = part.indexOf('\r\n\r\n');
-    const [disposition = ''] = /^content-disposition:.*/im.exec(part.slice(0, gap)) ?? [];
-    const name = parameter(disposition, 'name')?.replaceAll('%22', '"');
-    if (gap < 0 || name === undefined) break;
-    if (parameter(disposition, 'filename') !== undefined) continue;
-    fields.push([toTextLossy(name), toTextLossy(part.slice(gap + 4))]);
-  }
+  const fields = partsOf(contentType, body)?.filter(({ filename }) => filename === undefined);
+  if (fields) return fields.map(({ name, content }) => [name, toTextLossy(content)]);
   throw new CommandError('the body is invalid: its parts are malformed or incomplete', 'INVALID');
-}
-
-function parameter(header: string, wanted: string): string | undefined {
-  const all = [...header.matchAll(/;\s*(\w+)=(?:"([^"]*)"|([^;\s]*))/g)];
-  const [, , quoted, bare] = all.find(([, name]) => name?.toLowerCase() === wanted) ?? [];
-  return quoted ?? bare;
 }
 
 /** A field is its last value as text. Only if the schema refuses that is it converted. */

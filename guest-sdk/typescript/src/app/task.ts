@@ -4,7 +4,7 @@ import type { Binary } from '../binary.ts';
 import { unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
-import { runToRest } from './promise.ts';
+import { Jobs, runToRest } from './promise.ts';
 import { toError, type Decode } from './results.ts';
 
 /** What code without rows can ask its host. The answers are the same in every replay. */
@@ -46,6 +46,7 @@ export function withoutRows(surroundings: Surroundings): Host {
 
 export abstract class Task<T> {
   protected outcome: Outcome<T> | undefined;
+  protected readonly jobs = new Jobs();
   private readonly unused: UnusedCalls = {};
 
   constructor(
@@ -75,7 +76,7 @@ export abstract class Task<T> {
     activate(this);
     enter(this.host);
     try {
-      track(this.unused, () => runToRest(action));
+      track(this.unused, () => runToRest(action, this.jobs));
     } finally {
       activate(undefined);
       enter(outer);

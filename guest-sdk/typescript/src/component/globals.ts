@@ -3,7 +3,7 @@
 import { getRandomValues, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
 import * as log from '../log.ts';
-import { TextDecoder, TextEncoder } from './text.ts';
+import { TextDecoder, TextEncoder } from '../web/text.ts';
 
 /** Top-level code runs during the build, when there is no log to write to. */
 function printer(write: typeof log.info) {
@@ -12,16 +12,24 @@ function printer(write: typeof log.info) {
   };
 }
 
+const methods = (names: string, method: () => void) =>
+  Object.fromEntries(names.split(' ').map((name) => [name, method]));
+
 replaceClockAndRandom();
 Object.assign(globalThis, {
+  self: globalThis,
   TextDecoder,
   TextEncoder,
   crypto: { getRandomValues, randomUUID },
   console: {
-    log: printer(log.info),
-    info: printer(log.info),
+    ...methods('dir group groupCollapsed info log table', printer(log.info)),
+    ...methods('debug trace', printer(log.debug)),
+    // A command's clock stands still, and its variables do not last.
+    ...methods('clear count countReset groupEnd time timeEnd timeLog', () => {}),
     warn: printer(log.warn),
     error: printer(log.error),
-    debug: printer(log.debug),
+    assert(holds: unknown, ...values: unknown[]) {
+      if (!holds) printer(log.error)('Assertion failed', ...values);
+    },
   },
 });

@@ -34,7 +34,11 @@ function readSource(): [Define, Omit<Program, 'guest'>] {
 }
 
 /** Returns a function that gives the export with a name. `packages` are the guest's imports. */
-export function interpret(packages: Record<string, object>, link: (program: Program) => Exports) {
+export function interpret(
+  packages: Record<string, object>,
+  link: (program: Program) => Exports,
+  runTopLevel: (action: () => void) => void,
+) {
   const modules = Object.fromEntries(
     Object.entries(packages).map(([name, module]) => [name, { __esModule: true, ...module }]),
   );
@@ -44,7 +48,7 @@ export function interpret(packages: Record<string, object>, link: (program: Prog
     const [define, rest] = readSource();
     const module: Module = { exports: {} };
     try {
-      define((name) => modules[name], module);
+      runTopLevel(() => define((name) => modules[name], module));
       return link({ guest: module.exports.default!, ...rest });
     } catch (thrown) {
       enter(host);

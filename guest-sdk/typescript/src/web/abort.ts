@@ -1,18 +1,14 @@
 // The standard `AbortController` and `AbortSignal`.
 
-import * as log from '../log.ts';
+import { Event, EventTarget, type Handler } from './events.ts';
 import { setTimeout } from './timers.ts';
-
-type Handler = (event: object) => void;
-type Listener = Handler | { handleEvent: Handler };
 
 const ABORT = Symbol('abort');
 
-export class AbortSignal {
+export class AbortSignal extends EventTarget {
   aborted = false;
   reason: unknown;
   onabort: Handler | null = null;
-  readonly #listeners = new Set<Listener>([(event) => this.onabort?.(event)]);
 
   static abort(reason?: unknown): AbortSignal {
     const signal = new AbortSignal();
@@ -36,34 +32,20 @@ export class AbortSignal {
     return signal;
   }
 
+  get [Symbol.toStringTag](): string {
+    return 'AbortSignal';
+  }
+
   throwIfAborted(): void {
     if (this.aborted) throw this.reason;
-  }
-
-  addEventListener(type: string, listener: Listener, options?: { signal?: AbortSignal }): void {
-    if (type !== 'abort' || this.aborted || options?.signal?.aborted) return;
-    this.#listeners.add(listener);
-    options?.signal?.addEventListener(type, () => this.#listeners.delete(listener));
-  }
-
-  removeEventListener(type: string, listener: Listener): void {
-    if (type === 'abort') this.#listeners.delete(listener);
   }
 
   [ABORT](reason: unknown = new DOMException('This operation was aborted', 'AbortError')): void {
     if (this.aborted) return;
     this.aborted = true;
     this.reason = reason;
-    const event = { type: 'abort', target: this, currentTarget: this };
-    for (const listener of this.#listeners) {
-      try {
-        if (typeof listener === 'function') listener.call(this, event);
-        else listener.handleEvent(event);
-      } catch (thrown) {
-        log.error(`uncaught ${String(thrown)} in an abort listener`);
-      }
-    }
-    this.#listeners.clear();
+    this.addEventListener('abort', this.onabort);
+    this.dispatchEvent(new Event('abort'));
   }
 }
 

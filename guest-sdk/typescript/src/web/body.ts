@@ -1,15 +1,21 @@
 // What the standard `Request` and `Response` share.
 
-import { fromText, toBytes } from '../binary.ts';
+import { fromBytes, fromText, toBytes } from '../binary.ts';
+import { Blob } from './blob.ts';
+import { decodeForm, encodeForm, FormData } from './form-data.ts';
 import type { Headers } from './headers.ts';
 import { readAll, type ByteStream } from './host-body.ts';
+import { isBufferSource, viewOf, type BufferSource } from './idl.ts';
+import { URLSearchParams } from './search-params.ts';
 import { isDisturbed, markConsumed, streams } from './streams.ts';
 
-export type BodyInit = string | ArrayBuffer | ArrayBufferView | AsyncIterable<Uint8Array> | null;
+export type BodyInit =
+  | string | BufferSource | Blob | FormData | URLSearchParams | AsyncIterable<Uint8Array> | null;
 
 /** Bytes become a stream only if the guest asks for one. */
 type Content = Uint8Array | ByteStream | null;
 
+const URL_ENCODED = 'application/x-www-form-urlencoded;charset=UTF-8';
 const USED = 'the body has already been read, or has a reader; clone() it first';
 
 function contentOf(init: BodyInit, headers: Headers): Content {
@@ -18,16 +24,19 @@ function contentOf(init: BodyInit, headers: Headers): Content {
     if (init.locked || isDisturbed(init)) throw new TypeError(USED);
     return init as ByteStream;
   }
-  if (init instanceof ArrayBuffer) return new Uint8Array(init).slice();
-  if (ArrayBuffer.isView(init)) {
-    return new Uint8Array(init.buffer, init.byteOffset, init.byteLength).slice();
-  }
-  if (typeof init === 'object') {
+  if (isBufferSource(init)) return viewOf(init).slice();
+  if (init instanceof FormData) return contentOf(encodeForm(init), headers);
+  let type = 'text/plain;charset=UTF-8';
+  if (init instanceof Blob) type = init.type;
+  else if (init instanceof URLSearchParams) type = URL_ENCODED;
+  else if (typeof init === 'object') {
     if (Symbol.asyncIterator in init) return streams.ReadableStream.from(init);
-    throw new TypeError('a body must be text, bytes or a stream; use JSON.stringify for an object');
+    if (String(init) === '[object Object]') {
+      throw new TypeError('a body cannot be a plain object; use JSON.stringify');
+    }
   }
-  if (!headers.has('content-type')) headers.set('content-type', 'text/plain;charset=UTF-8');
-  return toBytes(fromText(`${init}`));
+  if (type && !headers.has('content-type')) headers.set('content-type', type);
+  return init instanceof Blob ? Blob.contentOf(init).slice() : toBytes(fromText(String(init)));
 }
 
 export class Body {
@@ -90,12 +99,13 @@ export class Body {
     return JSON.parse(await this.text());
   }
 
-  blob(): Promise<never> {
-    return Promise.reject(new TypeError('a guest has no Blob; use arrayBuffer()'));
+  async blob(): Promise<Blob> {
+    const type = this.#headers.get('content-type')?.replace(/\s*;\s*/g, ';');
+    return new Blob([await this.bytes()], { type });
   }
 
-  formData(): Promise<never> {
-    return Promise.reject(new TypeError("a guest has no FormData; use the route's request.form()"));
+  async formData(): Promise<FormData> {
+    return decodeForm(this.#headers.get('content-type') ?? '', fromBytes(await this.bytes()));
   }
 
   #unused(): Content {

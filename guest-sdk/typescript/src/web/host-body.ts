@@ -5,6 +5,7 @@ import type { Upload } from '../app/route.ts';
 import { fromText, toBytes } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import type { AbortSignal } from './abort.ts';
+import { joined } from './idl.ts';
 import { abort, activeRun, begin, idOf, type Handle } from './operation.ts';
 import { isDisturbed, markConsumed, streams } from './streams.ts';
 
@@ -69,13 +70,7 @@ export async function readAll(stream: ByteStream): Promise<Uint8Array> {
   if (body) return read(body, true);
   const chunks = [];
   for await (const chunk of stream) chunks.push(bytesOf(chunk));
-  const whole = new Uint8Array(chunks.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  for (const chunk of chunks) {
-    whole.set(chunk, at);
-    at += chunk.length;
-  }
-  return whole;
+  return joined(chunks);
 }
 
 /**

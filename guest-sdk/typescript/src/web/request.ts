@@ -1,10 +1,10 @@
 // The standard `Request`.
 
-import { wellFormed } from '../binary.ts';
 import type { FetchOptions } from '../invocation.ts';
 import { AbortSignal } from './abort.ts';
 import { Body, type BodyInit } from './body.ts';
 import { Headers, TOKEN, type HeadersInit } from './headers.ts';
+import { URL } from './url.ts';
 
 export interface RequestInit {
   method?: string;
@@ -18,9 +18,11 @@ export interface RequestInit {
 }
 
 export function absoluteUrl(input: string): string {
-  const url = wellFormed(`${input}`).trim();
-  if (/^[a-z][a-z\d+.-]*:/i.test(url)) return url.replace(/[^!#-;=?-~]+/g, encodeURI);
-  throw new TypeError(`${JSON.stringify(url)} is not an absolute URL`);
+  try {
+    return new URL(input).href;
+  } catch (cause) {
+    throw new TypeError(`${JSON.stringify(input)} is not an absolute URL`, { cause });
+  }
 }
 
 function checkedMethod(method: string): string {

@@ -37,7 +37,7 @@ export class Response extends Body {
     if (json === undefined) throw new TypeError('the value has no JSON form');
     const headers = new Headers(init?.headers);
     if (!headers.has('content-type')) headers.set('content-type', 'application/json');
-    return new Response(json, { ...init, headers });
+    return new Response(json, { status: init?.status, statusText: init?.statusText, headers });
   }
 
   static redirect(url: string, status = 302): Response {

@@ -3,6 +3,7 @@
 import type * as Standard from 'node:stream/web';
 
 import { runToRest } from '../app/promise.ts';
+import { TextDecoder as Decoder } from './text.ts';
 
 /** Uses the global type of a stream, which differs from Node's if a project has the DOM's types. */
 type Streams = Omit<typeof Standard, 'ReadableStream'> & {
@@ -39,11 +40,12 @@ function converter<I, O extends { length: number }>(convert: (chunk?: I) => O) {
 }
 
 export class TextDecoderStream extends streams.TransformStream<Uint8Array, string> {
-  readonly encoding = 'utf-8';
+  readonly encoding: string;
 
-  constructor(...options: ConstructorParameters<typeof TextDecoder>) {
-    const decoder = new TextDecoder(...options);
+  constructor(...options: ConstructorParameters<typeof Decoder>) {
+    const decoder = new Decoder(...options);
     super(converter((chunk?: Uint8Array) => decoder.decode(chunk, { stream: !!chunk })));
+    this.encoding = decoder.encoding;
   }
 }
 

@@ -1,0 +1,21 @@
+// It is imported before the modules of an application, whose tasks may await their promises.
+
+import { beginTopLevel } from '../app/promise.ts';
+
+export { runToRest } from '../app/promise.ts';
+
+type Items = AsyncIterable<unknown> | ArrayLike<unknown>;
+
+/** The engine's own would return a promise that no task can await. */
+async function fromAsync(items: Items, map?: (item: unknown, i: number) => unknown) {
+  const all: unknown[] = [];
+  const source = Symbol.asyncIterator in Object(items) ? items : Array.from(items as unknown[]);
+  for await (const item of source as AsyncIterable<unknown>) {
+    all.push(map ? await map(item, all.length) : item);
+  }
+  return all;
+}
+
+Object.assign(Array, { fromAsync });
+
+export const endTopLevel = beginTopLevel();

@@ -1,0 +1,80 @@
+// Bundles a project's tests, because Node 20 cannot run TypeScript. The guest in them gets the
+// packages and the globals that it has on a node, and the tests keep Node's.
+
+import { existsSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { extname, join, resolve, sep } from 'node:path';
+
+import { bundle, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
+import { NODE_GLOBALS } from './globals.js';
+import { packageOf } from './packages.js';
+import { isOwnFile } from './source-lines.js';
+
+/**
+ * Packages in CommonJS load Node's modules with `require`. `src/testing/globals.ts` hides the
+ * globals in `__node` from the guest.
+ */
+const BANNER = `var require = process.getBuiltinModule("module").createRequire(import.meta.url);
+globalThis.__node = { ${NODE_GLOBALS.map((name) => `${name}: globalThis.${name}`)} };`;
+const KEPT = Object.fromEntries(NODE_GLOBALS.map((name) => [name, `__node.${name}`]));
+
+const isIn = (folder, path) => path.startsWith(resolve(folder) + sep);
+
+/** Also covers top-level code: a client that is made there would keep Node's `fetch`. */
+function separateGlobals(build, isLowered) {
+  const namespace = 'guest-globals';
+  build.onResolve({ filter: /^guest-globals$/ }, (args) => ({ path: args.importer, namespace }));
+  build.onLoad({ filter: /./, namespace }, () => ({
+    contents: `import { beginModule } from './globals.ts'; export default beginModule(${isLowered});`,
+    resolveDir: join(SDK, 'src/testing'),
+  }));
+  build.onLoad({ filter: /\.tsx?$/, namespace: 'file' }, async ({ path }) => {
+    const [text, loader] = [await readFile(path, 'utf8'), extname(path).slice(1)];
+    if (isIn('src', path) && isOwnFile(path, SDK)) {
+      return { contents: `import __end from 'guest-globals'; ${text}\n;__end();`, loader };
+    }
+    const mayUseNode = isIn('tests', path) || isIn(join(SDK, 'src/testing'), path);
+    if (!mayUseNode || !NODE_GLOBALS.some((name) => text.includes(name))) return undefined;
+    const options = { loader, jsx: 'preserve', sourcefile: path, sourcemap: 'inline' };
+    return { contents: (await esbuild.transform(text, { ...options, define: KEPT })).code, loader };
+  });
+}
+
+/** Repeats the choices of the guest's bundle. All of the project's files share a package. */
+function resolveAsGuest(build, inputs) {
+  const keyOf = (importer, name) => `${packageOf(importer) ? resolve(importer) : ''} ${name}`;
+  const chosen = new Map();
+  for (const [importer, { imports }] of Object.entries(inputs)) {
+    for (const { original, path } of imports) {
+      const isRelativeToProject = !packageOf(importer) && original?.startsWith('.');
+      if (isRelativeToProject || !packageOf(path) || !existsSync(path)) continue;
+      chosen.set(keyOf(importer, original), { path: resolve(path) });
+    }
+  }
+  build.onResolve({ filter: /./ }, ({ importer, path }) => chosen.get(keyOf(importer, path)));
+}
+
+export async function bundleTests(outdir) {
+  const guest = await bundle(existsSync(ENTRY) ? `import './${ENTRY}';` : '', { logLevel: 'error' });
+  const build = (isLowered, logLevel) =>
+    esbuild.build({
+      entryPoints: ['tests/**/*.test.ts'],
+      outdir,
+      outExtension: { '.js': '.mjs' },
+      bundle: true,
+      format: 'esm',
+      platform: 'node',
+      banner: { js: BANNER },
+      define: { 'process.env.NODE_ENV': '"test"' },
+      sourcemap: 'inline',
+      sourcesContent: false,
+      supported: isLowered ? WITHOUT_ASYNC : {},
+      logLevel,
+      plugins: [
+        { name: 'globals', setup: (build) => separateGlobals(build, isLowered) },
+        { name: 'packages', setup: (build) => resolveAsGuest(build, guest.inputs) },
+      ],
+    });
+  // The second attempt allows a top-level `await`, and prints any other error.
+  await build(true, 'silent').catch(() => build(false, 'warning'));
+}
