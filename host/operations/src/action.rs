@@ -37,6 +37,7 @@ pub(crate) enum Action {
         ms: u64,
     },
     Disconnected {},
+    Attempt {},
     Abort {
         id: u32,
     },

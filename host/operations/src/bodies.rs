@@ -31,6 +31,14 @@ impl Bodies {
         );
     }
 
+    /// Adds a body whose chunks reach the guest whole, however long they are.
+    pub(crate) fn add_unsplit(&mut self, id: u32, body: Body, memory: Reservation) {
+        self.add(id, body, memory);
+        if let Some(reader) = self.0.get_mut(&id).and_then(|ends| ends.reader.as_mut()) {
+            reader.chunk_bytes_max = usize::MAX;
+        }
+    }
+
     /// Forgets the bodies that nobody can read any more, and counts the others.
     pub(crate) fn sweep(&mut self) -> usize {
         self.0.retain(|_, ends| ends.breaker.has_reader());

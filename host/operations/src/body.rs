@@ -20,6 +20,7 @@ const READER_GONE: Error = Error::Aborted("the body's reader is gone");
 pub(crate) struct Reader {
     source: Arc<Mutex<Source>>,
     memory: Reservation,
+    pub(crate) chunk_bytes_max: usize,
 }
 
 struct Source {
@@ -55,7 +56,12 @@ impl Reader {
             reader: Waker::noop().clone(),
         }));
         let breaker = Breaker(Arc::downgrade(&source));
-        (Reader { source, memory }, breaker)
+        let reader = Reader {
+            source,
+            memory,
+            chunk_bytes_max: CHUNK_BYTES_MAX,
+        };
+        (reader, breaker)
     }
 
     pub(crate) async fn read_all(mut self) -> Result<Vec<u8>, Error> {
@@ -86,7 +92,9 @@ impl Stream for Reader {
                 end => return Poll::Ready(end),
             }
         }
-        Poll::Ready(Some(Ok(rest.split_to(rest.len().min(CHUNK_BYTES_MAX)))))
+        Poll::Ready(Some(
+            Ok(rest.split_to(rest.len().min(self.chunk_bytes_max))),
+        ))
     }
 }
 

@@ -6,6 +6,7 @@
 //! and `exchange` connect bodies to an endpoint and to the procedure's own client.
 
 mod action;
+mod batches;
 mod bodies;
 mod body;
 mod exchange;
@@ -30,6 +31,9 @@ pub trait Host: Sync {
         request: Request,
         options: RequestOptions,
     ) -> BoxFuture<'_, Result<Response, Error>>;
+
+    /// The number of the attempt, if the procedure is a workflow's step, and otherwise 1.
+    fn attempt(&self) -> u32;
 
     /// The time in milliseconds since 1970.
     fn now_ms(&self) -> u64;

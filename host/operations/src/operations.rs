@@ -15,6 +15,7 @@ use vnode_protocol::resp::{Protocol, write};
 use vnode_wasm::app::Operation;
 
 use crate::action::{Action, Fetch};
+use crate::batches::batches;
 use crate::bodies::Bodies;
 use crate::body::{Reader, Writer, counted, hold};
 use crate::exchange::{self, CLIENT_GONE};
@@ -51,11 +52,12 @@ type Work<'a> = BoxFuture<'a, Result<Done, Error>>;
 /// What an operation has produced, with the end of a body that it returns.
 enum Done {
     Nothing,
-    Time(u64),
+    Number(u64),
     Whole(Vec<u8>),
     Chunk(bytes::Bytes, u32, Reader),
     Written(u32, Writer),
-    Fetched(Box<Response>, Reservation),
+    /// A response, and whether it is read in batches.
+    Fetched(Box<Response>, Reservation, bool),
 }
 
 impl<'a> Operations<'a> {
@@ -190,7 +192,7 @@ impl<'a> Operations<'a> {
             } => self.respond(status, headers, body)?,
             Action::Sleep { ms } => {
                 let (host, sleep) = (self.host, tokio::time::sleep(Duration::from_millis(ms)));
-                sleep.map(move |()| Ok(Done::Time(host.now_ms()))).boxed()
+                sleep.map(move |()| Ok(Done::Number(host.now_ms()))).boxed()
             }
             Action::Disconnected {} => {
                 let mut is_gone = self.is_client_gone.subscribe();
@@ -199,6 +201,7 @@ impl<'a> Operations<'a> {
                     Ok(Done::Nothing)
                 })
             }
+            Action::Attempt {} => ready(Ok(Done::Number(self.host.attempt().into()))).boxed(),
             Action::Abort { id } => {
                 self.fail(id, &ABORTED);
                 self.bodies.remove(id);
@@ -222,7 +225,7 @@ impl<'a> Operations<'a> {
             .insert(operation.id, Grant::of(&request, options, upload));
         let sent = self.host.fetch(request, options);
         Ok(sent
-            .map_ok(|response| Done::Fetched(Box::new(response), memory))
+            .map_ok(move |response| Done::Fetched(Box::new(response), memory, options.is_batched))
             .boxed())
     }
 
@@ -249,7 +252,7 @@ impl<'a> Operations<'a> {
         let mut out = Vec::new();
         match done {
             Ok(Done::Nothing) => write::nil(&mut out, Protocol::Resp3),
-            Ok(Done::Time(ms)) => write::int(&mut out, ms.cast_signed()),
+            Ok(Done::Number(number)) => write::int(&mut out, number.cast_signed()),
             Ok(Done::Whole(bytes)) => write::bulk(&mut out, &bytes),
             Ok(Done::Chunk(chunk, body, reader)) => {
                 self.bodies.put_reader(body, reader);
@@ -259,12 +262,18 @@ impl<'a> Operations<'a> {
                 self.bodies.put_writer(body, writer);
                 write::nil(&mut out, Protocol::Resp3);
             }
-            Ok(Done::Fetched(response, memory)) => {
+            Ok(Done::Fetched(response, memory, is_batched)) => {
                 write::bulk(&mut out, fetch::describe(&response).as_bytes());
                 self.fetches
                     .entry(id)
                     .and_modify(|grant| grant.note(&response));
-                self.bodies.add(id, response.body, memory);
+                match is_batched {
+                    true => {
+                        self.bodies
+                            .add_unsplit(id, batches(*response, memory.another()), memory)
+                    }
+                    false => self.bodies.add(id, response.body, memory),
+                }
             }
             Err(error) => {
                 if error == CLIENT_GONE {

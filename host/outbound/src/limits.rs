@@ -18,6 +18,9 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// The default time limit of an effect or a step.
+    pub const STORED_TIMEOUT_MS: u64 = 10_000;
+
     /// The limits of a procedure's fetch.
     pub fn of_fetch(options: RequestOptions, service: HttpLimits) -> Limits {
         let defaults = Limits {
@@ -31,7 +34,7 @@ impl Limits {
     /// The limits of an effect or a workflow's step.
     pub fn of_stored(options: RequestOptions, service: HttpLimits) -> Limits {
         let defaults = Limits {
-            timeout_ms: 10_000,
+            timeout_ms: Limits::STORED_TIMEOUT_MS,
             response_bytes: 1 << 20,
             redirect: Redirect::Manual,
         };

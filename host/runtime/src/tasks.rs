@@ -9,6 +9,7 @@
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //!   `suspects` tells them which tasks will probably fail.
 //! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
+//! - `procedure` runs a procedure as a step, and `watchdog` notices when a step is not wanted.
 //! - `clearance` holds a request back while its secret or its permission is missing.
 //! - `trouble` reports the tasks that keep failing or renewing themselves.
 //! - `workflows` reads and controls workflows for an operator.
@@ -28,11 +29,13 @@ mod dispatcher;
 mod fair_queue;
 mod http;
 mod node_state;
+mod procedure;
 mod rights;
 mod slots;
 mod step;
 mod suspects;
 mod trouble;
+mod watchdog;
 #[doc(hidden)]
 pub mod workflows;
 

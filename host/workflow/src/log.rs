@@ -284,7 +284,7 @@ impl Entry {
         }
     }
 
-    /// Whether the dispatcher is to withdraw the step's call instead of making it.
+    /// Whether the dispatcher is to withdraw the step's call, or to abort a long attempt.
     #[doc(hidden)]
     pub fn is_withdrawing(&self) -> bool {
         self.last_error.as_deref() == Some(WITHDRAWING)
@@ -513,14 +513,27 @@ impl Log {
     /// Undoes an attempt whose request was not sent. The step waits as it does between attempts, so
     /// it can still be cancelled or time out.
     pub(crate) fn take_back(&mut self, attempt: (usize, u32), why: &str, until_ms: u64) {
+        if let Some(entry) = self.wait_again(attempt, until_ms) {
+            entry.attempts = entry.attempts.saturating_sub(1);
+            entry.last_error = Some(format!("not sent: {why}"));
+        }
+    }
+
+    /// Ends an attempt that the host has cut short. The next one gets another number.
+    pub(crate) fn interrupt(&mut self, attempt: (usize, u32), why: &str, until_ms: u64) {
+        if let Some(entry) = self.wait_again(attempt, until_ms) {
+            entry.last_error = Some(format!("interrupted: {why}"));
+        }
+    }
+
+    fn wait_again(&mut self, attempt: (usize, u32), until_ms: u64) -> Option<&mut Entry> {
         let phase = match self.head.is_finished() {
             true => Phase::Abandoned,
             false => Phase::Waiting { until_ms },
         };
-        if let Some(entry) = self.in_flight(attempt) {
-            (entry.phase, entry.attempts) = (phase, entry.attempts.saturating_sub(1));
-            entry.last_error = Some(format!("not sent: {why}"));
-        }
+        let entry = self.in_flight(attempt)?;
+        entry.phase = phase;
+        Some(entry)
     }
 
     fn in_flight(&mut self, (at, attempt): (usize, u32)) -> Option<&mut Entry> {

@@ -8,13 +8,15 @@ use vnode_replica::tasks::{self, Deferred, Invocation, digest};
 use vnode_ring::strong::{decode, encode};
 
 use crate::commands::Command;
-use crate::{Action, Call, Concern, Head, Log};
+use crate::{Action, Call, Concern, Entry, Head, Log, Phase};
 
 const TIMER_PREFIX: &[u8] = b"\xffworkflow:";
 /// The delay of a timer that only exists to carry a [`Concern`].
 const REMINDER_MS: u64 = 600_000;
 /// The last argument of a command that takes an attempt back.
 const UNSENT: &[u8] = b"unsent";
+/// The last argument of a command that ends an attempt without a result.
+const INTERRUPTED: &[u8] = b"interrupted";
 
 /// The task of an attempt that [`advance`](crate::advance()) has begun in a workflow of `service`.
 pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Option<Deferred> {
@@ -28,22 +30,27 @@ pub fn of_attempt(log: &Log, service: &str, (at, action): (usize, Action)) -> Op
             service: service.to_ascii_lowercase(),
             run: step(encode(&(call, &head.caller))),
         },
-        Action::Http(request) => {
-            // The key depends on nothing that differs when a restored cluster runs the step again.
-            let mut identity = encode(&(&head.name, &head.args, &entry.name, entry.occurrence));
-            if head.course.run > 0 {
-                identity.extend(encode(&head.course.run));
-            }
-            let key = [b"one", b"two"].map(|half| format!("{:016x}", digest(half, &identity)));
-            tasks::Action::Http {
-                request,
-                on_response: Some(step(key.concat().into_bytes())),
-            }
-        }
+        Action::Http(request) => tasks::Action::Http {
+            request,
+            on_response: Some(step(key_of(head, entry).into_bytes())),
+        },
         Action::Sleep(_) | Action::Event(_) | Action::Patch => return None,
     };
     // Each step has a queue of its own, so that joined steps run concurrently.
     Some(Deferred::Add(digest(head.id(), &text(at)), task))
+}
+
+/// Identifies a step to endpoints. It depends on nothing that differs when a restored cluster runs
+/// the step again.
+#[doc(hidden)]
+pub fn key_of(head: &Head, entry: &Entry) -> String {
+    let mut identity = encode(&(&head.name, &head.args, &entry.name, entry.occurrence));
+    if head.course.run > 0 {
+        identity.extend(encode(&head.course.run));
+    }
+    [b"one", b"two"]
+        .map(|half| format!("{:016x}", digest(half, &identity)))
+        .concat()
 }
 
 /// Removes the task of the attempt at a position. If it is under way, its result is dropped.
@@ -145,6 +152,19 @@ impl<'a> Attempt<'a> {
         self.place.last().is_some_and(|number| number == b"1")
     }
 
+    /// Its step in the reply to [`excerpt`](Self::excerpt), if that still wants its result.
+    #[doc(hidden)]
+    pub fn awaited_in(self, excerpt: &Log) -> Option<&Entry> {
+        let own: u32 = number(self.place.last()?)?;
+        let entry = excerpt
+            .entries
+            .first()
+            .filter(|_| !excerpt.head.is_finished());
+        entry.filter(|one| {
+            one.phase == Phase::InFlight && one.attempts == own && !one.is_withdrawing()
+        })
+    }
+
     /// What identifies a request within its service.
     pub fn key(self) -> &'a [u8] {
         self.detail
@@ -171,6 +191,15 @@ impl<'a> Attempt<'a> {
         command.args.push(UNSENT.into());
         command
     }
+
+    /// The command that ends the attempt without a result. Another follows, whatever the step's
+    /// retry policy is. It needs feature level 4.
+    #[doc(hidden)]
+    pub fn interrupted(self, why: &str, retry_after_ms: u64) -> Invocation {
+        let mut command = self.ended(why.into(), retry_after_ms);
+        command.args.push(INTERRUPTED.into());
+        command
+    }
 }
 
 /// The delay of [`Attempt::ended`] that makes a failure final. It needs feature level 4.
@@ -190,15 +219,27 @@ pub fn record(log: &mut Log, args: &[&[u8]]) -> Option<()> {
     Some(())
 }
 
-/// Like [`record`], but also accepts the arguments of [`Attempt::unsent`].
+/// Like [`record`], but also accepts the arguments of [`Attempt::unsent`] and
+/// [`Attempt::interrupted`].
 #[doc(hidden)]
 pub fn record_at(log: &mut Log, args: &[&[u8]], now_ms: u64) -> Option<()> {
-    let [at, attempt, why, retry_after_ms, UNSENT] = *args else {
+    let [
+        at,
+        attempt,
+        why,
+        retry_after_ms,
+        how @ (UNSENT | INTERRUPTED),
+    ] = *args
+    else {
         return record(log, args);
     };
     let until_ms = now_ms.saturating_add(number(retry_after_ms)?);
     let why = String::from_utf8_lossy(why);
-    log.take_back((number(at)?, number(attempt)?), &why, until_ms);
+    let attempt = (number(at)?, number(attempt)?);
+    match how {
+        UNSENT => log.take_back(attempt, &why, until_ms),
+        _ => log.interrupt(attempt, &why, until_ms),
+    }
     Some(())
 }
 

@@ -10,7 +10,14 @@ pub fn is_instruction(name: &str) -> bool {
     name.starts_with(SECRET_HEADER)
         || matches!(
             name.strip_prefix("vnode-"),
-            Some("timeout-ms" | "response-bytes" | "keepalive" | "response-headers" | "redirect")
+            Some(
+                "timeout-ms"
+                    | "response-bytes"
+                    | "keepalive"
+                    | "response-headers"
+                    | "redirect"
+                    | "batched"
+            )
         )
 }
 
@@ -36,6 +43,8 @@ pub struct RequestOptions {
     pub redirect: Option<Redirect>,
     /// Whether a fetch outlives its procedure's client.
     pub keeps_alive: bool,
+    /// Whether a fetch's response is read in paced batches.
+    pub is_batched: bool,
     /// Whether a stored request reports the headers of its response.
     pub reports_headers: bool,
 }
@@ -58,6 +67,7 @@ impl RequestOptions {
                 ("vnode-timeout-ms", _) => options.timeout_ms = Some(number()?),
                 ("vnode-response-bytes", _) => options.response_bytes = Some(number()?),
                 ("vnode-keepalive", _) => options.keeps_alive = flag()?,
+                ("vnode-batched", _) => options.is_batched = flag()?,
                 ("vnode-response-headers", _) => options.reports_headers = flag()?,
                 ("vnode-redirect", "follow") => options.redirect = Some(Redirect::Follow),
                 ("vnode-redirect", "manual") => options.redirect = Some(Redirect::Manual),

@@ -42,6 +42,27 @@ pub struct Ticket {
 pub type Receipt = Result<(), String>;
 
 impl Ticket {
+    /// Why a delivery is rejected after a later one.
+    #[doc(hidden)]
+    pub const OVERTAKEN: &str = "the receiver already has a later message from this sender";
+
+    /// The ticket of one of a series of commands that stands in for the message. A receiver runs
+    /// each at most once, in the order of their numbers, and rejects any other `series` of the same
+    /// message. It needs feature level 4.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn part(self, series: u64, number: u32) -> Ticket {
+        Ticket {
+            nonce: series ^ u64::from(number),
+            attempt: number,
+            ..self
+        }
+    }
+
+    fn series(&self) -> u64 {
+        self.nonce ^ u64::from(self.attempt)
+    }
+
     fn key(&self) -> Vec<u8> {
         [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
@@ -59,11 +80,12 @@ impl Ticket {
             _ if is_same && receipt.is_ok() => Some(receipt),
             Ordering::Greater => None,
             Ordering::Equal if is_same => (self.attempt <= last.attempt).then_some(receipt),
+            Ordering::Equal if self.series() == last.series() && self.attempt > last.attempt => {
+                None
+            }
             // The message is not newer than the last one that ran. Either it is a late duplicate,
             // or the sender has lost writes.
-            _ => Some(Err(
-                "the receiver already has a later message from this sender".into(),
-            )),
+            _ => Some(Err(Ticket::OVERTAKEN.into())),
         }
     }
 }
@@ -106,6 +128,30 @@ impl Tasks<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parts_run_once_and_in_order_until_a_later_message_overtakes_them() {
+        let part = |seq, series: u64, number| {
+            let message = Ticket {
+                stream: 1,
+                seq,
+                nonce: 0,
+                attempt: 0,
+            };
+            message.part(series << 32, number)
+        };
+        let overtaken = || Some(Err(Ticket::OVERTAKEN.to_owned()));
+        for (next, expected) in [
+            (part(5, 1, 7), None),
+            (part(5, 1, 3), Some(Ok(()))),
+            (part(5, 1, 2), overtaken()),
+            (part(5, 2, 7), overtaken()),
+            (part(4, 2, 7), overtaken()),
+            (part(6, 2, 0), None),
+        ] {
+            assert_eq!(next.after(&part(5, 1, 3), Ok(())), expected, "{next:?}");
+        }
+    }
 
     #[test]
     fn message_inbox_accepts_new_messages_and_retries_of_failed_messages_but_skips_duplicates() {

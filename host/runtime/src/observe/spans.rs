@@ -104,6 +104,11 @@ pub(crate) async fn within<T>(
     result
 }
 
+/// Runs work on another task inside a span that [`current`] has returned.
+pub(crate) async fn inside<T>(span: Option<TraceContext>, work: impl Future<Output = T>) -> T {
+    CURRENT.scope(span, work).await
+}
+
 /// Runs `work`, and also returns what it has spent its time on.
 pub(crate) async fn measured<T>(work: impl Future<Output = T> + Unpin) -> (T, Spent) {
     let measuring = async { (work.await, SPENT.with(RefCell::take)) };

@@ -6,6 +6,7 @@ mod concurrent;
 mod idempotency;
 mod keys;
 mod query;
+mod step;
 mod stepper;
 
 use std::net::IpAddr;
@@ -31,6 +32,8 @@ pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
 use self::calls::Calls;
 pub use self::query::QueryRun;
+pub use self::step::StepRun;
+pub(crate) use self::step::StepWriter;
 use self::stepper::Stepper;
 use crate::Runtime;
 use crate::observe::overloads::Cause;
@@ -63,13 +66,13 @@ pub struct Invoke {
     pub token: Option<Token>,
     /// The executor that the calling task runs on, if any.
     pub executor: Option<usize>,
-    /// What it has to do with live queries.
+    /// What it has to do with live queries or workflows.
     pub liveness: Liveness,
     /// The link to its web client, if the guest can stream.
     pub exchange: Option<Exchange>,
 }
 
-/// What a call has to do with live queries.
+/// What a call has to do with live queries or workflows.
 #[derive(Clone)]
 pub enum Liveness {
     /// Nothing.
@@ -78,6 +81,8 @@ pub enum Liveness {
     Watched,
     /// It is the run of a query.
     Query(Arc<QueryRun>),
+    /// It is an attempt of a workflow's step.
+    Step(Arc<StepRun>),
 }
 
 /// The result of a procedure.
@@ -128,7 +133,7 @@ impl Outcome {
 type Running<'a> = Pin<Box<dyn Future<Output = Result<Outcome, Failure>> + Send + 'a>>;
 
 /// The future is boxed because it runs commands, and running a command may run a procedure.
-pub(super) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
+pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
     Box::pin(async move {
         if runtime.router.is_draining() {
             return Err(Failure::Draining);

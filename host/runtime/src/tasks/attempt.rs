@@ -1,6 +1,8 @@
 //! Makes one attempt to run a task, and records its outcome.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use vnode::Serial;
 use vnode::args::CommandArgs;
@@ -20,7 +22,8 @@ use vnode_ring::strong::encode;
 
 use super::clearance::{self, Unanswered, decrypted};
 use super::{
-    cleanup, http, is_own_name, is_paused, request, step, stream_as, stream_of, time_of, trouble,
+    cleanup, http, is_own_name, is_paused, procedure, request, step, stream_as, stream_of, time_of,
+    trouble,
 };
 use crate::Runtime;
 use crate::observe::spans;
@@ -35,8 +38,12 @@ const ATTEMPTS_DEFAULT: u32 = 12;
 const ERROR_CHARS_MAX: usize = 512;
 /// An HTTP request that takes this long ends its chain, so that long polling is no loop.
 const PAUSING_REQUEST_MS: u64 = 100;
+/// How often and at what intervals the result of a procedure is offered to its workflow.
+const OFFERS_MAX: usize = 240;
+const OFFER_EVERY: Duration = Duration::from_millis(250);
 
 /// A task as its vnode has handed it out.
+#[derive(Clone)]
 pub(super) struct Taken {
     pub(super) stored: StoredTask,
     /// The identity of a message, if the cluster's feature level supports sending it.
@@ -71,7 +78,7 @@ impl From<Failure> for Failed {
 
 /// Makes one attempt to run a task. `is_repeat` means that an earlier attempt may have been made.
 pub(super) async fn run(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     service: &Service,
     taken: &Taken,
     is_repeat: bool,
@@ -148,7 +155,7 @@ fn describe(action: &Action, failed: Option<&Failed>) -> Label {
 /// Runs the task, and returns the outcome that the caller must still record. Returns `None` if the
 /// task ran a command on its own tag, since that command completes the task in the same commit.
 async fn attempt(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     service: &Service,
     taken: &Taken,
     (is_repeat, is_last): (bool, bool),
@@ -176,7 +183,16 @@ async fn attempt(
         receipt_of(&reply)?.map(|()| None).map_err(Failed::Rejected)
     };
     if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
-        return complete(&ended).await;
+        // No receipt keeps the result of a procedure, so losing it would repeat all its work.
+        for _ in 1..OFFERS_MAX {
+            match complete(&ended).await {
+                Err(Failed::Deferred(_))
+                    if procedure::is_run_by(runtime, service, &taken.stored) => {}
+                completed => return completed,
+            }
+            tokio::time::sleep(OFFER_EVERY).await;
+        }
+        return Err(Failure::NotActive("the step's result cannot be stored".into()).into());
     }
     let action = decrypted(runtime, service, &task.action)?;
     match &*action {

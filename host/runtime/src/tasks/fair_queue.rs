@@ -16,6 +16,11 @@ pub(super) struct Shares {
 pub(super) trait Priority: Clone + Ord {
     /// Whether its tasks leave most slots to the other targets.
     fn yields(&self) -> bool;
+
+    /// The number of its own slots, if it takes none of the shared ones.
+    fn own_slots(&self) -> Option<usize> {
+        None
+    }
 }
 
 /// A target that yields gets the limit of another divided by this number.
@@ -36,7 +41,7 @@ pub(super) enum Added<T> {
 /// `T`.
 pub(super) struct FairQueue<G, K, T> {
     shares: Shares,
-    /// The number of tasks in progress of each target that has any, and their sum.
+    /// The number of tasks in progress of each target that has any, and the shared slots in use.
     running: BTreeMap<G, usize>,
     running_total: usize,
     /// The waiting tasks of each target that has any.
@@ -81,6 +86,9 @@ impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
     /// Whether a target may take another slot. It must hold fewer slots than are free, so that it
     /// leaves some for the others. It may always take its first one.
     fn has_slot_for(&self, target: &G) -> bool {
+        if let Some(own) = target.own_slots() {
+            return self.running_for(target) < own;
+        }
         let free = self.shares.all.saturating_sub(self.running_total);
         let each = match target.yields() {
             true => self.shares.each / YIELDING_DIVISOR,
@@ -96,7 +104,7 @@ impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
 
     fn take_slot(&mut self, target: &G) {
         *self.running.entry(target.clone()).or_default() += 1;
-        self.running_total += 1;
+        self.running_total += usize::from(target.own_slots().is_none());
     }
 
     /// Adds a task. If the task is already waiting, only replaces its data.
@@ -144,7 +152,7 @@ impl<G: Priority, K: Copy + Ord, T> FairQueue<G, K, T> {
     }
 
     fn free_slot(&mut self, target: &G) {
-        self.running_total -= 1;
+        self.running_total -= usize::from(target.own_slots().is_none());
         match self.running.get_mut(target) {
             Some(running @ 2..) => *running -= 1,
             _ => drop(self.running.remove(target)),

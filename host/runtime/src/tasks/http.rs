@@ -50,6 +50,14 @@ pub(super) fn is_transient(status: u16, is_repeat: bool) -> bool {
     matches!(status, 408 | 429 | 500..) || status == 409 && is_repeat
 }
 
+/// Whether a request may take longer than stored requests do by default.
+pub(super) fn is_long(runtime: &Runtime, service: &Service, request: &HttpRequest) -> bool {
+    RequestOptions::split(&request.headers).is_ok_and(|(options, _)| {
+        let limits = Limits::of_stored(options, Sender { runtime, service }.limits());
+        limits.timeout_ms > Limits::STORED_TIMEOUT_MS
+    })
+}
+
 /// Sends a request of `service`, if its operator allows that. `wants_body` decides by the status
 /// whether the body is read.
 pub(super) async fn send(

@@ -15,7 +15,7 @@ use vnode_workflow::tasks::Attempt;
 use super::attempt::{self, Taken};
 use super::fair_queue::{Added, FairQueue, Priority, Shares};
 use super::suspects::{Likeness, Suspects};
-use super::{RETRY_AFTER_MS, leads, request_tasks, trouble};
+use super::{RETRY_AFTER_MS, leads, procedure, request_tasks, trouble};
 use crate::Runtime;
 use crate::observe::overloads::Cause;
 
@@ -26,6 +26,8 @@ const COMMANDS: Shares = Shares {
 };
 /// The default limits on concurrent HTTP requests.
 const REQUESTS: Shares = Shares { each: 32, all: 128 };
+/// The limit on the procedures that run as steps of workflows.
+const PROCEDURES_MAX: usize = 1024;
 /// The limit on the timers or messages that wait for one tag. A range that has more stops polling.
 const WAITING_MAX: usize = 4096;
 const FLOODED_CHECK_EVERY: Duration = Duration::from_millis(5);
@@ -63,11 +65,17 @@ enum Target {
     Suspect,
     /// Any tag, for the timers or messages of long chains.
     Renewing,
+    /// This node, for the steps that run procedures. They may take an hour.
+    Procedures,
 }
 
 impl Priority for Target {
     fn yields(&self) -> bool {
         matches!(self, Target::Failing | Target::Suspect | Target::Renewing)
+    }
+
+    fn own_slots(&self) -> Option<usize> {
+        (*self == Target::Procedures).then_some(PROCEDURES_MAX)
     }
 }
 
@@ -115,7 +123,7 @@ impl Slots {
     pub(super) async fn start(self: &Arc<Self>, taken: Taken, is_repeat: bool) {
         let (target, version) = (self.target_of(&taken.stored), taken.stored.version);
         let waiting = || self.queue.lock().waiting_for(&target);
-        if target.yields() && waiting() >= YIELDING_MAX {
+        if (target.yields() || target == Target::Procedures) && waiting() >= YIELDING_MAX {
             return;
         }
         let may_block = matches!(target, Target::Tag(_));
@@ -159,6 +167,9 @@ impl Slots {
     }
 
     fn target_of(&self, stored: &StoredTask) -> Target {
+        if procedure::is_run_by(&self.runtime, &self.service, stored) {
+            return Target::Procedures;
+        }
         if self.kind != Kind::Http
             && let Some(target) = self.yielding_target_of(stored)
         {
@@ -185,7 +196,7 @@ impl Slots {
         tokio::spawn(async move {
             let mut attempt = pin!(slots.attempt(version, queued));
             match &target {
-                Target::Tag(_) => attempt.await,
+                Target::Tag(_) | Target::Procedures => attempt.await,
                 Target::Failing | Target::Suspect | Target::Renewing => {
                     if timeout(STALLED_AFTER, &mut attempt).await.is_err() {
                         let before = std::mem::replace(&mut target, Target::Tag(version.id.hash));

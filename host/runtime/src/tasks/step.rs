@@ -19,14 +19,14 @@ use vnode_workflow::{Call, Entry, SENSITIVE, error};
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
 use super::clearance::{self, Unanswered};
 use super::rights::Verdict;
-use super::{http, rights, stream_of, trouble, workflows};
+use super::{http, procedure, rights, stream_of, trouble, watchdog, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
 /// Runs a task if it is an attempt of a step, and returns the command that records its result. An
 /// error means that the result is unknown, so that the same attempt must be made again.
 pub(super) async fn run(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     service: &Service,
     taken: &Taken,
     is_repeat: bool,
@@ -40,7 +40,19 @@ pub(super) async fn run(
     let (result, retry_after_ms) = match action {
         Action::Http { request, .. } => {
             let is_repeat = is_repeat || !attempt.is_first();
-            match send(runtime, service, (request, attempt), is_repeat).await {
+            // A short request is awaited, so that a compensation cannot overtake it.
+            let is_long = http::is_long(runtime, service, request) && runtime.is_at_level_4();
+            if is_long && is_withdrawing(runtime, service, (taken, attempt), is_repeat).await? {
+                return Ok(Some(watchdog::unwanted(attempt)));
+            }
+            let answer = tokio::select! {
+                biased;
+                answer = send(runtime, service, (request, attempt), is_repeat) => answer,
+                ended = watchdog::watch(runtime, service, attempt, |_| {}), if is_long => {
+                    return Ok(Some(ended));
+                }
+            };
+            match answer {
                 Ok(answer) => answer,
                 Err(Unanswered::Final(why)) if runtime.is_at_level_4() => {
                     (error("HTTPFAILED", &why), NO_RETRY)
@@ -55,6 +67,11 @@ pub(super) async fn run(
                     return Err(Failed::Blocked(why, delay_ms));
                 }
             }
+        }
+        _ if procedure::is_run_by(runtime, service, &taken.stored) => {
+            return Box::pin(procedure::run(runtime, service, (taken, attempt)))
+                .await
+                .map(Some);
         }
         _ => match call(runtime, service, (taken, attempt), is_repeat).await {
             Ok(result) => (result, 0),
@@ -140,7 +157,7 @@ fn lacks_room(result: &[u8]) -> bool {
 }
 
 /// Checks a call of `receiver`, whose `command` may not exist. An error means that it must wait.
-async fn check(
+pub(super) async fn check(
     runtime: &Runtime,
     (own, attempt): (&Service, Attempt<'_>),
     receiver: &Service,

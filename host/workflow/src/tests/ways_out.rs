@@ -287,13 +287,13 @@ fn an_unsent_request_uses_no_attempt_and_can_be_cancelled() {
 }
 
 #[test]
-fn a_cancellation_withdraws_the_calls_in_flight_that_are_not_shielded() {
+fn a_cancellation_withdraws_the_attempts_in_flight_that_are_not_shielded() {
     let mut live = Live::start("c:a&c:b!&h:c");
     let marks = |live: &Live| Vec::from_iter(live.rows.iter().map(Entry::is_withdrawing));
     live.command(Log::cancel);
-    assert_eq!(marks(&live), [true, false, false]);
+    assert_eq!(marks(&live), [true, false, true]);
     live.end(OK);
-    assert_eq!(marks(&live), [false; 3]);
+    assert_eq!(marks(&live), [false, false, true]);
 }
 
 #[test]

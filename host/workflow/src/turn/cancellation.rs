@@ -32,20 +32,23 @@ impl<C: Code> Turn<'_, C> {
     }
 
     /// Takes back the calls that have not been applied. Only its receiver knows that of a call in
-    /// flight, so the dispatcher asks it. The attempt to continue as new has no effect to wait for.
+    /// flight, so the dispatcher asks it. It aborts a procedure or a long request instead. The
+    /// attempt to continue as new has no effect to wait for.
     fn withdraw_calls(&mut self) {
         let (until_ms, mut withdrawn) = (self.now_ms, Vec::new());
         self.for_each_step(|step, at, entry| {
             if step.action.continuation().is_some() {
                 withdrawn.extend((entry.phase == Phase::InFlight).then_some(at));
                 entry.phase = Phase::Waiting { until_ms };
-            } else if entry.kind == Kind::Call && is_cancellable(step) {
+            } else if is_cancellable(step) {
                 match &entry.phase {
                     Phase::InFlight => entry.begin_withdrawal(),
                     Phase::Attempted {
                         result,
                         retry_after_ms: Some(_),
-                    } if result.starts_with(b"-") => entry.phase = Phase::Waiting { until_ms },
+                    } if entry.kind == Kind::Call && result.starts_with(b"-") => {
+                        entry.phase = Phase::Waiting { until_ms }
+                    }
                     _ => {}
                 }
             }

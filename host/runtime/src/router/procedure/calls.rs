@@ -227,7 +227,11 @@ impl<'a> Calls<'a> {
     /// The token of the next write of a command to a key. It does not depend on the other calls,
     /// because a client's retry may read newer state and take another path to the same write.
     fn token_for(&self, write: [&[u8]; 3]) -> Result<Token, Failure> {
-        let write = derive(&self.context.seed, write);
+        self.token_from(&self.context.seed, write)
+    }
+
+    fn token_from(&self, seed: &[u8], write: [&[u8]; 3]) -> Result<Token, Failure> {
+        let write = derive(seed, write);
         let mut writes = self.writes.lock();
         let count = writes.entry(write).or_default();
         *count += 1;
@@ -243,6 +247,11 @@ impl<'a> Calls<'a> {
         if let Liveness::Query(query) = self.liveness {
             let read = query.read(self.runtime, self.executor, (command.target, command.words));
             return Box::pin(read).await;
+        }
+        if let Liveness::Step(step) = self.liveness
+            && let Some(write) = step.write(self.runtime, command.target, &command.words)
+        {
+            return write.await;
         }
         let reply = self.run_until_answered(&command).await;
         if let Liveness::Watched = self.liveness {
@@ -422,13 +431,27 @@ impl vnode_operations::Host for Calls<'_> {
     ) -> BoxFuture<'_, Result<Response, Error>> {
         let is_safe = matches!(&*request.method, "GET" | "HEAD" | "OPTIONS");
         self.has_written.fetch_or(!is_safe, Relaxed);
-        let token = self.token_for([b"", request.method.as_bytes(), request.url.as_bytes()]);
+        let seed = match self.liveness {
+            Liveness::Step(step) => step.key.as_bytes(),
+            _ => self.context.seed.as_slice(),
+        };
+        let token = self.token_from(
+            seed,
+            [b"", request.method.as_bytes(), request.url.as_bytes()],
+        );
         Box::pin(async move {
             let token = token.map_err(|failure| Error::Invalid(failure.to_string()))?;
             let key = String::from_iter(token.bytes().iter().map(|byte| format!("{byte:02x}")));
             let limits = Limits::of_fetch(options, self.sender.limits());
             self.sender.send(request, limits, &key).await
         })
+    }
+
+    fn attempt(&self) -> u32 {
+        match self.liveness {
+            Liveness::Step(step) => step.attempt,
+            _ => 1,
+        }
     }
 
     fn now_ms(&self) -> u64 {

@@ -1,0 +1,56 @@
+//! What differs when a procedure runs as a workflow's step.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use vnode::args::CommandArgs;
+use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::GuestCommand;
+
+use crate::Runtime;
+use crate::router::route::{self, Route};
+
+/// One attempt of a step.
+pub struct StepRun {
+    /// Its number, from 1.
+    pub(crate) attempt: u32,
+    /// Identifies the step. The idempotency keys of its fetches derive from it.
+    pub(crate) key: String,
+    pub(crate) writer: Arc<dyn StepWriter>,
+}
+
+/// Keeps the writes of an attempt from mixing with those of a later one.
+pub(crate) trait StepWriter: Send + Sync {
+    /// Runs a write command on the tag with this hash, and returns its reply.
+    fn write<'a>(
+        &'a self,
+        target: GuestCommand,
+        hash: u64,
+        words: &'a CommandArgs,
+    ) -> BoxFuture<'a, Vec<u8>>;
+}
+
+impl StepRun {
+    /// Runs a command if it writes to one entity of a strong service.
+    pub(super) fn write<'a>(
+        &'a self,
+        runtime: &Runtime,
+        target: GuestCommand,
+        words: &'a CommandArgs,
+    ) -> Option<BoxFuture<'a, Vec<u8>>> {
+        let table = runtime.registry.command_table();
+        let (service, spec) = runtime.service_at(target.service).zip(table.spec(target))?;
+        if !service.is_strong() || spec.kind != CommandKind::Write || !spec.takes(words.len()) {
+            return None;
+        }
+        let hash = match route::locate(runtime, &table, target, words) {
+            Ok(Route::One { hash, .. }) => hash,
+            Ok(_) => return None,
+            // The writer tries again or reports the error.
+            Err(_) => service
+                .placement
+                .hash_of(table.keys(target, spec, words).next()?),
+        };
+        Some(self.writer.write(target, hash, words))
+    }
+}

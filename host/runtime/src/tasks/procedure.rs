@@ -1,0 +1,205 @@
+//! Runs a procedure as one attempt of a workflow's step, on the workflow's primary.
+//!
+//! No attempt runs twice. A node that finds it claimed, as after a failover, ends it as interrupted,
+//! and the workflow begins the next. `writer` keeps the writes of the two apart.
+
+mod writer;
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_replica::tasks::{Invocation, Kind, StoredTask};
+use vnode_workflow::tasks::{Attempt, key_of};
+use vnode_workflow::{Call, error};
+
+use self::writer::Writer;
+use super::attempt::{Failed, Taken, args_of};
+use super::rights::Verdict;
+use super::{
+    RETRY_AFTER_MS, is_own_name, is_paused, leads, step, stream_of, trouble, watchdog, workflows,
+};
+use crate::Runtime;
+use crate::observe::spans;
+use crate::router::procedure::{self, Input, Invoke, Liveness, Outcome, StepRun};
+use crate::router::{reply, retry};
+use crate::scheduler::inbox::Message;
+
+/// The delay before the next attempt of a procedure that the node could not start.
+const REFUSED_DELAY_MS: u64 = 1_000;
+const REPLACED: &str = "its node has failed or was replaced";
+
+/// Whether a task is the attempt of a step that calls a procedure.
+pub(super) fn is_run_by(runtime: &Runtime, own: &Service, stored: &StoredTask) -> bool {
+    let id = stored.version.id;
+    let attempt = Attempt::of(id.queue, &stored.task.action).filter(|_| id.kind == Kind::Message);
+    let call = attempt.and_then(Attempt::call);
+    call.is_some_and(|(call, _)| find(runtime, own, &call).is_some())
+}
+
+fn find<'a>(
+    runtime: &'a Runtime,
+    own: &'a Service,
+    call: &Call,
+) -> Option<(&'a Service, GuestCommand)> {
+    let service = match call
+        .service
+        .as_deref()
+        .filter(|name| !is_own_name(own, name))
+    {
+        Some(name) => &**runtime.registry.service(name)?,
+        None => own,
+    };
+    let table = runtime.registry.command_table();
+    let target = table.find(service.index.into(), &call.run.command)?;
+    table.is_procedure(target).then_some((service, target))
+}
+
+/// Makes the attempt, and returns the command that records its end.
+pub(super) async fn run(
+    runtime: &Arc<Runtime>,
+    own: &Service,
+    (taken, attempt): (&Taken, Attempt<'_>),
+) -> Result<Invocation, Failed> {
+    let ended = |result: Vec<u8>| {
+        trouble::log_failing_step(own, (&taken.stored.task.action, attempt), &result);
+        attempt.ended(result, 0)
+    };
+    if !runtime.is_at_level_4() {
+        let why = "a step can run a procedure only from feature level 4 on; upgrade all nodes";
+        return Ok(ended(error("NOTACTIVE", why)));
+    }
+    let log = workflows::excerpt(runtime, own, attempt).await?;
+    let Some(entry) = attempt.awaited_in(&log) else {
+        return Ok(watchdog::unwanted(attempt));
+    };
+    let mut invoke = match prepare(runtime, own, attempt).await? {
+        Ok(invoke) => invoke,
+        Err(refusal) => return Ok(ended(reply::encode(&refusal))),
+    };
+    let writer = Arc::new(Writer::new(runtime, own, taken));
+    if !writer.claim(own).await? {
+        return Ok(attempt.interrupted(REPLACED, RETRY_AFTER_MS));
+    }
+    invoke.liveness = Liveness::Step(Arc::new(StepRun {
+        attempt: entry.attempts,
+        key: format!(
+            "{:016x}{}",
+            stream_of(runtime, own, (0, 0)),
+            key_of(&log.head, entry)
+        ),
+        writer: Arc::<Writer>::clone(&writer),
+    }));
+    drop(log);
+    let mut running = spawn(runtime, invoke);
+    let end = tokio::select! {
+        biased;
+        outcome = &mut running => match result_of(outcome.unwrap_or(Err(Failure::Draining))) {
+            Ok(result) => ended(result),
+            Err(refusal) => attempt.interrupted(&refusal.to_string(), REFUSED_DELAY_MS),
+        },
+        end = watchdog::watch(runtime, own, attempt, |at_ms| writer.confirm(at_ms)) => end,
+        why = displaced(runtime, own, (taken, &writer)) => attempt.interrupted(why, RETRY_AFTER_MS),
+    };
+    writer.close().await;
+    Ok(end)
+}
+
+/// Checks the call. The outer error means that it must wait, and the inner one fails it.
+async fn prepare(
+    runtime: &Runtime,
+    own: &Service,
+    attempt: Attempt<'_>,
+) -> Result<Result<Invoke, Failure>, Failed> {
+    let changed = || Failure::NotActive("the step's procedure has just been removed".into());
+    let (call, caller) = attempt.call().ok_or_else(changed)?;
+    let (service, target) = find(runtime, own, &call).ok_or_else(changed)?;
+    let (run, caller) = (call.run, caller.map(Arc::from));
+    let words = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
+    let (words, table) = (
+        words.sent_by(caller.as_ref()),
+        runtime.registry.command_table(),
+    );
+    if !table
+        .spec(target)
+        .is_some_and(|spec| spec.takes(words.len()))
+    {
+        let why = format!("wrong number of arguments for {}", run.command);
+        return Ok(Err(Failure::Usage(why)));
+    }
+    Ok(
+        match step::check(runtime, (own, attempt), service, Some((target, &words))).await? {
+            Verdict::Refused(refusal) => Err(refusal),
+            Verdict::Allowed | Verdict::Inherits(_) => Ok(Invoke {
+                target,
+                input: Input::Args(run.args),
+                caller,
+                address: None,
+                token: None,
+                executor: None,
+                liveness: Liveness::None,
+                exchange: None,
+            }),
+        },
+    )
+}
+
+/// Starts a procedure on an executor, where it shares an instance. Dropping the receiver aborts it.
+fn spawn(
+    runtime: &Arc<Runtime>,
+    mut invoke: Invoke,
+) -> oneshot::Receiver<Result<Outcome, Failure>> {
+    let ((mut sender, receiver), inboxes) = (oneshot::channel(), runtime.scheduler.inboxes());
+    let pick = usize::try_from(vnode::seed(runtime.router.next_id())).unwrap_or(0);
+    invoke.executor = pick.checked_rem(inboxes.len());
+    let inbox = invoke.executor.and_then(|executor| inboxes.get(executor));
+    let (runtime, trace) = (Arc::clone(runtime), spans::current());
+    let work = async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            outcome = spans::inside(trace, procedure::run(&runtime, invoke)) => drop(sender.send(outcome)),
+        }
+    };
+    if let Some(inbox) = inbox {
+        inbox.send(Message::Inspect(Box::new(|_| {
+            drop(tokio::task::spawn_local(work))
+        })));
+    }
+    receiver
+}
+
+/// The step's result, unless the node has refused to start the procedure.
+fn result_of(outcome: Result<Outcome, Failure>) -> Result<Vec<u8>, Failure> {
+    match outcome {
+        Ok(Outcome::Reply(reply)) => Ok(reply),
+        Ok(Outcome::Response(_)) => Ok(error("ERR", "a step cannot run a route")),
+        Err(failure @ (Failure::Draining | Failure::NotActive(_))) => Err(failure),
+        Err(failure) => Some(reply::encode(&failure))
+            .filter(|error| !retry::invites_retry(error))
+            .ok_or(failure),
+    }
+}
+
+/// Waits until this node must give the attempt up, and says why.
+async fn displaced(
+    runtime: &Runtime,
+    own: &Service,
+    (taken, writer): (&Taken, &Writer),
+) -> &'static str {
+    loop {
+        sleep(watchdog::CHECK_EVERY).await;
+        let range = runtime.ring_size().range_of(taken.stored.version.id.hash);
+        if is_paused(runtime, own) {
+            return "the service's effects are paused";
+        }
+        if writer.is_closed() || runtime.router.is_draining() || !leads(&runtime.view(), own, range)
+        {
+            return REPLACED;
+        }
+    }
+}

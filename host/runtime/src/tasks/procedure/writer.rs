@@ -1,0 +1,182 @@
+//! Sends the writes of a step's procedure as [parts](Ticket::part) of the attempt's message.
+//!
+//! Each attempt is a later message of the same queue. So an entity that has heard from one attempt
+//! rejects all earlier ones, and needs one receipt for a stream of any length.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::origin::{Trigger, result_of};
+use vnode::service::Service;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_replica::tasks::{Cause, Invocation, Ticket};
+use vnode_workflow::error;
+
+use crate::router::procedure::StepWriter;
+use crate::router::route;
+use crate::tasks::attempt::{Failed, Taken, args_of, find, invoke};
+use crate::tasks::{RETRY_AFTER_MS, cleanup, time_of};
+use crate::{Runtime, join_all};
+
+/// An entity gets one write at a time. Entities share this many locks, by their hashes.
+const LANES: u64 = 64;
+/// How long the end of an attempt waits for the writes that are under way.
+const SETTLE_WITHIN: Duration = Duration::from_secs(5);
+
+pub(super) struct Writer {
+    runtime: Arc<Runtime>,
+    /// The index of the workflow's service.
+    own: usize,
+    taken: Taken,
+    /// Tells this run of the attempt from any other.
+    series: u64,
+    parts: AtomicU32,
+    lanes: Vec<Mutex<()>>,
+    /// When the attempt was last known to be stored, which keeps its receipts from being removed.
+    confirmed_ms: AtomicU64,
+    is_closed: AtomicBool,
+}
+
+/// One command of the series.
+struct Part<'a> {
+    number: u32,
+    target: GuestCommand,
+    hash: u64,
+    run: &'a Invocation,
+    caller: Option<&'a Arc<str>>,
+}
+
+impl Writer {
+    pub(super) fn new(runtime: &Arc<Runtime>, own: &Service, taken: &Taken) -> Writer {
+        Writer {
+            runtime: Arc::clone(runtime),
+            own: own.index.into(),
+            taken: taken.clone(),
+            series: vnode::seed(runtime.router.next_id()),
+            parts: AtomicU32::new(1),
+            lanes: (0..LANES).map(|_| Mutex::default()).collect(),
+            confirmed_ms: AtomicU64::new(taken.at_ms),
+            is_closed: AtomicBool::new(false),
+        }
+    }
+
+    /// Claims the attempt, unless it has been run before. The first part is the task's own command,
+    /// which changes nothing without a result, but leaves a receipt with the workflow.
+    pub(super) async fn claim(&self, own: &Service) -> Result<bool, Failed> {
+        let stored = &self.taken.stored;
+        let run = stored
+            .task
+            .action
+            .invocation()
+            .ok_or_else(route::no_such_command)?;
+        let part = Part {
+            number: 0,
+            target: find(&self.runtime, own, run)?,
+            hash: stored.version.id.hash,
+            run,
+            caller: None,
+        };
+        match self.deliver(&part).await? {
+            Some(refusal) if refusal.starts_with(b"-") => Err(Failure::of_answer(&refusal).into()),
+            reply => Ok(reply.is_some()),
+        }
+    }
+
+    pub(super) fn confirm(&self, at_ms: u64) {
+        self.confirmed_ms.store(at_ms, Relaxed);
+    }
+
+    /// Whether the attempt has ended, or an entity has heard from a later one.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+
+    /// Refuses further writes, and waits for the others, so that the next step comes after them.
+    pub(super) async fn close(&self) {
+        self.is_closed.store(true, Relaxed);
+        let idle = join_all(Vec::from_iter(self.lanes.iter().map(Mutex::lock)));
+        drop(timeout(SETTLE_WITHIN, idle).await);
+    }
+
+    /// Returns the command's reply, or `None` if another run has overtaken this one.
+    async fn deliver(&self, part: &Part<'_>) -> Result<Option<Vec<u8>>, Failed> {
+        let runtime = &*self.runtime;
+        let service = |index| runtime.service_at(index).ok_or_else(route::no_such_command);
+        let (own, receiver) = (&**service(self.own)?, &**service(part.target.service)?);
+        if cleanup::is_stale(
+            runtime,
+            receiver,
+            (self.confirmed_ms.load(Relaxed), runtime.clock.now_ms()),
+        ) {
+            return Err(Failure::NotActive("the step's workflow does not answer".into()).into());
+        }
+        let (whole, _) = self.taken.ticket(runtime, (own, receiver));
+        let ticket = whole.part(self.series, part.number);
+        let trigger = Trigger::Step(ticket, Cause::of_message(ticket.stream, ticket.nonce));
+        let words = trigger.words(
+            runtime.cluster.feature_level(),
+            self.taken.chain,
+            args_of(part.run),
+        );
+        let (to, now_ms) = (
+            (words.sent_by(part.caller), part.hash),
+            time_of(runtime, own),
+        );
+        let reply = invoke(runtime, (own, receiver, part.target), part.run, to, now_ms).await?;
+        let result = result_of(&reply)?;
+        Ok((result != error(Ticket::OVERTAKEN, "")).then(|| result.to_vec()))
+    }
+
+    /// Delivers a write through any failover of its entity. Returns `None` once it is closed.
+    async fn send(&self, target: GuestCommand, hash: u64, words: &CommandArgs) -> Option<Vec<u8>> {
+        let _lane = self
+            .lanes
+            .get(usize::try_from(hash % LANES).ok()?)?
+            .lock()
+            .await;
+        let run = &Invocation {
+            command: String::from_utf8_lossy(words.get(0)).into_owned(),
+            args: words.args().map(<[u8]>::to_vec).collect(),
+        };
+        let (number, caller) = (self.parts.fetch_add(1, Relaxed), words.caller());
+        let part = Part {
+            number,
+            target,
+            hash,
+            run,
+            caller,
+        };
+        while !self.is_closed() {
+            match self.deliver(&part).await {
+                Ok(None) => self.is_closed.store(true, Relaxed),
+                Ok(reply) => return reply,
+                Err(Failed::Rejected(why)) => return Some(error("ERR", &why)),
+                Err(_) => sleep(Duration::from_millis(RETRY_AFTER_MS)).await,
+            }
+        }
+        None
+    }
+}
+
+impl StepWriter for Writer {
+    fn write<'a>(
+        &'a self,
+        target: GuestCommand,
+        hash: u64,
+        words: &'a CommandArgs,
+    ) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            match self.send(target, hash, words).await {
+                Some(reply) => reply,
+                // The procedure is about to be dropped, and must not act on an error.
+                None => std::future::pending().await,
+            }
+        })
+    }
+}
