@@ -55,3 +55,11 @@ pub struct HttpQuota {
     /// How many requests of effects and workflows a node sends to one endpoint at once.
     pub concurrency: Option<u64>,
 }
+
+/// How long a service's procedures may compute.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ComputeQuota {
+    /// The CPU time between two waits, in milliseconds. 0 means the budget of a command.
+    pub time_ms: u64,
+}

@@ -49,6 +49,16 @@ pub(crate) async fn run_on_own_thread<T: Send + 'static>(
     result.await.map_err(panicked)
 }
 
+/// Lets the executors go before a thread of [`run_on_own_thread`] whenever they compete for a core.
+#[allow(unsafe_code, reason = "the standard library has no thread priorities")]
+pub(crate) fn lower_priority() {
+    // Only Linux has a nice value for each thread.
+    if cfg!(target_os = "linux") && !vnode_cluster::simulation::is_active() {
+        // SAFETY: the call takes no pointer. If it fails, the thread keeps its priority.
+        unsafe { libc::nice(10) };
+    }
+}
+
 /// Awaits all futures concurrently, polling them in order.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<_> = futures.into_iter().map(|f| (Box::pin(f), None)).collect();

@@ -168,6 +168,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
         plan { plan, commit_plan }
         quotas { list_quotas, change_quota, show_http_quota, change_http_quota }
+        quotas { show_compute_quota, change_compute_quota }
         ring { ring, preflist }
         rollouts { start_rollout(component), current_rollout, list_writes, control_rollout }
         scrub { show_scrub, start_scrub }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vnode_api::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
+use vnode_api::quotas::{ComputeQuota, HttpQuota, QuotaChange, Quotas, ServiceQuota};
 use vnode_api::routes;
 
 use super::args;
@@ -44,9 +44,8 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
             response,
             concurrency,
         } => {
-            let rounded_up = |time: Duration| u64::try_from(time.as_nanos().div_ceil(1_000_000));
             let change = HttpQuota {
-                timeout_ms: timeout.map(|time| rounded_up(time).unwrap_or(u64::MAX)),
+                timeout_ms: timeout.map(whole_ms),
                 response_bytes: response.map(|size| size.as_u64()),
                 concurrency: *concurrency,
             };
@@ -56,8 +55,32 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Quota) -> anyhow::R
             };
             (body, http_table(&quota))
         }
+        args::Quota::Compute { service, time } => {
+            let (quota, body) = match time.map(whole_ms) {
+                Some(time_ms) => client.call(routes::change_compute_quota(
+                    service,
+                    &ComputeQuota { time_ms },
+                ))?,
+                None => client.call(routes::show_compute_quota(service))?,
+            };
+            let mut table = Table::new(&[">CPU TIME"]);
+            table.row([match quota.time_ms {
+                0 => "default".into(),
+                ms => show_ms(ms),
+            }]);
+            (body, table)
+        }
     };
     session.print_either(&body, &table.to_string())
+}
+
+/// Rounds up, because 0 resets a limit.
+fn whole_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+fn show_ms(ms: u64) -> String {
+    humantime::format_duration(Duration::from_millis(ms)).to_string()
 }
 
 fn table(quotas: &[ServiceQuota]) -> Table {
@@ -75,9 +98,8 @@ fn table(quotas: &[ServiceQuota]) -> Table {
 }
 
 fn http_table(quota: &HttpQuota) -> Table {
-    let time = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
     let limits = [
-        quota.timeout_ms.map(time),
+        quota.timeout_ms.map(show_ms),
         quota.response_bytes.map(size),
         quota.concurrency.map(|count| count.to_string()),
     ];

@@ -141,6 +141,21 @@ impl Execution {
         }
     }
 
+    /// A run that has replayed the finished rounds of a whole log in an instance of its own.
+    ///
+    /// # Errors
+    /// If the guest fails, or takes other steps.
+    pub fn replayed(version: Arc<GuestVersion>, log: &Log) -> Result<Execution, GuestError> {
+        let budget = version.guest.limits().command_budget;
+        let mut instance = Box::new(ProcedureInstance::new(&version.guest, 0, budget)?);
+        let mut execution = Execution::new(version);
+        for _ in &log.rounds {
+            log.run(&mut instance, &mut execution.cursor, budget, true)?;
+        }
+        execution.place = Place::Private(instance);
+        Ok(execution)
+    }
+
     /// The guest version.
     pub fn version(&self) -> &Arc<GuestVersion> {
         &self.version
@@ -210,13 +225,17 @@ impl Execution {
         Ok(progress)
     }
 
-    /// Runs the next round with the budget of a command, in an instance of its own. A concurrent
+    /// Runs the next round within `budget`, in an instance of its own. A concurrent
     /// procedure may wait for long, so it then leaves that instance if it can return to `slot`.
     ///
     /// # Errors
     /// If the guest fails.
-    pub fn step_private(&mut self, log: &Log, slot: Option<usize>) -> Result<Progress, GuestError> {
-        let budget = self.version.guest.limits().command_budget;
+    pub fn step_private(
+        &mut self,
+        log: &Log,
+        slot: Option<usize>,
+        budget: Duration,
+    ) -> Result<Progress, GuestError> {
         let mut instance = match self.leave() {
             Some(instance) => instance,
             None => {

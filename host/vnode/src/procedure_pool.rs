@@ -17,6 +17,10 @@ use crate::memory_budget::{MemoryBudget, Reservation};
 const PRIVATE_MAX: usize = 8;
 /// How long a procedure stays away from the shared instances after it has failed in one.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
+/// How long a procedure starts on the compute threads after it has needed them.
+const LONG_FOR: Duration = Duration::from_secs(600);
+/// The memory of the instances that long streams and long computations keep to themselves.
+const INSTANCE_BYTES_MAX: usize = 256 << 20;
 /// The memory of all unfinished procedures, as their [`Reservation`]s count it.
 const BYTES_MAX: usize = 256 << 20;
 
@@ -27,6 +31,10 @@ pub struct ProcedurePool {
     slots: Vec<Mutex<Slot>>,
     private: Arc<Semaphore>,
     clients: Lanes,
+    /// One permit for each thread that may run a long computation.
+    computing: Arc<Semaphore>,
+    computing_clients: Lanes,
+    instances: MemoryBudget,
     /// What is known about each procedure, by number.
     habits: Mutex<BTreeMap<u16, Habits>>,
     memory: MemoryBudget,
@@ -36,6 +44,8 @@ pub struct ProcedurePool {
 struct Habits {
     /// Until when the procedure gets an instance of its own.
     isolated_until: Option<Instant>,
+    /// Until when it counts as a long computation.
+    long_until: Option<Instant>,
     is_concurrent: bool,
 }
 
@@ -56,6 +66,9 @@ impl ProcedurePool {
                 .collect(),
             private: Arc::new(Semaphore::new(PRIVATE_MAX)),
             clients: Lanes::default(),
+            computing: Arc::new(Semaphore::new(executors.max(1))),
+            computing_clients: Lanes::default(),
+            instances: MemoryBudget::new(INSTANCE_BYTES_MAX),
             habits: Mutex::default(),
             memory: MemoryBudget::new(BYTES_MAX),
         }
@@ -97,6 +110,33 @@ impl ProcedurePool {
         Arc::clone(&self.private).acquire_owned().await.ok()
     }
 
+    /// Waits until a procedure may compute for long. Clients take turns.
+    pub async fn compute_permit(&self, client: &str) -> Option<OwnedSemaphorePermit> {
+        let _lane = self.computing_clients.enter(client).await;
+        Arc::clone(&self.computing).acquire_owned().await.ok()
+    }
+
+    /// Records a long computation, so that the procedure's next calls touch no executor.
+    pub fn note_long(&self, number: u16) {
+        self.habits.lock().entry(number).or_default().long_until = Some(Instant::now() + LONG_FOR);
+    }
+
+    /// Whether a procedure has recently computed for long.
+    pub fn is_long(&self, number: u16) -> bool {
+        let until = self
+            .habits
+            .lock()
+            .get(&number)
+            .and_then(|one| one.long_until);
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Reserves the memory of an instance that one procedure keeps while it waits.
+    pub fn reserve_instance(&self, address: Option<IpAddr>, bytes: usize) -> Option<Reservation> {
+        let mut memory = self.instances.reserve(address);
+        memory.grow(bytes).then_some(memory)
+    }
+
     /// Whether a procedure that needs an instance of its own has to wait.
     pub fn is_crowded(&self) -> bool {
         self.private.available_permits() == 0
@@ -119,6 +159,7 @@ impl ProcedurePool {
         let habits = self.habits.lock().get(&number).copied().unwrap_or_default();
         let is_isolated = habits
             .isolated_until
+            .max(habits.long_until)
             .is_some_and(|until| Instant::now() < until);
         (
             2 * executor + usize::from(habits.is_concurrent),

@@ -3,11 +3,29 @@
 //! Wall-clock time would also count pauses of the process and other processes' use of the core, so
 //! a busy machine could fail a correct command.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::Weak;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use wasmtime::{Store, UpdateDeadline};
+
+thread_local! {
+    /// Whoever waits for this thread's guest, if it may give up.
+    static WAITER: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, and interrupts its guests as soon as `waiter` is gone.
+pub fn interrupt_without<T>(waiter: Weak<()>, work: impl FnOnce() -> T) -> T {
+    WAITER.set(Some(waiter));
+    let result = work();
+    WAITER.set(None);
+    result
+}
+
+fn is_awaited() -> bool {
+    WAITER.with_borrow(|waiter| waiter.as_ref().is_none_or(|one| one.strong_count() > 0))
+}
 
 /// The CPU time that one piece of work may use. The work must stay on one thread.
 ///
@@ -63,8 +81,8 @@ pub fn thread_cpu_time() -> Duration {
 /// the budget is used up. Each call must be preceded by [`check_at_next_tick`].
 pub(crate) fn enforce<T>(store: &mut Store<T>, budget: fn(&T) -> &Budget) {
     store.epoch_deadline_callback(move |store| match budget(store.data()).left() {
-        Some(_) => Ok(UpdateDeadline::Continue(1)),
-        None => Ok(UpdateDeadline::Interrupt),
+        Some(_) if is_awaited() => Ok(UpdateDeadline::Continue(1)),
+        _ => Ok(UpdateDeadline::Interrupt),
     });
     check_at_next_tick(store);
 }

@@ -43,6 +43,8 @@ pub mod workflow;
 pub use backtrace::GuestBacktrace;
 pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use budget::interrupt_without;
 pub use budget::{Budget, thread_cpu_time};
 pub use cache::CompileCache;
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use super::media::{Bytes, Object};
 use super::{NO_SERVICE, NOT_UPGRADED};
-use crate::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
+use crate::quotas::{ComputeQuota, HttpQuota, QuotaChange, Quotas, ServiceQuota};
 use crate::web::{Secrets, Web, WebService, WebServiceChange};
 
 routes! {
@@ -40,6 +40,22 @@ fn change_http_quota(service) body(HttpQuota) -> HttpQuota {
     404: NO_SERVICE,
     409: NOT_UPGRADED,
     422: "A limit is out of range",
+}
+
+/// Show how long a service's procedures may compute
+GET "/v1/services/{service}/quota/compute" needs Cluster(Read);
+fn show_compute_quota(service) -> ComputeQuota {
+    200: "The limit",
+    404: NO_SERVICE,
+}
+
+/// Set how long a service's procedures may compute
+PATCH "/v1/services/{service}/quota/compute" needs Cluster(Admin);
+fn change_compute_quota(service) body(ComputeQuota) -> ComputeQuota {
+    200: "The new limit",
+    404: NO_SERVICE,
+    409: NOT_UPGRADED,
+    422: "The limit is out of range",
 }
 
 /// Show the web listener and what it serves

@@ -74,6 +74,9 @@ impl AppSettings {
             app.secrets.append(&mut current.secrets);
             current.http.apply(app.http);
             app.http = current.http;
+            if app.compute_ms == 0 {
+                app.compute_ms = current.compute_ms;
+            }
             *current = app;
         });
         Ok(())

@@ -16,6 +16,15 @@ use crate::service::{Endpoints, ServiceError};
 /// A secret's value, encrypted with a key that the map does not hold.
 pub type Ciphertext = Vec<u8>;
 
+/// Checks a value of [`App::compute_ms`].
+///
+/// # Errors
+/// If it is out of range.
+pub fn check_compute_ms(ms: u64) -> Result<(), String> {
+    let why = "the CPU time of a procedure can be at most 5 minutes";
+    (ms <= 5 * 60_000).then_some(()).ok_or_else(|| why.into())
+}
+
 /// The state of one service. It lasts until the service is purged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct App {
@@ -30,6 +39,8 @@ pub struct App {
     pub suspended_calls: BTreeSet<String>,
     /// The limits on its HTTP requests.
     pub http: HttpLimits,
+    /// The CPU time that its procedures may use between two waits; 0 for that of a command.
+    pub compute_ms: u64,
 }
 
 /// A change of one service. New variants go at the end.
@@ -51,6 +62,8 @@ pub enum AppEvent {
     Importing(u64, u64),
     /// Changes [`App::http`].
     HttpLimited(HttpLimits),
+    /// Sets [`App::compute_ms`].
+    ComputeLimited(u64),
 }
 
 /// The states by service name, in lower case.
@@ -87,6 +100,13 @@ impl ClusterMap {
     #[must_use]
     pub fn http_limits(&self, service: &str) -> HttpLimits {
         self.app(service).map(|app| app.http).unwrap_or_default()
+    }
+
+    /// The CPU time that an operator has given to a service's procedures, in milliseconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compute_ms(&self, service: &str) -> Option<u64> {
+        Some(self.app(service)?.compute_ms).filter(|ms| *ms > 0)
     }
 
     /// The event that must precede a change of the services that `service` may call. Calls to those
@@ -128,6 +148,7 @@ impl ClusterMap {
                 self.change_app(service, |app| app.sessions.rewind(rewind))
             }
             AppEvent::HttpLimited(change) => self.change_app(service, |app| app.http.apply(change)),
+            AppEvent::ComputeLimited(ms) => self.change_app(service, |app| app.compute_ms = ms),
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);
             }

@@ -139,18 +139,32 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
             return Err(Failure::Draining);
         }
         route::check_membership(runtime)?;
-        let deadline = Instant::now() + TIME_MAX;
-        let is_concurrent = AtomicBool::new(false);
+        let (begun, is_concurrent) = (Instant::now(), AtomicBool::new(false));
+        let (target, is_step) = (invoke.target, matches!(invoke.liveness, Liveness::Step(_)));
         let mut running = pin!(begin(runtime, invoke, &is_concurrent));
-        match timeout_at(deadline, &mut running).await {
+        if let Ok(finished) = timeout_at(begun + TIME_MAX, &mut running).await {
+            return finished;
+        }
+        let within = time_limit(runtime, target, is_step);
+        match timeout_at(begun + within, &mut running).await {
             Ok(finished) => finished,
             Err(_) if is_concurrent.load(Relaxed) => running.await,
             Err(_) => Err(Failure::Timeout {
-                within: TIME_MAX,
+                within,
                 limit: "the time limit of a procedure",
             }),
         }
     })
+}
+
+/// How long a procedure may last unless it is concurrent. A long computation may have to queue.
+fn time_limit(runtime: &Runtime, target: GuestCommand, is_step: bool) -> Duration {
+    let service = runtime.service_at(target.service);
+    let compute_ms = service.and_then(|one| runtime.view().map().compute_ms(one.name()));
+    match is_step {
+        true => concurrent::LIFETIME,
+        false => TIME_MAX + 10 * Duration::from_millis(compute_ms.unwrap_or(0)),
+    }
 }
 
 async fn begin(
@@ -205,6 +219,7 @@ async fn begin(
     let (version, candidate) = guarded.unwrap_or_else(|| (Arc::clone(version), None));
     let stepper = |execution| {
         Stepper::new(
+            runtime,
             service,
             number,
             (invoke.address, invoke.executor),
@@ -221,6 +236,8 @@ async fn begin(
     };
     // A procedure is never probed, because it may have written before it is cut short.
     let mut permit = version.runaways.admit(number, || digest_of(&log));
+    // The compute threads already contain the runaways of a service that may use them.
+    permit.take_if(|_| runtime.view().map().compute_ms(service.name()).is_some());
     if permit
         .as_ref()
         .is_some_and(|one| one.verdict() == Verdict::Refuse)
@@ -439,11 +456,16 @@ impl Procedure<'_> {
             let (call, budget) = (digest_of(&self.log), version.guest.limits().command_budget);
             version.runaways.note_timeout(self.number, call, budget);
         }
+        let limit = self
+            .serving
+            .long_budget()
+            .map_or("command_budget", |_| "the compute quota");
         match error {
             GuestError::Deadline => Failure::Refused {
                 code: "TIMEOUT".into(),
                 message: format!(
-                    "{name} exceeded its time limit (command_budget); {}",
+                    "{name} exceeded its time limit ({limit}); {}; \
+                     `host quota compute {service}` can give it more CPU time",
                     if host.has_written() {
                         "its earlier calls have taken effect"
                     } else {

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use vnode::service::Service;
-use vnode_api::quotas::{HttpQuota, QuotaChange, Quotas, ServiceQuota};
-use vnode_ring::map::apps::AppEvent;
+use vnode_api::quotas::{ComputeQuota, HttpQuota, QuotaChange, Quotas, ServiceQuota};
+use vnode_ring::map::apps::{AppEvent, check_compute_ms};
 use vnode_ring::map::http_limits::HttpLimits;
 use vnode_ring::map::quotas::Quota;
 use vnode_runtime::Runtime;
@@ -70,6 +70,35 @@ pub(super) async fn change_http_quota(
         .await;
     changed.map_err(deploys::refused)?;
     show_http_quota(State(node), Path(name)).await
+}
+
+pub(super) async fn show_compute_quota(
+    State(node): Node,
+    Path(name): Path<String>,
+) -> Result<Json<ComputeQuota>, Problem> {
+    let service = node.runtime().registry.service(&name);
+    let service = service.ok_or_else(|| services::not_found(&node, &name))?;
+    let time_ms = node
+        .runtime()
+        .view()
+        .map()
+        .compute_ms(service.name())
+        .unwrap_or(0);
+    Ok(Json(ComputeQuota { time_ms }))
+}
+
+pub(super) async fn change_compute_quota(
+    State(node): Node,
+    Path(name): Path<String>,
+    JsonBody(quota): JsonBody<ComputeQuota>,
+) -> Result<Json<ComputeQuota>, Problem> {
+    let service = node.runtime().registry.service(&name);
+    let service = service.ok_or_else(|| services::not_found(&node, &name))?;
+    check_compute_ms(quota.time_ms).map_err(Problem::invalid)?;
+    let event = AppEvent::ComputeLimited(quota.time_ms);
+    let changed = node.rollouts().change_app(service.name(), event).await;
+    changed.map_err(deploys::refused)?;
+    Ok(Json(quota))
 }
 
 fn describe(runtime: &Runtime, service: &Service) -> ServiceQuota {

@@ -142,6 +142,15 @@ pub(crate) enum Quota {
         #[arg(long, value_name = "N")]
         concurrency: Option<u64>,
     },
+    /// Show or set how long a service's procedures may compute, also as steps of workflows
+    Compute {
+        /// Name of the service
+        #[arg(value_parser = service_name)]
+        service: String,
+        /// CPU time between two waits, up to 5m; 0 resets it to the budget of a command
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        time: Option<Duration>,
+    },
 }
 
 fn percent(text: &str) -> Result<u8, &'static str> {

@@ -24,7 +24,7 @@ use super::{
     size_of_call, size_of_input,
 };
 
-const LIFETIME: Duration = Duration::from_secs(3600);
+pub(super) const LIFETIME: Duration = Duration::from_secs(3600);
 /// How often a procedure checks its time limits, its node and its service's policy.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long operations go on once their node drains or their service is removed. The procedure
@@ -213,6 +213,13 @@ impl Procedure<'_> {
             };
             log_bytes += size_of_round(&round);
             Arc::make_mut(&mut self.log).rounds.push(round);
+            // Under a shortage of memory, streams are too many to get an instance each.
+            if self.log.is_whole()
+                && self.must_drop_log(log_bytes, open.operations.has_responded())
+                && !self.serving.version().procedures.is_short_of_memory()
+            {
+                Box::pin(self.serving.leave_shared_instance(&self.log)).await;
+            }
             round = match self.step(host).await? {
                 Next::Round(round) => round,
                 Next::Finished(outcome) => {

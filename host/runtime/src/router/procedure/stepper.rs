@@ -3,6 +3,9 @@
 //! It normally runs on the executor, in an instance that it shares with other procedures. If it
 //! fails there, for whatever reason, it is replayed on a thread and in an instance of its own. Only
 //! a failure there counts, so one procedure cannot fail another.
+//!
+//! If it then exceeds the budget of a command, and its service has a compute quota, it moves on to
+//! a few threads of low priority, where it keeps neither executors nor other procedures waiting.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,10 +17,11 @@ use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
-use vnode_wasm::GuestError;
 use vnode_wasm::app::{Progress, watch_identity};
+use vnode_wasm::{GuestError, interrupt_without};
 
-use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
+use crate::Runtime;
+use crate::blocking::{HOST_STACK_BYTES, lower_priority, run_on_own_thread};
 
 /// How long a procedure may block an executor (invariant 5).
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
@@ -25,9 +29,12 @@ const INLINE_BUDGET: Duration = Duration::from_millis(20);
 const KEEP_FOR: Duration = Duration::from_millis(50);
 /// A procedure that has failed this often in a shared instance does not return to it.
 const FAILURES_MAX: u8 = 2;
+/// The assumed size of an instance that does not exist yet.
+const INSTANCE_BYTES: usize = 4 << 20;
 
 /// Takes the steps of one guest version.
 pub(super) struct Stepper<'a> {
+    runtime: &'a Runtime,
     service: &'a Arc<Service>,
     number: u16,
     /// The address of a web client.
@@ -50,6 +57,7 @@ pub(super) struct Stepper<'a> {
 
 impl<'a> Stepper<'a> {
     pub(super) fn new(
+        runtime: &'a Runtime,
         service: &'a Arc<Service>,
         number: u16,
         (address, executor): (Option<IpAddr>, Option<usize>),
@@ -58,6 +66,7 @@ impl<'a> Stepper<'a> {
         let version = Arc::clone(execution.version());
         let place = executor.map(|executor| version.procedures.place(number, executor));
         Stepper {
+            runtime,
             service,
             number,
             address,
@@ -140,14 +149,112 @@ impl<'a> Stepper<'a> {
         None
     }
 
+    /// Moves a procedure that is about to drop its log into an instance that no other can discard.
+    /// It stays where it is if there is no memory for that, or if its replay fails.
+    pub(super) async fn leave_shared_instance(&mut self, log: &Arc<Log>) {
+        let (version, log) = (Arc::clone(&self.version), Arc::clone(log));
+        let memory = version
+            .procedures
+            .reserve_instance(self.address, INSTANCE_BYTES);
+        let Some(mut memory) = memory.filter(|_| !self.is_private) else {
+            return;
+        };
+        let replayed = self
+            .on_own_thread(move || Execution::replayed(version, &log))
+            .await;
+        self.permit = None;
+        if let Ok(Ok(own)) = replayed
+            && memory.resize(own.private_bytes().unwrap_or(0))
+        {
+            (self.execution, self.instance_memory) = (Some(own), Some(memory));
+            (self.is_private, self.slot) = (true, None);
+        }
+    }
+
+    /// The service's compute quota, if that exceeds the budget of a command.
+    pub(super) fn long_budget(&self) -> Option<Duration> {
+        let ms = self.runtime.view().map().compute_ms(self.service.name())?;
+        Some(Duration::from_millis(ms))
+            .filter(|time| *time > self.version.guest.limits().command_budget)
+    }
+
     async fn step_private(&mut self, log: &Arc<Log>) -> Result<Metered, GuestError> {
+        let brief = self.version.guest.limits().command_budget;
+        let Some(long) = self.long_budget() else {
+            return self.step_on_thread(log, brief).await;
+        };
+        if !self.version.procedures.is_long(self.number) {
+            // Without its log, the procedure could not start again after an overrun.
+            if !log.is_whole() {
+                return self.step_on_thread(log, long).await;
+            }
+            let done = self.step_on_thread(log, brief).await?;
+            if !matches!(done.step, Err(GuestError::Deadline)) {
+                return Ok(done);
+            }
+            self.version.procedures.note_long(self.number);
+        }
+        self.compute(log, long).await
+    }
+
+    /// Runs a round on a compute thread. Dropping the future interrupts the guest.
+    async fn compute(&mut self, log: &Arc<Log>, budget: Duration) -> Result<Metered, GuestError> {
+        let (version, waiter) = (Arc::clone(&self.version), Arc::new(()));
+        let (pool, limits, client) = (&version.procedures, version.guest.limits(), self.client());
+        self.permit = None;
+        let permit = pool.compute_permit(&client).await;
+        let (mut execution, awaited) = (self.take_execution(), Arc::downgrade(&waiter));
+        let (rounds, service) = (Arc::clone(log), Arc::clone(self.service));
+        let work = move || {
+            let _permit = permit;
+            lower_priority();
+            let step = || execution.step_private(&rounds, None, budget).map(Some);
+            (
+                interrupt_without(awaited, || metered(&service, step)),
+                execution,
+            )
+        };
+        let thread = ("compute", Some(limits.stack_bytes_max + HOST_STACK_BYTES));
+        let computed = run_on_own_thread(thread, work).await;
+        let (done, mut execution) =
+            computed.map_err(|error| GuestError::Contract(error.to_string()))?;
+        if done.took > limits.command_budget {
+            pool.note_long(self.number);
+        }
+        drop(self.instance_memory.take());
+        self.instance_memory =
+            pool.reserve_instance(self.address, execution.private_bytes().unwrap_or(0));
+        if self.instance_memory.is_none() && log.is_whole() {
+            execution.unload();
+        }
+        (self.execution, self.is_private) = (Some(execution), true);
+        Ok(done)
+    }
+
+    fn take_execution(&mut self) -> Execution {
         let execution = self.execution.take();
-        let mut execution = execution.unwrap_or_else(|| Execution::new(Arc::clone(&self.version)));
+        execution.unwrap_or_else(|| Execution::new(Arc::clone(&self.version)))
+    }
+
+    /// Who takes turns at the threads: a web client's address, or else the procedure.
+    fn client(&self) -> String {
+        self.address
+            .map_or_else(|| self.number.to_string(), |address| address.to_string())
+    }
+
+    async fn step_on_thread(
+        &mut self,
+        log: &Arc<Log>,
+        budget: Duration,
+    ) -> Result<Metered, GuestError> {
+        let mut execution = self.take_execution();
         let (log, service) = (Arc::clone(log), Arc::clone(self.service));
         let slot = self.slot.filter(|_| self.failures < FAILURES_MAX);
         let work = move || {
             (
-                metered(&service, || execution.step_private(&log, slot).map(Some)),
+                metered(&service, || {
+                    execution.step_private(&log, slot, budget).map(Some)
+                }),
                 execution,
             )
         };
@@ -184,10 +291,7 @@ impl<'a> Stepper<'a> {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, GuestError> {
         if self.permit.is_none() {
-            let client = self.address.map(|address| address.to_string());
-            // Calls that have no address take turns by procedure.
-            let client = client.unwrap_or_else(|| self.number.to_string());
-            let pool = &self.version.procedures;
+            let (pool, client) = (&self.version.procedures, self.client());
             self.permit = pool.private_permit(&client).await.map(Arc::new);
         }
         let permit = self.permit.clone();

@@ -304,6 +304,7 @@ fn differences(name: &str, backup: &AppSettings, present: &AppSettings) -> Vec<S
 fn check(AppSettings { web, app, .. }: &AppSettings) -> Result<(), String> {
     Mount::parse(&web.mount)?;
     app.http.check()?;
+    vnode_ring::map::apps::check_compute_ms(app.compute_ms)?;
     web.cors
         .iter()
         .try_for_each(|origin| parse_origin(origin).map(drop))?;
