@@ -6,6 +6,7 @@
 
 mod client;
 mod connector;
+mod ledger;
 mod limits;
 mod policy;
 mod request;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
 pub use self::client::{Client, Response};
+pub use self::ledger::{Admitted, Counts, Ledger};
 pub use self::limits::Limits;
 pub use self::policy::{Denial, Policy, authorize};
 pub use self::request::{Payload, Request};

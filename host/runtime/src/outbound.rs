@@ -5,6 +5,7 @@ use vnode_outbound::{Error, Limits, Policy, Request, Response};
 use vnode_ring::map::http_limits::HttpLimits;
 
 use crate::Runtime;
+use crate::observe::overloads::Cause;
 use crate::observe::spans;
 use crate::secrets::{self, Unusable};
 
@@ -29,7 +30,11 @@ impl Sender<'_> {
         if let Some(trace) = spans::current() {
             request.set_default(spans::HEADER, trace.to_string());
         }
-        Box::pin(self.runtime.registry.outbound().send(request, limits, self)).await
+        let (registry, service) = (&self.runtime.registry, self.service.index);
+        let admitted = registry.requests.admit(service);
+        let admitted =
+            admitted.inspect_err(|_| self.runtime.note_overload(Cause::Requests(service)))?;
+        admitted.track(Box::pin(registry.outbound().send(request, limits, self)).await)
     }
 }
 

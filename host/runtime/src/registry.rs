@@ -33,6 +33,9 @@ pub struct ServiceRegistry {
     /// The size limits of requests to a guest that asks for large limits.
     large_requests: OnceLock<codec::Limits>,
     outbound: vnode_outbound::Client,
+    /// The HTTP requests of the services.
+    #[doc(hidden)]
+    pub requests: vnode_outbound::Ledger,
 }
 
 impl ServiceRegistry {
@@ -50,6 +53,7 @@ impl ServiceRegistry {
             request_timeout,
             large_requests: OnceLock::new(),
             outbound: vnode_outbound::Client::default(),
+            requests: vnode_outbound::Ledger::default(),
         }
     }
 

@@ -10,6 +10,7 @@ mod cluster;
 mod disk;
 mod effects;
 mod family;
+mod outbound;
 mod overload;
 mod process;
 mod ranges;
@@ -195,6 +196,7 @@ impl Collector for NodeCollector {
         certificates::encode(&self.coordinator.health, out)?;
         access::encode(&self.coordinator.runtime.access.counts, out)?;
         web::encode(&self.coordinator.health, out)?;
+        outbound::encode(&self.coordinator.runtime, out)?;
         effects::encode(&self.coordinator.runtime, out)?;
         overload::encode(&self.coordinator.runtime, out)?;
         ranges::encode(&self.coordinator.runtime, out)?;

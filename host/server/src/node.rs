@@ -184,6 +184,7 @@ impl Node {
     pub fn start(mut config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();
         open_files::fit(&mut config.limits).map_err(system("open enough files"))?;
+        let requests_max = open_files::requests_max(&config.limits);
         let (resp, http, peer) = (
             listen(config.resp, "resp")?,
             listen(config.http, "http")?,
@@ -280,7 +281,9 @@ impl Node {
             started,
         };
         let (shared, about) = parts.assemble(&membership, stamps);
-        shared.runtime().access.keyring.load(secrets_keys);
+        let runtime = shared.runtime();
+        runtime.access.keyring.load(secrets_keys);
+        runtime.registry.requests.limit(requests_max);
         shared.health().certificates.get_or_init(|| certificates);
         if opened.is_damaged {
             shared.health().damage.note_unrepaired();

@@ -73,6 +73,18 @@ pub(crate) fn web_connections_max(limits: &Limits) -> usize {
         .min(limits.connections_max)
 }
 
+/// How many requests the guests may have open: what the ports leave, but at least a part of the
+/// reserve. The store's tables may take half of a small reserve, and under a quarter of a whole one.
+pub(crate) fn requests_max(limits: &Limits) -> usize {
+    let limit = soft_limit();
+    let Budget { resp, http } = Budget::new(limit, limits.connections_max);
+    let reserve = (limit / 2).min(RESERVE_MAX);
+    let share = if reserve < RESERVE_MAX { 8 } else { 2 };
+    (limit - reserve - resp - http)
+        .saturating_sub(web_connections_max(limits))
+        .max(reserve / share)
+}
+
 fn soft_limit() -> usize {
     let limits = rlimit::Resource::NOFILE.get().ok();
     let soft = limits.and_then(|(soft, _)| usize::try_from(soft).ok());

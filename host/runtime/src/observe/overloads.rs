@@ -38,6 +38,8 @@ pub enum Cause {
     Loop(u16, String),
     /// The primaries on this node keep waiting for this follower.
     Follower(String),
+    /// A service's HTTP requests find no open file left.
+    Requests(u16),
 }
 
 /// The scheme and host of a URL. The rest may hold a secret.

@@ -13,7 +13,7 @@ use vnode_workflow::Concern;
 use super::Problem;
 
 /// The codes of these problems. Each is also a label of the metric `overloaded`.
-pub(crate) const CODES: [&str; 12] = [
+pub(crate) const CODES: [&str; 13] = [
     "overloaded",
     "quota_reached",
     "effects_delayed",
@@ -22,6 +22,7 @@ pub(crate) const CODES: [&str; 12] = [
     "peer_overloaded",
     "logins_delayed",
     "procedures_refused",
+    "requests_refused",
     "commands_failing",
     "effects_failing",
     "effects_looping",
@@ -127,6 +128,12 @@ fn describe(runtime: &Runtime, cause: &Cause, alike: usize) -> Option<Problem> {
             let text = format!("procedures of {name} are refused, because too many are running");
             let hint = "find what they wait for with `host hot-keys`, or add nodes";
             Problem::new("procedures_refused", text, hint).about(name)
+        }
+        Cause::Requests(index) => {
+            let name = service(index)?.name();
+            let text = format!("HTTP requests of {name} are refused, because too many are open");
+            let hint = "raise the open-file limit with `ulimit -n` or LimitNOFILE=, or add nodes";
+            Problem::new("requests_refused", text, hint).about(name)
         }
         Cause::Loop(index, tasks) => {
             let name = service(index)?.name();

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use vnode_protocol::app::request_options::{RequestOptions, SECRET_HEADER};
+use vnode_protocol::app::request_options::{RequestOptions, SECRET_HEADER, is_instruction};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
@@ -164,6 +164,10 @@ pub(crate) fn check_request(request: &HttpRequest) -> Result<RequestOptions, Eff
         }
     }
     let (options, _) = RequestOptions::split(&request.headers).map_err(EffectError::Invalid)?;
+    if options.is_batched {
+        let why = "only a fetch is read in batches; let the step run a procedure that fetches";
+        return Err(EffectError::Invalid(why.into()));
+    }
     Ok(options)
 }
 
@@ -436,6 +440,18 @@ impl Effects<'_> {
             })
     }
 
+    /// Refuses options while an older node could take the request over, and send them as headers.
+    fn check_level(&self, request: &HttpRequest) -> Result<(), EffectError> {
+        let mut names = request.headers.iter().map(|(name, _)| name);
+        let option = names.find(|name| is_instruction(name) && !name.starts_with(SECRET_HEADER));
+        match option.zip(self.txn.replica.agenda().node()) {
+            Some((name, node)) if !node.is_at_level_4() => Err(EffectError::Invalid(format!(
+                "the request option {name} needs feature level 4; finish upgrading all nodes"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     fn enqueue(&mut self, queue: u64, action: Action, bytes: usize) -> Result<(), Refusal> {
         let (owner, kind) = (self.deferrals.owner, action.kind());
         let stored = owner.map_or(0, |owner| self.txn.replica.queue_len(owner, kind, queue));
@@ -459,6 +475,9 @@ impl Effects<'_> {
         let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
         if !self.txn.values.allows_deadlines() {
             return Err(Refusal::ExpiryUnavailable);
+        }
+        if let Deferred::Add(_, Action::Http { request, .. }) = &effect {
+            self.check_level(request)?;
         }
         let count = self.deferrals.pending.len() + 1;
         let most = match self.txn.guest().has_large_limits() {

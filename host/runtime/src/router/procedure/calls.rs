@@ -109,6 +109,10 @@ impl<'a> Calls<'a> {
         }
     }
 
+    pub(super) fn has_web_client(&self) -> bool {
+        self.address.is_some()
+    }
+
     /// Whether a write command or an unsafe request has been sent.
     pub(super) fn has_written(&self) -> bool {
         self.has_written.load(Relaxed)

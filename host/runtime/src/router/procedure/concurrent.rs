@@ -157,6 +157,7 @@ impl Procedure<'_> {
         mut round: Round,
         exchange: Option<Exchange>,
     ) -> Result<Outcome, Failure> {
+        let is_of_web = host.has_web_client();
         let slots = Semaphore::new(CALLS_AT_ONCE);
         let mut open = Open {
             entries: Vec::new(),
@@ -224,7 +225,11 @@ impl Procedure<'_> {
                 Next::Round(round) => round,
                 Next::Finished(outcome) => {
                     if !open.operations.is_client_gone() {
-                        self.report_error(outcome.reply(), open.operations.has_responded());
+                        self.report_error(
+                            outcome.reply(),
+                            open.operations.has_responded(),
+                            is_of_web,
+                        );
                     }
                     return Ok(outcome);
                 }
@@ -236,7 +241,7 @@ impl Procedure<'_> {
 
     /// Logs the procedure's error if it is that of a fetch, which also counts for the status, or if
     /// it cannot reach the client, because the response has begun.
-    fn report_error(&self, reply: &[u8], has_responded: bool) {
+    fn report_error(&self, reply: &[u8], has_responded: bool, is_of_web: bool) {
         let Some(error) = reply.strip_prefix(b"-") else {
             return;
         };
@@ -245,7 +250,8 @@ impl Procedure<'_> {
         if is_of_fetch {
             self.serving.version().note_failure(self.number);
         }
-        let line = match (has_responded, is_of_fetch) {
+        // The web listener logs a failed fetch itself, with the request's id.
+        let line = match (has_responded, is_of_fetch && !is_of_web) {
             (true, _) => format!("{name} failed after its response had begun: {error}"),
             (false, true) => format!("{name} failed: {error}"),
             (false, false) => return,
