@@ -15,7 +15,8 @@ pub mod rpc;
 use vnode_ring::{NodeName, View};
 
 /// The other members that are up.
-pub(crate) fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
+#[doc(hidden)]
+pub fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
     view.nodes()
         .iter()
         .filter(|node| *node != view.me() && view.is_up(node))

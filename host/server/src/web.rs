@@ -154,6 +154,11 @@ impl WebListener {
             let text = format!("the web listener refuses clients at its limit {limit}");
             problems.push(Problem::new("web_full", text, hint).about(limit));
         }
+        if let Some(node) = self.web.failing_channel_peer() {
+            let text = format!("{node} does not learn who is in the channels of this node");
+            let hint = "run `host status` on that node, and check the network between the two";
+            problems.push(Problem::new("channels_stale", text, hint).about(&node));
+        }
         for (issuer, why) in self.web.failing_issuers() {
             let text = format!("the keys of {issuer} cannot be fetched: {why}");
             let hint =

@@ -17,8 +17,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
+use vnode::memory_budget::Reservation;
+use vnode::streaks::Streaks;
 use vnode_ring::NodeName;
-use vnode_runtime::peer::rpc;
+use vnode_runtime::peer::{peers_up, rpc};
 
 use self::roster::{Members, Roster};
 use crate::Web;
@@ -62,6 +64,8 @@ struct Name {
 pub(crate) struct Channels {
     open: Mutex<BTreeMap<Name, Arc<Channel>>>,
     announcing: Semaphore,
+    /// The peers that are up, but take no announcements.
+    pub(crate) failing: Streaks<NodeName>,
 }
 
 struct Channel {
@@ -70,8 +74,8 @@ struct Channel {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
+    memory: Reservation,
     roster: Roster,
     /// The list that members are shown; `None` until it includes the newest of them.
     list: Option<Arc<Answer>>,
@@ -89,6 +93,7 @@ impl Default for Channels {
         Channels {
             open: Mutex::default(),
             announcing: Semaphore::new(ANNOUNCEMENTS_MAX),
+            failing: Streaks::default(),
         }
     }
 }
@@ -124,7 +129,12 @@ impl Seat {
             let channel = Arc::new(Channel {
                 name: name.clone(),
                 changed: Notify::new(),
-                state: Mutex::default(),
+                state: Mutex::new(State {
+                    memory: web.live.reserve_members(),
+                    roster: Roster::default(),
+                    list: None,
+                    wakers: BTreeMap::new(),
+                }),
             });
             spawn_local(Arc::clone(&channel).run(Arc::clone(web)));
             channel
@@ -138,15 +148,26 @@ impl Seat {
                 why,
             ));
         }
+        // Even a refusal must wake a new channel, so that it closes.
+        channel.changed.notify_one();
+        state.make_room(entry.len())?;
         if state.roster.own().is_empty() {
             state.refresh(web);
         }
         state.roster.set(id, Some(entry));
         state.wakers.insert(id, Arc::clone(wake));
         state.list = None;
-        channel.changed.notify_one();
         let channel = Arc::clone(channel);
         Ok(Seat { channel, id })
+    }
+
+    fn update(&self, entry: String) -> Result<(), Refusal> {
+        let mut state = self.channel.state.lock();
+        let old = state.roster.own().get(&self.id).map_or(0, String::len);
+        state.make_room(entry.len().saturating_sub(old))?;
+        drop(state);
+        self.set(Some(entry));
+        Ok(())
     }
 
     fn set(&self, entry: Option<String>) {
@@ -168,10 +189,19 @@ impl Drop for Seat {
 
 impl State {
     fn refresh(&mut self, web: &Web) {
-        let view = web.runtime.view();
-        let peers = view.nodes().iter().filter(|node| *node != view.me());
         self.roster
-            .refresh(peers.filter(|node| view.is_up(node)).cloned().collect());
+            .refresh(peers_up(&web.runtime.view()).cloned().collect());
+    }
+
+    /// Fails unless the memory of live queries has room for further bytes of members. A member
+    /// counts twice, since the list repeats it. The next pass corrects the reservation.
+    fn make_room(&mut self, bytes: usize) -> Result<(), Refusal> {
+        let before = self.memory.bytes();
+        if bytes == 0 || self.memory.grow(2 * bytes) {
+            return Ok(());
+        }
+        _ = self.memory.resize(before);
+        Err(Refusal::busy())
     }
 }
 
@@ -215,6 +245,9 @@ impl Channel {
 
     fn publish(&self) {
         let mut state = self.state.lock();
+        // The members of peers are counted but never refused, since their own nodes bound them.
+        let bytes = 2 * state.roster.bytes();
+        _ = state.memory.resize(bytes);
         let list = Answer::public(state.roster.to_json());
         if state
             .list
@@ -247,7 +280,11 @@ impl Channel {
         let reply = rpc::call(&web.runtime, &node, &AnnounceMembers { announcement }).await;
         drop(permit);
         let has_channel = rpc::if_supported(reply).ok().map(Option::unwrap_or_default);
-        if has_channel.is_none() {
+        let failing = &web.channels.failing;
+        if has_channel.is_some() {
+            failing.end(&node);
+        } else {
+            failing.note((node.clone(), node.as_str()), Instant::now(), RETRY_AFTER);
             sleep(RETRY_AFTER).await;
         }
         (node, has_channel)

@@ -173,6 +173,11 @@ impl Web {
         self.refusals.reached()
     }
 
+    /// A peer that keeps failing to take the members of this node's channels.
+    pub fn failing_channel_peer(&self) -> Option<String> {
+        self.channels.failing.worst(tokio::time::Instant::now())
+    }
+
     /// The trusted issuers whose keys could not be fetched last time, with the reasons.
     pub fn failing_issuers(&self) -> Vec<(String, String)> {
         let (sites, mut failures) = (self.sites(), self.issuers.failures());

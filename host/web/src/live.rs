@@ -154,6 +154,11 @@ impl Live {
         (self.queries.lock().len(), self.runs.load(Relaxed))
     }
 
+    /// An empty reservation for the members of a channel.
+    pub(crate) fn reserve_members(&self) -> Reservation {
+        self.values.reserve(None)
+    }
+
     /// Reserves memory for a value, on the account of the address that has started its query.
     fn reserve(&self, address: IpAddr, bytes: usize) -> Result<Option<Reservation>, Refusal> {
         if bytes <= SMALL_BYTES {

@@ -106,7 +106,7 @@ impl Membership {
             );
             let entry = format!(r#"{{"id":"{id:016x}","member":{member},"state":{state}}}"#);
             match &self.seat {
-                Some(seat) => seat.set(Some(entry)),
+                Some(seat) => seat.update(entry)?,
                 None => {
                     let name = Name {
                         service: question.service.clone(),

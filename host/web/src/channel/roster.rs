@@ -30,6 +30,12 @@ impl Roster {
         self.own.len() + self.peers.values().map(Members::len).sum::<usize>()
     }
 
+    /// The size of all members' JSON.
+    pub(super) fn bytes(&self) -> usize {
+        let all = self.peers.values().chain([&self.own]);
+        all.flat_map(Members::values).map(String::len).sum()
+    }
+
     /// All members as a JSON array, which has the same order on every node.
     pub(super) fn to_json(&self) -> String {
         let all = BTreeMap::from_iter(self.peers.values().flatten().chain(&self.own));
