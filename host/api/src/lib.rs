@@ -23,6 +23,8 @@ pub mod effects;
 pub mod entity;
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod jobs;
 pub mod node;
 pub mod observe;
 pub mod plan;

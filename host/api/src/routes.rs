@@ -10,6 +10,7 @@ mod backups;
 mod document;
 mod effects;
 mod history;
+mod jobs;
 pub mod media;
 mod membership;
 mod monitoring;
@@ -30,6 +31,7 @@ use self::document::Operation;
 pub use self::document::document;
 pub use self::effects::*;
 pub use self::history::*;
+pub use self::jobs::*;
 pub use self::membership::*;
 pub use self::monitoring::*;
 pub use self::request::{Body, Payload, Request};
@@ -53,6 +55,7 @@ const ROUTES: &[&[&Route]] = &[
     settings::ROUTES,
     workflows::ROUTES,
     history::ROUTES,
+    jobs::ROUTES,
     rollouts::ROUTES,
     users::ROUTES,
     backups::ROUTES,

@@ -48,7 +48,7 @@ pub(crate) fn stage(
     store: &mut RowStore,
     (hash, step): (u64, &Erase),
     version: (Dot, Hlc),
-    is_deleted: impl Fn(RowKey<'_>, &[u8]) -> bool,
+    mut is_deleted: impl FnMut(RowKey<'_>, &[u8]) -> bool,
 ) -> Result<(bool, Option<Call>), StoreError> {
     let marker = RowKey {
         hash,

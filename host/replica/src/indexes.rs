@@ -9,6 +9,7 @@ use vnode_store::{Batch, Store, StoreError};
 
 use crate::backup::Watches;
 use crate::changes::ChangeTracker;
+use crate::entities::EmptySpans;
 use crate::expiry::Expiry;
 use crate::internal::{deletes_private, is_internal_key, is_workflow_head};
 use crate::key_counts::KeyCounters;
@@ -27,6 +28,7 @@ pub(crate) struct Indexes {
     pub(crate) trees: Trees,
     pub(crate) tags: TagDigests,
     pub(crate) key_counters: KeyCounters,
+    pub(crate) empty_spans: EmptySpans,
     pub(crate) changes: ChangeTracker,
     pub(crate) stamps: Stamps,
     pub(crate) backups: Watches,
@@ -52,6 +54,7 @@ impl Observer for Indexes {
         self.changes.record_batch(batch);
         self.stamps.note_batch(batch);
         self.backups.note_batch(batch);
+        self.empty_spans.note_batch(batch);
         // The remaining indexes are always enabled, so update them all in one loop over the batch.
         let (mut has_deletion, mut has_task) = (false, false);
         self.next_database_order = None;
@@ -98,6 +101,7 @@ impl Indexes {
             trees: Trees::new(ring_size),
             tags: TagDigests::default(),
             key_counters: KeyCounters::default(),
+            empty_spans: EmptySpans::default(),
             changes: ChangeTracker::default(),
             stamps: Stamps::default(),
             backups: Watches::default(),
@@ -134,6 +138,7 @@ impl Indexes {
     pub(crate) fn swap(&mut self, other: &mut Indexes) {
         mem::swap(&mut self.trees, &mut other.trees);
         mem::swap(&mut self.tags, &mut other.tags);
+        mem::swap(&mut self.empty_spans, &mut other.empty_spans);
         mem::swap(&mut self.has_database_order, &mut other.has_database_order);
         mem::swap(&mut self.legacy_memos, &mut other.legacy_memos);
         self.tasks.swap(&mut other.tasks);

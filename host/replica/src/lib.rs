@@ -21,11 +21,14 @@
 //!
 //! - `read` answers other replicas' queries, and `range_counters` feeds the metrics.
 //! - `id` identifies replicas, and `gaps` lists those that are incomplete or are aliases.
+//! - `entities` lists the entities, and stores a service's jobs.
 //! - `salvage` reads and clears log positions while a damaged store is repaired.
 
 mod backup;
 mod changes;
 pub mod cursor;
+#[doc(hidden)]
+pub mod entities;
 #[doc(hidden)]
 pub mod erasure;
 mod error;

@@ -18,6 +18,7 @@ use vnode_store::{
 };
 
 use self::past::{History, Recorder};
+use crate::entities::Entities;
 use crate::history::Timeline;
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
@@ -68,6 +69,15 @@ impl Replica {
             store: &mut self.rows,
             queues: &mut self.indexes.tasks,
             lineage: &mut self.lineage,
+        }
+    }
+
+    /// The entities, and the jobs that visit them.
+    #[doc(hidden)]
+    pub fn entities(&mut self) -> Entities<'_> {
+        Entities {
+            store: &mut self.rows,
+            spans: &mut self.indexes.empty_spans,
         }
     }
 

@@ -9,6 +9,8 @@ const SCAN_ROWS_MAX: u64 = 2000;
 /// The number that follows the table's name in the key of its header, and in that of a record.
 const HEADER: i128 = 0;
 const RECORD: i128 = 1;
+/// The same for the row with what a record has in shared indexes.
+const SHARED: i128 = 3;
 
 /// What a table knows about itself.
 #[derive(Deserialize)]
@@ -34,8 +36,7 @@ impl Header {
     /// The header that a row holds, if any.
     pub fn in_row(key: &[u8], object: &[u8]) -> Option<Header> {
         TableKey::of(key).filter(|key| matches!(key.rest[..], [Part::Integer(HEADER)]))?;
-        let version = ObjectRef::parse(object).ok()?.versions().next()?;
-        Header::parse(version.content().value?)
+        Header::parse(value_of(object)?)
     }
 
     fn complete(&self) -> impl Iterator<Item = &str> {
@@ -55,8 +56,8 @@ impl Header {
 /// The line with which a restore announces a lost index.
 pub fn lost_index_text(name: &str) -> String {
     format!(
-        "the index {name:?} of a large table was not complete then, and may answer INDEXING; run \
-         the guest's command that fills it\n"
+        "the index {name:?} of a large table was not complete then, and may answer INDEXING \
+         until it is filled again\n"
     )
 }
 
@@ -70,6 +71,37 @@ pub fn private_part(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(private_prefix(private_hash(key)?).as_slice())
 }
 
+/// The value in the object of a table's row.
+pub(crate) fn value_of(object: &[u8]) -> Option<&[u8]> {
+    ObjectRef::parse(object)
+        .ok()?
+        .versions()
+        .next()?
+        .content()
+        .value
+}
+
+/// The prefix of the tables of all entities of a tag whose keys start with `prefix`.
+pub(crate) fn start_of_entities(hash: u64, prefix: &[u8]) -> Vec<u8> {
+    let parts = Vec::from_iter(prefix.split(|byte| *byte == 0));
+    [private_prefix(hash), vec![0x01], parts.join(&b"\0\xff"[..])].concat()
+}
+
+/// The prefix of an entity's tables, which their names follow.
+pub fn start_of_tables(hash: u64, entity: &[u8]) -> Vec<u8> {
+    [start_of_entities(hash, entity), vec![0, 0x02]].concat()
+}
+
+/// The prefix of a table's records.
+pub fn start_of_records(hash: u64, entity: &[u8], table: &str) -> Vec<u8> {
+    [
+        &start_of_tables(hash, entity),
+        table.as_bytes(),
+        b"\0\x15\x01",
+    ]
+    .concat()
+}
+
 /// The key of a table's row.
 pub struct TableKey {
     /// The key of the entity.
@@ -80,6 +112,11 @@ pub struct TableKey {
 }
 
 impl TableKey {
+    /// Whether the row lists what a record has in shared indexes.
+    pub(crate) fn is_shared(&self) -> bool {
+        matches!(self.rest.first(), Some(Part::Integer(SHARED)))
+    }
+
     /// The primary key as text, if the row is a record.
     pub fn primary(&self) -> Option<String> {
         let [Part::Integer(RECORD), parts @ ..] = self.rest.as_slice() else {
@@ -96,11 +133,13 @@ impl TableKey {
         }
         let mut parts = parts.into_iter();
         match (parts.next()?, parts.next()?, parts.as_slice().first()?) {
-            (Part::Bytes(entity), Part::Text(table), Part::Integer(0..=2)) => Some(TableKey {
-                entity,
-                table,
-                rest: parts.collect(),
-            }),
+            (Part::Bytes(entity), Part::Text(table), Part::Integer(HEADER..=SHARED)) => {
+                Some(TableKey {
+                    entity,
+                    table,
+                    rest: parts.collect(),
+                })
+            }
             _ => None,
         }
     }

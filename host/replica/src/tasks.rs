@@ -61,7 +61,7 @@ use crate::rows::RowStore;
 use crate::{ReplicaError, internal};
 
 /// The key of the row that stores the sequence number of a tag's last sent message.
-const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
+pub(crate) const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 
 /// The lowest sequence number that a message gets at this time. It exceeds every number that the
 /// tag had before its last number was [removed](cleanup), so no receiver takes a new message for an

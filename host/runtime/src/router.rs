@@ -10,6 +10,8 @@ pub mod call;
 pub mod coverage;
 pub(crate) mod decision;
 pub(crate) mod deferred;
+#[doc(hidden)]
+pub mod host_commands;
 pub mod once;
 pub mod options;
 pub(crate) mod permissions;
@@ -31,8 +33,8 @@ pub(crate) mod waiting;
 pub(crate) mod witness;
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 use vnode_ring::{RingSize, View};
@@ -40,6 +42,9 @@ use vnode_ring::{RingSize, View};
 /// Holds the cluster view used for routing. Also assigns command ids, counts running commands, and
 /// tracks whether the node is draining.
 pub struct Router {
+    /// Set when the node is assembled.
+    #[doc(hidden)]
+    pub host_commands: OnceLock<host_commands::Handler>,
     views: watch::Sender<Arc<View>>,
     next_id: AtomicU64,
     draining: AtomicBool,
@@ -49,6 +54,7 @@ pub struct Router {
 impl Router {
     pub(crate) fn new(view: Arc<View>, first_id: u64) -> Router {
         Router {
+            host_commands: OnceLock::new(),
             views: watch::Sender::new(view),
             next_id: AtomicU64::new(first_id),
             draining: AtomicBool::new(false),

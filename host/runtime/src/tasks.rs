@@ -13,6 +13,7 @@
 //! - `clearance` holds a request back while its secret or its permission is missing.
 //! - `trouble` reports the tasks that keep failing or renewing themselves.
 //! - `workflows` reads and controls workflows for an operator.
+//! - `entities` carries the requests of listings, and delivers the commands of jobs.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
 //! - `cleanup` removes old receipts, and `node_state` connects the replicas to the node.
@@ -26,6 +27,8 @@ pub mod cleanup;
 pub mod clearance;
 pub mod dead_letters;
 mod dispatcher;
+#[doc(hidden)]
+pub mod entities;
 mod fair_queue;
 mod http;
 mod node_state;

@@ -4,6 +4,7 @@
 pub(crate) mod clocks;
 mod effects;
 pub mod gossip;
+mod indexes;
 mod obstacles;
 pub(crate) mod overload;
 mod rollouts;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use vnode_api::text::{count, count_is};
 use vnode_cluster::worker::{Supervisor, Trouble};
 use vnode_handoff::HandoffManager;
+use vnode_jobs::Jobs;
 use vnode_ring::{ClusterMap, MemberStatus, NodeName, View};
 use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
@@ -46,6 +48,7 @@ pub struct HealthReport {
     pub(crate) web: OnceLock<Arc<WebListener>>,
     pub(crate) clocks: clocks::PeerClocks,
     pub(crate) damage: Arc<Findings>,
+    pub(crate) jobs: Arc<Jobs>,
     first_seen: Mutex<FirstSeen>,
 }
 
@@ -56,6 +59,7 @@ impl HealthReport {
         rollouts: Arc<RolloutManager>,
     ) -> HealthReport {
         HealthReport {
+            jobs: Jobs::new(&runtime),
             runtime,
             handoff,
             rollouts,
@@ -209,6 +213,7 @@ impl HealthReport {
         problems.extend(clocks::own_problem(&self.runtime));
         problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
+        problems.extend(self.jobs.fillings().into_iter().map(indexes::problem));
         problems.extend(overload::problems(&self.runtime));
         problems.extend(obstacles::problems(&self.runtime, view));
         problems.extend(rollouts::dropping_fields(&self.runtime));

@@ -25,6 +25,7 @@ mod endpoints;
 mod events;
 mod guard;
 mod history;
+mod jobs;
 pub(crate) mod loading;
 mod monitoring;
 mod observe;
@@ -164,6 +165,8 @@ fn handlers(component: usize) -> Vec<Binding> {
         history { show_history, change_history, read_changes, read_past }
         history::entity { show_entity, show_entity_history, restore_entity, erase_entity }
         history::entity { check_erasure }
+        history::browse { list_entities, list_entity_types, read_table }
+        jobs { start_job, list_jobs, show_job, cancel_job }
         monitoring { liveness, readiness, metrics, status, openapi }
         observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
         plan { plan, commit_plan }

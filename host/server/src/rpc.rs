@@ -68,6 +68,7 @@ handlers! {
     damage::GetScrub { start } => health.damage.scrub(runtime, start),
     vnode_web::AnnounceMembers { announcement } =>
         health.web.get().is_some_and(|listener| announcement.receive(&listener.web)),
+    vnode_jobs::WakeJobs {} => health.jobs.wake(),
     clocks::GetClocks {} => runtime.clock.report(),
     relay::CheckCongestion { names } =>
         names.iter().map(|name| runtime.pubsub.is_congested_here(name)).collect(),

@@ -13,6 +13,7 @@ pub(super) mod global;
 mod guest;
 mod help;
 mod history;
+mod jobs;
 mod node;
 mod project;
 #[cfg(test)]
@@ -31,8 +32,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 
 pub(super) use self::{
-    access::*, bench::*, cluster::*, data::*, effects::*, global::*, guest::*, history::*, node::*,
-    project::*, run::*, service::*, values::*, web::*,
+    access::*, bench::*, cluster::*, data::*, effects::*, global::*, guest::*, history::*, jobs::*,
+    node::*, project::*, run::*, service::*, values::*, web::*,
 };
 
 const EXAMPLES: &str = "\
@@ -167,9 +168,12 @@ pub(super) enum Command {
     #[command(subcommand)]
     Quota(Quota),
 
-    /// Inspect one entity and its history, or erase it
+    /// List entities, inspect one and its history, or erase it
     #[command(subcommand)]
     Entity(Entity),
+    /// Run a command on each entity of a type
+    #[command(subcommand)]
+    Job(Job),
     /// Follow and replay a service's recorded changes, or go back to an earlier time
     #[command(subcommand)]
     History(History),

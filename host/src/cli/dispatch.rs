@@ -11,8 +11,8 @@ use super::output::Session;
 use super::report::Exit;
 use super::{
     backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, generate,
-    guest, import, new, observe, quota, recover, ring, rollout, scrub, secret, services, settings,
-    shadow, shell, status, tls, transfers, users, vnode, workflow,
+    guest, import, jobs, new, observe, quota, recover, ring, rollout, scrub, secret, services,
+    settings, shadow, shell, status, tls, transfers, users, vnode, workflow,
 };
 
 pub(super) fn run(
@@ -72,6 +72,8 @@ pub(super) fn run(
         | Command::Service(Service::DeadLetters(args)) => dead_letters::run(session, args),
         Command::Quota(command) => quota::run(session, command),
 
+        Command::Job(command) => jobs::run(session, command),
+        Command::Entity(Entity::List(args)) => jobs::list_entities(session, args),
         Command::Entity(Entity::Show { entity, limit }) => entity::show(session, entity, *limit),
         Command::Entity(Entity::History { entity, limit }) => {
             entity::history(session, entity, *limit)

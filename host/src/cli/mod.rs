@@ -27,6 +27,7 @@ pub mod guest;
 mod history;
 mod import;
 mod interrupt;
+mod jobs;
 mod json_error;
 mod language;
 mod legacy;

@@ -111,7 +111,10 @@ impl Guard {
         for (number, comparable) in (0..).zip(new.comparable(old)) {
             let spec = new.command(number);
             let name = spec.map(|spec| spec.name.clone()).unwrap_or_default();
-            let role = match (comparable, expected.has(&name)) {
+            // Each version fills its own indexes.
+            let is_expected =
+                expected.has(&name) || vnode_replica::entities::shared::is_command(&name);
+            let role = match (comparable, is_expected) {
                 (false, _) => Role::New,
                 (true, true) => Role::Declared,
                 (true, false) => Role::Compared,

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use vnode_replica::entities::shared::{FILL, Updates};
 use vnode_replica::erasure::Erase;
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
 use vnode_replica::tasks::{Kind, task_in};
-use vnode_replica::{Replica, is_internal, is_workflow_key};
+use vnode_replica::{Replica, ReplicaError, is_internal, is_workflow_key};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Batch, RowKey};
 use vnode_wasm::{Refusal, Scope};
@@ -126,12 +127,10 @@ pub(crate) fn serve(
         HistoryRequest::Restore(rewind, call) => {
             return restore(runner, request, (era, rewind), call).map(encoded_answer);
         }
-        HistoryRequest::Erase(hash, call) => history
-            .erase((hash, &Erase::Legacy(call)), request.now_ms, is_erased)
-            .map(encoded_answer),
-        HistoryRequest::EraseStep(hash, step) => history
-            .erase((hash, &step), request.now_ms, is_erased)
-            .map(encoded_answer),
+        HistoryRequest::Erase(hash, call) => {
+            return erase(runner, request, (hash, &Erase::Legacy(call)));
+        }
+        HistoryRequest::EraseStep(hash, step) => return erase(runner, request, (hash, &step)),
         HistoryRequest::Scrub(query) => history.scrub(query, at).map(encoded_answer),
     };
     answer.map_err(|error| Failure::of_store(&error, partition))
@@ -139,6 +138,28 @@ pub(crate) fn serve(
 
 fn encoded_answer(answer: impl Encode) -> Vec<u8> {
     [DONE, &encode(&answer)].concat()
+}
+
+fn index_updates(runner: &GuestRunner) -> Updates {
+    let placement = &runner.service().placement;
+    Updates::new(&placement.service, placement.hash)
+}
+
+fn erase(
+    runner: &mut GuestRunner,
+    request: &Request,
+    step: (u64, &Erase),
+) -> Result<Vec<u8>, Failure> {
+    let (updates, partition) = (index_updates(runner), runner.partition());
+    match runner
+        .try_replica()?
+        .history()
+        .erase(step, updates, request.now_ms, is_erased)
+    {
+        Ok(answer) => Ok(encoded_answer(answer)),
+        Err(ReplicaError::Store(error)) => Err(Failure::of_store(&error, partition)),
+        Err(error) => Err(Refusal::from(error).into()),
+    }
 }
 
 /// Restores an entity in one commit, and returns the number of rows.
@@ -149,6 +170,8 @@ fn restore(
     call: Call,
 ) -> Result<Option<usize>, Failure> {
     let (budget, now_ms) = (runner.budget(), request.now_ms);
+    let mut updates = index_updates(runner);
+    let has_indexes = runner.version().guest.descriptor().command(FILL).is_some();
     let state = runner.try_state()?;
     if !catch_up(state.replica_mut(), &mut rewind, (era, now_ms))? {
         return Ok(None);
@@ -169,6 +192,7 @@ fn restore(
             earlier.as_deref(),
         );
         let replica = state.replica_mut();
+        updates.note(key, [replica.get(row)?, earlier]);
         let is_timer = |object: &[u8]| task_in(row, object).is_some();
         let is_withheld =
             |object: &[u8]| task_in(row, object).is_some_and(|(_, one)| one.is_withheld());
@@ -183,6 +207,16 @@ fn restore(
         }
     });
     staged.inspect_err(|_: &Refusal| state.roll_back())?;
+    if has_indexes {
+        updates.fill();
+    }
+    let staged = state
+        .replica_mut()
+        .history()
+        .stage_updates(rewind.hash, &updates, now_ms);
+    staged
+        .map_err(Refusal::from)
+        .inspect_err(|_| state.roll_back())?;
     state.replica_mut().history().note_call(call, Batch::new());
     runner.commit().map(|_| Some(rewind.rows.len()))
 }

@@ -104,6 +104,8 @@ pub enum Serial<'a> {
     Backup(&'a [u8]),
     /// An encoded [`HistoryRequest`](crate::history::HistoryRequest).
     History(&'a [u8]),
+    /// A hash and an [`EntityRequest`](vnode_replica::entities::EntityRequest), encoded.
+    Entities(&'a [u8]),
 }
 
 impl Op<'_> {

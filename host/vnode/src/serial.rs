@@ -1,10 +1,13 @@
 //! Serves the requests that run no guest code, but are ordered and replicated like commands. Also
 //! stores the replies of commands with an idempotency token.
 
+use vnode_ring::strong::decode;
 use vnode_store::Commit;
+use vnode_wasm::Refusal;
 
 use crate::failure::Failure;
 use crate::op::Serial;
+use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;
 use crate::stored_reply::StoredReply;
@@ -33,6 +36,7 @@ pub(crate) fn serve(
         Serial::IdentifiedTasks(encoded) => {
             runner.commit_staged(|replica| tasks::serve(replica, request, encoded, 0, true))
         }
+        Serial::Entities(encoded) => serve_entities(runner, request, encoded),
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
         Serial::Cleanup(step) => {
             runner.commit_staged(|replica| tasks::clean_up(replica, request, step))
@@ -40,6 +44,24 @@ pub(crate) fn serve(
         Serial::Backup(encoded) => backup::serve(runner, request, encoded, true),
         Serial::History(encoded) => Ok((history::serve(runner, request, encoded)?, None)),
     }
+}
+
+fn serve_entities(
+    runner: &mut GuestRunner,
+    request: &Request,
+    encoded: &[u8],
+) -> Result<(Vec<u8>, Option<Commit>), Failure> {
+    let (hash, operation) = decode(encoded).ok_or(Refusal::BadRows)?;
+    let (partition, now_ms) = (request.range, request.now_ms);
+    if runner.try_replica()?.ring_size().range_of(hash) != partition {
+        return Err(Failure::Moving { partition });
+    }
+    runner.commit_staged(|replica| {
+        let answer = replica
+            .entities()
+            .serve((partition, hash), operation, now_ms)?;
+        Ok([DONE, &answer].concat())
+    })
 }
 
 /// The stored reply for a request's idempotency token, if any.

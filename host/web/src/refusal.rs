@@ -26,7 +26,7 @@ const HOST_ERRORS: [(&[&str], StatusCode, &str); 5] = [
 /// The errors of a fetch, whose messages name URLs and secrets.
 const FETCH_ERRORS: [&str; 4] = ["FETCHDENIED", "FETCHFAILED", "FETCHTIMEOUT", "FETCHTOOBIG"];
 /// The errors that mean a fault in the guest or the host, unless the guest gives them a status.
-const INTERNAL_ERRORS: [&str; 5] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT", "INDEXING"];
+const INTERNAL_ERRORS: [&str; 4] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT"];
 
 /// Why a request is not served.
 #[derive(Clone, Debug)]
@@ -168,6 +168,11 @@ impl Refusal {
                 };
                 let shown = "a request to another server has failed";
                 return Refusal::new(status, code.to_owned(), shown).because(text.to_owned());
+            }
+            None if code == "INDEXING" => {
+                let shown = "an index is being filled; retry with backoff";
+                return Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "INDEXING", shown)
+                    .because(text.to_owned());
             }
             None if INTERNAL_ERRORS.contains(&code) => return Refusal::internal(text.to_owned()),
             declared => declared.unwrap_or(StatusCode::BAD_REQUEST),

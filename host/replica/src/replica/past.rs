@@ -8,6 +8,7 @@ use vnode_ring::strong::Position;
 use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, Commit, RowKey, StoreError};
 
+use crate::entities::shared::Updates;
 use crate::erasure::{self, Erase};
 use crate::history::{
     BucketSpan, Buckets, Call, Calls, ChangeId, Link, Membership, NewerPage, OlderPage, OlderQuery,
@@ -16,6 +17,7 @@ use crate::history::{
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
+use crate::tasks::{Lineage, Tasks};
 use crate::{ReplicaError, internal};
 
 /// A replica's state for recording.
@@ -245,14 +247,33 @@ impl History<'_> {
         self.rows.update_internal(row, value, now_ms)
     }
 
+    /// Stages a tag's messages to shared indexes, even if the service is at its quota.
+    pub fn stage_updates(
+        &mut self,
+        hash: u64,
+        updates: &Updates,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let gate = self.rows.set_gate(Arc::default());
+        let mut tasks = Tasks {
+            store: self.rows,
+            queues: &mut self.indexes.tasks,
+            lineage: &mut Lineage::default(),
+        };
+        let staged = tasks.stage_caused((hash, None), None, &updates.messages, now_ms);
+        self.rows.set_gate(gate);
+        staged
+    }
+
     /// Commits one step of the erasure of the entity with this hash, and records only its call.
     /// Returns whether more may be left, and the id of that record if there is one.
     pub fn erase(
         &mut self,
         (hash, step): (u64, &Erase),
+        mut updates: Updates,
         now_ms: u64,
         is_deleted: impl Fn(RowKey<'_>, &[u8]) -> bool,
-    ) -> Result<(bool, Option<ChangeId>), StoreError> {
+    ) -> Result<(bool, Option<ChangeId>), ReplicaError> {
         self.roll_back();
         // A new version, so that a copy that catches up sees the difference. A memo expires by the
         // log position in its dot, and a receipt by its time.
@@ -262,11 +283,20 @@ impl History<'_> {
             seq: number,
         };
         let version = (dot, Hlc::next(Hlc::default(), now_ms));
-        let staged = erasure::stage(self.rows, (hash, step), version, is_deleted);
+        let staged = erasure::stage(self.rows, (hash, step), version, |row, object| {
+            let is_deleted = is_deleted(row, object);
+            if is_deleted {
+                updates.note(row.key, [Some(object), None]);
+            }
+            is_deleted
+        });
         let (has_more, call) = staged.inspect_err(|_| self.rows.roll_back())?;
+        self.stage_updates(hash, &updates, now_ms)
+            .inspect_err(|_| self.rows.roll_back())?;
         let era = self.recorder.timeline.era();
         let Some(call) = call.filter(|_| era != 0) else {
-            return self.append_unrecorded().map(|_| (has_more, None));
+            self.append_unrecorded()?;
+            return Ok((has_more, None));
         };
         let (id, _) = self.commit_change((era, now_ms), |buckets, store, at| {
             buckets.record_erasure(store, (hash, call), at)

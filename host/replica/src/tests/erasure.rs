@@ -5,6 +5,7 @@ use vnode_store::RowKey;
 
 use super::strong::primary;
 use super::{NOW_MS, object, row, write};
+use crate::entities::shared::Updates;
 use crate::erasure::{Erase, UNFINISHED};
 use crate::history::Call;
 use crate::tasks::Ticket;
@@ -12,11 +13,12 @@ use crate::{ERASED_REPLY, Replica, is_internal};
 
 /// Returns whether more may be left.
 fn erase(replica: &mut Replica, step: &Erase) -> bool {
-    let erased = replica
-        .history()
-        .erase((row(1).hash, step), NOW_MS, |row, object| {
-            !is_internal(row.key, object)
-        });
+    let erased = replica.history().erase(
+        (row(1).hash, step),
+        Updates::new("test", vnode_ring::HashId::V1),
+        NOW_MS,
+        |row, object| !is_internal(row.key, object),
+    );
     erased.unwrap().0
 }
 

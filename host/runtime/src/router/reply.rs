@@ -31,7 +31,8 @@ impl Reply {
     }
 
     /// Returns the encoded reply as a single buffer.
-    pub(crate) fn into_bytes(self) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn into_bytes(self) -> Vec<u8> {
         let pieces = match self {
             Reply::Whole(bytes) => return bytes,
             Reply::Array(pieces) => pieces,

@@ -23,7 +23,7 @@ pub(crate) fn is_retried(reply: &[u8]) -> bool {
 
 /// Whether this reply tells a client library or application that the command is safe to resend.
 pub(crate) fn invites_retry(reply: &[u8]) -> bool {
-    is_retried(reply) || reply.starts_with(b"-BUSY ")
+    is_retried(reply) || reply.starts_with(b"-BUSY ") || reply.starts_with(b"-INDEXING ")
 }
 
 /// Whether a command got no answer. One that used up its own time would only do so again.

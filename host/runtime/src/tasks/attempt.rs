@@ -15,6 +15,7 @@ use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::trace_context::TraceContext;
+use vnode_replica::entities::shared;
 use vnode_replica::tasks::{
     Action, Cause, Chain, Invocation, Kind, Settlement, StoredTask, Ticket, named,
 };
@@ -88,6 +89,11 @@ pub(super) async fn run(
     let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| {
         attempts_max.try_into().unwrap_or(u32::MAX)
     });
+    // The retry of a dead letter would overwrite later updates of a shared index.
+    let attempts_max = match shared::is_update(&task.action) {
+        true => u32::MAX,
+        false => attempts_max,
+    };
     let is_last = task.rejections + 1 >= attempts_max;
     let attempting = pin!(attempt(runtime, service, taken, (is_repeat, is_last)));
     let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());

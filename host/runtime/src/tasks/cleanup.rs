@@ -16,12 +16,13 @@ use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_cluster::features::FeatureLevel;
 use vnode_cluster::worker::{self, Next, Stop};
+use vnode_replica::entities::jobs::family;
 use vnode_replica::tasks::{CleanupStep, Outboxes, Record, Records};
 use vnode_ring::service::{Mode, is_staged};
 use vnode_ring::strong::encode;
 use vnode_ring::{ClusterId, PartitionId, RingSize};
 
-use super::{led_ranges, request, stream_as, stream_of, uses_tasks};
+use super::{entities, led_ranges, request, stream_as, stream_of, uses_tasks};
 use crate::Runtime;
 
 /// The bounds of [`validity_ms`]. The lower one exceeds the clock error that a node leaves
@@ -164,7 +165,7 @@ async fn round(runtime: &Runtime, service: &Service) -> Result<(), Failure> {
         validity_ms,
         before_ms: runtime.clock.now_ms().saturating_sub(2 * validity_ms),
         needed: match service.is_strong() {
-            true => Some(senders.streams(runtime).await?),
+            true => Some(needed_streams(runtime, service, &senders).await?),
             false => None,
         },
         senders,
@@ -180,6 +181,24 @@ async fn round(runtime: &Runtime, service: &Service) -> Result<(), Failure> {
         is_clean?;
     }
     Ok(())
+}
+
+/// The streams of pending messages, and the [`family`] of each running job of the service.
+async fn needed_streams(
+    runtime: &Runtime,
+    service: &Service,
+    senders: &Senders,
+) -> Result<BTreeSet<u64>, Failure> {
+    let mut streams = senders.streams(runtime).await?;
+    if runtime.is_at_level_4() {
+        let jobs = entities::jobs(runtime, service).await?.jobs;
+        streams.extend(
+            jobs.iter()
+                .filter(|job| job.is_running())
+                .map(|job| family(job.id)),
+        );
+    }
+    Ok(streams)
 }
 
 /// What one round has learned before it removes anything.
@@ -204,7 +223,10 @@ impl Round<'_> {
 
     fn is_needed(&self, record: &Record) -> bool {
         let needed = self.needed.as_ref();
-        (record.stream()).is_some_and(|stream| needed.is_none_or(|all| all.contains(&stream)))
+        let has = |stream| needed.is_none_or(|all| all.contains(&stream));
+        record
+            .stream()
+            .is_some_and(|stream| has(stream) || has(family(stream)))
     }
 
     /// Removes the records of a range that are not needed. Returns whether none are left.

@@ -63,7 +63,7 @@ fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
         None => (
             version.unindexed_command()?,
             "answering INDEXING",
-            "run the guest's command that fills the index",
+            "list the table in the application's `indexes`",
         ),
     };
     let text = format!("{name}.{command} keeps {how}");

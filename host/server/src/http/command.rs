@@ -305,7 +305,9 @@ fn unquoted(key: &[u8]) -> &[u8] {
 /// hint.
 fn refused(code: String, message: String) -> Problem {
     let (status, hint) = match code.as_str() {
-        "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
+        "BUSY" | "TRYAGAIN" | "LOADING" | "INDEXING" => {
+            (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff")
+        }
         "NOREPLICAS" | "CLUSTERDOWN" => (
             StatusCode::SERVICE_UNAVAILABLE,
             "too few replicas are available, and nothing was written; GET /v1/status shows the \

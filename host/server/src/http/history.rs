@@ -3,6 +3,7 @@
 //! `entity` has the routes for one entity. `viewer` decides what a user may see of rows and
 //! records, `raw` applies that to raw reads, and `rows` decodes rows for display.
 
+pub(super) mod browse;
 pub(super) mod entity;
 mod raw;
 mod rows;

@@ -56,6 +56,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("history retention", runtime, vnode_history::retention::run);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);
     supervisor.spawn("timers and messages", runtime, tasks::dispatch);
+    supervisor.spawn("jobs", &node.health().jobs, vnode_jobs::drive);
     supervisor.spawn("publication relay", runtime, pubsub::relay::run);
     supervisor.spawn("vnode restart", runtime, restart::restart_failed);
     supervisor.spawn("ring resize", &node.coordinator.resizer, resize::tend);

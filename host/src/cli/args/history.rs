@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use vnode_api::history::HistoryChange;
 use vnode_replica::history::ChangeId;
 
+use super::jobs::ListEntities;
 use super::values::{OptionalService, default_service, milliseconds, service_name};
 
 #[derive(Debug, Subcommand)]
@@ -24,6 +25,8 @@ pub(crate) enum History {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Entity {
+    /// Print the keys of a service's entities, in the order of their hashes
+    List(ListEntities),
     /// Show an entity's rows, tables, timers, messages and workflows, and where it lives
     Show {
         #[command(flatten)]

@@ -125,8 +125,15 @@ impl<'a> Op<'a> {
 
 impl Kind {
     fn from_wire(tag: u8) -> Option<Kind> {
-        use Kind::{Census, Cleanup, History, IdentifiedTasks, SensitiveClaim};
-        let all = [Census, Cleanup, History, IdentifiedTasks, SensitiveClaim];
+        use Kind::{Census, Cleanup, Entities, History, IdentifiedTasks, SensitiveClaim};
+        let all = [
+            Census,
+            Cleanup,
+            Entities,
+            History,
+            IdentifiedTasks,
+            SensitiveClaim,
+        ];
         all.into_iter().find(|kind| *kind as u8 == tag)
     }
 
@@ -134,7 +141,7 @@ impl Kind {
     fn work(self) -> Work {
         match self {
             Kind::Census | Kind::Cleanup | Kind::IdentifiedTasks => Work::Tasks,
-            Kind::History => Work::Backup,
+            Kind::Entities | Kind::History => Work::Backup,
             Kind::SensitiveClaim => Work::Claim,
         }
     }
@@ -185,6 +192,7 @@ impl<'a> Serial<'a> {
                 CommandArgs::copy([request, &encode(&delay_ms)]),
             ),
             Serial::IdentifiedTasks(request) => tagged(Kind::IdentifiedTasks, request),
+            Serial::Entities(request) => tagged(Kind::Entities, request),
             Serial::Census => tagged(Kind::Census, b""),
             Serial::Cleanup(step) => tagged(Kind::Cleanup, step),
             Serial::Backup(request) => plain(Work::Backup, request),
@@ -200,6 +208,7 @@ impl<'a> Serial<'a> {
         };
         let tagged = words.kind().map(|kind| (kind, first));
         match (tagged.or_else(|| legacy::decode_kind(work, words)), work) {
+            (Some((Kind::Entities, request)), _) => Serial::Entities(request),
             (Some((Kind::Census, _)), _) => Serial::Census,
             (Some((Kind::Cleanup, step)), _) => Serial::Cleanup(step),
             (Some((Kind::History, request)), _) => Serial::History(request),

@@ -28,6 +28,7 @@ use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 use super::{Liveness, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
+use crate::router::host_commands::{HostCall, HostCommand};
 use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
 use crate::router::{call, permissions, reply, retry};
@@ -64,6 +65,7 @@ enum Ready<'a> {
 
 /// A call that the host answers itself.
 enum Function<'a> {
+    Host(Box<HostCall>),
     /// A password and its salt.
     Hash(&'a str, Token),
     Verify(&'a str, Option<&'a str>),
@@ -139,7 +141,10 @@ impl<'a> Calls<'a> {
 
     fn ready<'c>(&self, call: &'c Call) -> Result<Ready<'c>, Failure> {
         Ok(Ready::Function(match call {
-            Call::Command(invocation) => return self.prepare(invocation).map(Ready::Command),
+            Call::Command(invocation) => match self.prepare(invocation) {
+                Ok(command) => return Ok(Ready::Command(command)),
+                Err(failure) => Function::Host(self.prepare_for_host(invocation)?.ok_or(failure)?),
+            },
             _ if matches!(self.liveness, Liveness::Query(_)) => {
                 return Err(query::refusal("it uses a password, a token or a secret"));
             }
@@ -215,6 +220,34 @@ impl<'a> Calls<'a> {
             words,
             may_repeat: applies_once || !spec.writes(),
         })
+    }
+
+    /// Returns `None` unless the call is one of the host's commands, which the guest lacks.
+    fn prepare_for_host(&self, call: &Invocation) -> Result<Option<Box<HostCall>>, Failure> {
+        let (table, service) = (self.runtime.registry.command_table(), self.service.index);
+        let is_free = call.service.is_none() && table.find(service.into(), &call.command).is_none();
+        let Some(command) = HostCommand::named(&call.command).filter(|_| is_free) else {
+            return Ok(None);
+        };
+        if matches!(self.liveness, Liveness::Query(_)) && command != HostCommand::Ready {
+            return Err(query::refusal(&format!("it calls {}", call.command)));
+        }
+        let mut id = 0;
+        if let (HostCommand::StartJob, [prefix, name, ..]) = (command, call.args.as_slice()) {
+            self.has_written.store(true, Relaxed);
+            id = self.token_for([b"JOB.START", name, prefix])?.hash();
+        }
+        let (args, caller) = (
+            call.args.clone(),
+            self.context.caller.as_deref().map(str::to_owned),
+        );
+        Ok(Some(Box::new(HostCall {
+            command,
+            service,
+            args,
+            caller,
+            id,
+        })))
     }
 
     /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
@@ -320,6 +353,14 @@ impl<'a> Calls<'a> {
     async fn run_function(&self, function: Function<'_>) -> Result<Vec<u8>, Failure> {
         let mut out = Vec::new();
         match function {
+            Function::Host(call) => {
+                let handler = self.runtime.router.host_commands.get();
+                let answer = handler.ok_or(Failure::Draining)?(*call).await;
+                if let (Liveness::Query(query), Err(failure)) = (self.liveness, &answer) {
+                    query.note_failure(&reply::encode(failure));
+                }
+                write::bulk(&mut out, answer?.as_bytes());
+            }
             Function::Hash(password, salt) => {
                 let password = password.to_owned();
                 let hash = move |permit: Permit| permit.hash(&password, salt.bytes());

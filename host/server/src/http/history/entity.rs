@@ -16,6 +16,7 @@ use vnode_api::history::{ChangedRow, RowName};
 use vnode_api::time;
 use vnode_api::workflows::ForceQuery;
 use vnode_history::{History, erasure, past};
+use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
 use vnode_replica::{Replica, is_internal, is_workflow_head};
@@ -99,8 +100,12 @@ fn require_upgraded(node: &Shared) -> Result<(), Problem> {
 }
 
 /// Refuses to change one tag of a data server whose values move between tags, as in `RENAME`. The
-/// rows of one tag are then not all of a value.
-fn require_closed_tags(service: &Service) -> Result<(), Problem> {
+/// rows of one tag are then not all of a value. Nor is a part of a shared index changed by itself.
+fn require_closed_tags(service: &Service, tag: &str) -> Result<(), Problem> {
+    if tag.starts_with(shared::PREFIX) {
+        let hint = "nothing was changed; change the entities that have the records";
+        return Err(Problem::conflict("this entity belongs to a shared index").hint(hint));
+    }
     let is_server = service.base_version().guest.server().is_some();
     match is_server && service.placement.hash == HashId::Single {
         false => Ok(()),
@@ -200,7 +205,7 @@ pub(in crate::http) async fn restore_entity(
     let service = find(&node, &name)?;
     let viewer = Viewer::new(node.runtime(), &service, &identity)?;
     let history = History::of(node.runtime(), &service)?;
-    require_closed_tags(&service)?;
+    require_closed_tags(&service, &request.tag)?;
     let to_ms = time::parse_past(&request.to, node.runtime().clock.now_ms());
     let to_ms = to_ms.map_err(|why| Problem::invalid(why).hint("nothing was changed"))?;
     let (to, hash) = (
@@ -319,7 +324,7 @@ async fn require_erasable(
         return conflict("only an entity of a strong service can be erased", hint);
     }
     require_upgraded(node)?;
-    require_closed_tags(service)?;
+    require_closed_tags(service, tag)?;
     if is_busy(node, service, service.placement.hash_of(tag.as_bytes())).await? {
         let why = "the entity has a running workflow, or a message or request to deliver";
         let hint = "nothing was changed; `host entity show` lists what to wait for";

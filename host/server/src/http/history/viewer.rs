@@ -17,6 +17,7 @@ use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::server::split_database;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, ChangeId, Record, RowChange, Source};
 use vnode_replica::tasks::{Action, Deferred, Invocation};
 use vnode_runtime::{Runtime, tasks};
@@ -45,9 +46,11 @@ impl<'a> Viewer<'a> {
         service: &'a Service,
         identity: &'a Identity,
     ) -> Result<Viewer<'a>, Problem> {
-        let hides = |one: &Policy| one.is_sensitive || one.visibility == Visibility::Internal;
+        let hides = |(name, one): (&String, &Policy)| {
+            one.is_sensitive || one.visibility == Visibility::Internal && !shared::is_command(name)
+        };
         let mut versions = service.guest_versions().into_iter();
-        let role = match versions.any(|one| one.guest.manifest().policies.values().any(hides)) {
+        let role = match versions.any(|one| one.guest.manifest().policies.iter().any(hides)) {
             true => Role::Deploy,
             false => Role::Read,
         };

@@ -1,0 +1,205 @@
+//! Work across the entities of a service.
+//!
+//! - [`listing`] finds entities and their types, and [`tables`] reads the tables of one.
+//! - `control` starts, shows and cancels jobs. Their state is one row of the service.
+//! - On the claimant, `driver` starts two workers for each service: `runner` advances its jobs, and
+//!   `filler` fills its indexes.
+//! - `procedures` offers all this to guests.
+
+mod control;
+mod driver;
+mod filler;
+pub mod listing;
+mod procedures;
+mod runner;
+pub mod tables;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::Decode;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::app::end_user::EndUser;
+use vnode_replica::entities::EntityRequest;
+use vnode_replica::entities::jobs::{JobList, Progress, TAG};
+use vnode_replica::tasks::digest;
+use vnode_ring::access::Grant;
+use vnode_ring::strong::encode;
+use vnode_runtime::Runtime;
+use vnode_runtime::tasks::entities;
+
+pub use self::control::{Start, WakeJobs};
+pub use self::driver::drive;
+
+/// How long a request is retried, which covers a failover, and the pause between its attempts.
+const RETRY_FOR: Duration = Duration::from_secs(8);
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+
+/// A node's part in the jobs of all services.
+pub struct Jobs {
+    runtime: Arc<Runtime>,
+    /// Changes when a job has been started.
+    started: watch::Sender<()>,
+    /// The complete indexes of each service, with the epoch at which they were read.
+    filled: Mutex<BTreeMap<u16, (u64, BTreeSet<String>)>>,
+    fillings: Mutex<BTreeMap<u16, Filling>>,
+}
+
+/// A filling of indexes that this node drives, and that an operator should know of.
+#[derive(Clone)]
+pub struct Filling {
+    /// The name of the service.
+    pub service: String,
+    /// The indexes that are not complete yet.
+    pub indexes: Vec<String>,
+    /// How far it has come.
+    pub progress: Progress,
+}
+
+impl Jobs {
+    /// Creates it, and lets the runtime's procedures call it.
+    pub fn new(runtime: &Arc<Runtime>) -> Arc<Jobs> {
+        let jobs = Arc::new(Jobs {
+            runtime: Arc::clone(runtime),
+            started: watch::Sender::new(()),
+            filled: Mutex::default(),
+            fillings: Mutex::default(),
+        });
+        runtime
+            .router
+            .host_commands
+            .get_or_init(|| procedures::handler(&jobs));
+        jobs
+    }
+
+    /// Makes this node look for new jobs.
+    pub fn wake(&self) {
+        self.started.send_replace(());
+    }
+
+    /// The fillings that have new indexes or failures.
+    pub fn fillings(&self) -> Vec<Filling> {
+        self.fillings.lock().values().cloned().collect()
+    }
+}
+
+/// One service of the cluster.
+#[derive(Clone, Copy)]
+pub struct Scope<'a> {
+    /// The node's data plane.
+    pub runtime: &'a Arc<Runtime>,
+    /// The service.
+    pub service: &'a Service,
+}
+
+impl Scope<'_> {
+    /// Sends a request to the vnode of a hash, through a failover or a resize.
+    async fn call<T: Decode<()>>(self, hash: u64, request: EntityRequest) -> Result<T, Failure> {
+        retrying(|| entities::call(self.runtime, self.service, hash, &request)).await
+    }
+
+    async fn jobs(self) -> Result<JobList, Failure> {
+        retrying(|| entities::jobs(self.runtime, self.service)).await
+    }
+
+    /// Changes the service's jobs atomically. After a lost reply, `change` sees its own result.
+    async fn update<T>(
+        self,
+        change: impl Fn(&mut JobList) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        loop {
+            let stored = self.jobs().await?;
+            let mut list = stored.clone();
+            let result = change(&mut list)?;
+            if list == stored {
+                return Ok(result);
+            }
+            list.revision += 1;
+            if self
+                .call(self.service.hash_of(TAG), EntityRequest::SetJobs(list))
+                .await?
+            {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Identifies this copy of the service's rows. A restore changes it.
+    fn origin(self) -> u64 {
+        let cluster = self.runtime.view().map().cluster();
+        let generation = cluster.sender_generation(self.service.generation());
+        digest(self.service.name().as_bytes(), &encode(&generation))
+    }
+
+    /// Whether this node runs the service's jobs now.
+    fn is_driven_here(self) -> bool {
+        let (view, service) = (self.runtime.view(), self.service);
+        view.claimant() == Some(view.me())
+            && self.runtime.is_at_level_4()
+            && service.is_strong()
+            && !service.is_staged()
+            && !view.map().services().is_removed(service.name())
+    }
+
+    /// The rights of a caller who is a user of the cluster. The guest itself checks an end user.
+    fn grant_of(self, caller: Option<&str>) -> Result<Option<Grant>, Failure> {
+        let access = &self.runtime.access;
+        let user = caller.filter(|name| access.is_on() && EndUser::decode(name).is_none());
+        let grant = |name| match access.caller(name) {
+            Some(user) => Ok(user.grant().clone()),
+            None => Err(removed(name)),
+        };
+        user.map(grant).transpose()
+    }
+
+    /// Waits until an entity's writes so far are in the shared indexes. Returns false on a timeout.
+    async fn await_indexed(self, entity: &[u8], within: Duration) -> Result<bool, Failure> {
+        let (hash, begun, mut last) = (self.service.hash_of(entity), Instant::now(), None);
+        loop {
+            last = self.call(hash, EntityRequest::Unindexed(last)).await?;
+            if last.is_none() || begun.elapsed() > within {
+                return Ok(last.is_none());
+            }
+            sleep(RETRY_EVERY.min(begun.elapsed() / 4)).await;
+        }
+    }
+}
+
+/// Repeats a request that is safe to repeat while the cluster fails to answer it.
+async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
+    request: impl Fn() -> F,
+) -> Result<T, Failure> {
+    let begun = Instant::now();
+    loop {
+        match request().await {
+            Err(failure) if is_outage(&failure) && begun.elapsed() < RETRY_FOR => {}
+            result => return result,
+        }
+        sleep(RETRY_EVERY).await;
+    }
+}
+
+/// Whether a failure comes from the cluster's state, and not from the request.
+fn is_outage(failure: &Failure) -> bool {
+    match failure.code() {
+        "TIMEOUT" => !failure.to_string().starts_with("guest exceeded"),
+        code => matches!(
+            code,
+            "BUSY" | "CLUSTERDOWN" | "LOADING" | "NOREPLICAS" | "TRYAGAIN"
+        ),
+    }
+}
+
+fn refused(code: &str, message: impl Into<String>) -> Failure {
+    let (code, message) = (code.into(), message.into());
+    Failure::Refused { code, message }
+}
+
+fn removed(user: &str) -> Failure {
+    refused("NOPERM", format!("the user {user} was removed"))
+}

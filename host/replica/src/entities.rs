@@ -1,0 +1,124 @@
+//! Serves the work that spans a service's entities.
+//!
+//! - `walk` finds entities among the rows, which `reader` reads, and `filter` selects them. `spans`
+//!   remembers where there are none.
+//! - [`jobs`] defines the row with a service's jobs.
+//! - [`shared`] keeps shared indexes right when the host itself changes an entity's rows.
+
+mod filter;
+pub mod jobs;
+mod reader;
+pub mod shared;
+mod spans;
+mod walk;
+
+use std::ops::{Bound, ControlFlow};
+
+use bincode::{Decode, Encode};
+use vnode_ring::PartitionId;
+use vnode_ring::strong::{decode, encode};
+use vnode_store::{RowKey, Scan, StoreError};
+
+pub use self::filter::Filter;
+use self::jobs::JobList;
+pub(crate) use self::spans::EmptySpans;
+pub use self::walk::{EntityPage, Position};
+use crate::ReplicaError;
+use crate::rows::RowStore;
+use crate::tables::value_of;
+
+/// A page of rows ends after this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// A request to the vnode that has a hash. The order of the variants is part of the wire format.
+#[derive(Debug, Encode, Decode)]
+pub enum EntityRequest {
+    /// Returns an [`EntityPage`] of at most this size, from this key of the hash on.
+    List(Filter, Vec<u8>, usize),
+    /// Returns [`Rows`] of at most this size, from one key to before another.
+    Rows(Vec<u8>, Vec<u8>, usize),
+    /// Returns the [`JobList`].
+    Jobs,
+    /// Stores a job list if it has the next revision. Returns whether it had.
+    SetJobs(JobList),
+    /// Looks for an undelivered update of a shared index, among the messages up to this number or
+    /// else all. If there is one, returns the number with which to look again.
+    Unindexed(Option<u64>),
+}
+
+/// Some keys with their values, and the key with which the next page starts.
+pub type Rows = (Vec<(Vec<u8>, Vec<u8>)>, Option<Vec<u8>>);
+
+/// The parts of a replica that serve an [`EntityRequest`].
+pub struct Entities<'a> {
+    pub(crate) store: &'a mut RowStore,
+    pub(crate) spans: &'a mut EmptySpans,
+}
+
+impl Entities<'_> {
+    /// Stages the changes of a request for a hash of `range`, and returns the encoded answer.
+    pub fn serve(
+        mut self,
+        (range, hash): (PartitionId, u64),
+        request: EntityRequest,
+        now_ms: u64,
+    ) -> Result<Vec<u8>, ReplicaError> {
+        let key = jobs::ROW;
+        let mut jobs = || -> Result<JobList, StoreError> {
+            let stored = self.store.get_internal(RowKey { hash, key })?;
+            Ok(stored.and_then(decode).unwrap_or_default())
+        };
+        Ok(match request {
+            EntityRequest::Jobs => encode(&jobs()?),
+            EntityRequest::SetJobs(list) => {
+                let is_next = jobs()?.revision + 1 == list.revision;
+                if is_next {
+                    let (row, value) = (RowKey { hash, key }, encode(&list));
+                    self.store.update_internal(row, Some(&value), now_ms)?;
+                }
+                encode(&is_next)
+            }
+            EntityRequest::List(filter, key, limit) => {
+                let (_, last_hash) = self.store.ring_size().hash_range(range);
+                let rows = reader::Reader::new(self.store, last_hash, now_ms);
+                let from = Position { hash, key };
+                encode(&walk::page(rows, self.spans, &filter, from, limit)?)
+            }
+            EntityRequest::Rows(from, end, limit) => encode(&self.rows(hash, &from, &end, limit)?),
+            EntityRequest::Unindexed(last) => encode(&shared::unindexed(self.store, hash, last)?),
+        })
+    }
+
+    fn rows(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        end: &[u8],
+        limit: usize,
+    ) -> Result<Rows, StoreError> {
+        let (mut rows, mut next, mut bytes) = (Vec::new(), None, 0);
+        self.store
+            .scan_current(&rest_of_tag(hash, key), &mut |row, object| {
+                if row.key >= end || rows.len() >= limit || bytes >= PAGE_BYTES {
+                    next = (row.key < end).then(|| row.key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                if let Some(value) = value_of(object) {
+                    bytes += row.key.len() + value.len();
+                    rows.push((row.key.to_vec(), value.to_vec()));
+                }
+                ControlFlow::Continue(())
+            })?;
+        Ok((rows, next))
+    }
+}
+
+/// The rows of a tag from a key on.
+fn rest_of_tag(hash: u64, key: &[u8]) -> Scan<'_> {
+    Scan {
+        from: Bound::Included(RowKey { hash, key }),
+        to_hash: hash,
+        max_rows: usize::MAX,
+        max_bytes: usize::MAX,
+    }
+}

@@ -1,0 +1,131 @@
+//! The internal row with a service's jobs. The order of fields and variants is part of the stored
+//! format. No I/O.
+
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+
+use super::Position;
+use crate::tasks::{Invocation, Ticket, digest};
+
+pub(super) const ROW: &[u8] = b"\xffhost:jobs";
+/// The key whose hash that row has.
+pub const TAG: &[u8] = b"vnode.jobs";
+/// How many failures a job keeps, and how many characters of each key and error.
+const FAILURES_MAX: usize = 10;
+const CHARS_MAX: usize = 200;
+/// The bits that the streams of a job's receipts share with its id.
+const FAMILY: u64 = 0xffff << 48;
+
+/// The jobs of a service, and the state of its indexes.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct JobList {
+    /// Counts the changes of the row.
+    pub revision: u64,
+    /// The running jobs and the latest others, oldest first.
+    pub jobs: Vec<Job>,
+    /// The latest filling of the indexes.
+    pub filling: Progress,
+    /// The indexes that are complete in every entity, as `table.index`.
+    pub filled: BTreeSet<String>,
+}
+
+/// Runs one command on each entity with a prefix.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Job {
+    /// Identifies it within its service.
+    pub id: u64,
+    /// The prefix of the entities' keys.
+    pub prefix: Vec<u8>,
+    /// The command, and its arguments after the key.
+    pub run: Invocation,
+    /// The user who has started it, encoded as in a request.
+    pub caller: Option<String>,
+    /// When it was started.
+    pub started_ms: u64,
+    /// Why it has ended early, if it has.
+    pub halt: Option<Halt>,
+    /// How far it has come.
+    pub progress: Progress,
+}
+
+/// Why a job has not reached all its entities.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Halt {
+    /// A user has cancelled it.
+    Cancelled,
+    /// Its command or its user's rights are gone.
+    Failed(String),
+}
+
+/// How far a pass over the entities has come.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Progress {
+    /// Identifies the rows and the code that it refers to. The pass starts over if those change.
+    pub basis: u64,
+    /// The first entity that is left; `None` at the end.
+    pub next: Option<Position>,
+    /// How often an entity of the next page has been too busy.
+    pub attempt: u32,
+    /// The number of entities whose command has succeeded.
+    pub done: u64,
+    /// The number of entities whose command has failed.
+    pub failed: u64,
+    /// The first of those, each with its error.
+    pub failures: Vec<(String, String)>,
+}
+
+impl Progress {
+    /// The start of a pass.
+    pub fn new(basis: u64) -> Progress {
+        Progress {
+            basis,
+            next: Some(Position::default()),
+            ..Progress::default()
+        }
+    }
+
+    /// Counts the outcome for one entity.
+    pub fn count(&mut self, entity: &[u8], outcome: &Result<(), String>) {
+        let shortened = |text: &str| String::from_iter(text.chars().take(CHARS_MAX));
+        let Err(why) = outcome else {
+            self.done += 1;
+            return;
+        };
+        self.failed += 1;
+        if self.failures.len() < FAILURES_MAX {
+            let entity = String::from_utf8_lossy(entity);
+            self.failures.push((shortened(&entity), shortened(why)));
+        }
+    }
+
+    /// The share of the ring that is behind it.
+    pub fn percent(&self) -> u64 {
+        self.next
+            .as_ref()
+            .map_or(100, |next| next.hash / (u64::MAX / 100 + 1))
+    }
+}
+
+impl Job {
+    /// Whether it has entities left to visit.
+    pub fn is_running(&self) -> bool {
+        self.halt.is_none() && self.progress.next.is_some()
+    }
+
+    /// The ticket whose receipt makes the command apply once to an entity.
+    pub fn ticket(&self, entity: &[u8]) -> Ticket {
+        let nonce = digest(&self.id.to_le_bytes(), entity);
+        Ticket {
+            stream: family(self.id) | nonce & !FAMILY,
+            seq: 0,
+            nonce,
+            attempt: self.progress.attempt,
+        }
+    }
+}
+
+/// What a job's id and the streams of all its receipts have in common.
+pub fn family(id_or_stream: u64) -> u64 {
+    id_or_stream & FAMILY
+}

@@ -1,0 +1,125 @@
+//! The host's part in the SDKs' shared indexes.
+//!
+//! Beside each record, an SDK stores the entries that it has sent to the entities of the indexes.
+//! Whoever changes that row sends the difference in the same commit: the SDK for a command, and
+//! this module for a restore or an erasure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use vnode_ring::HashId;
+use vnode_ring::strong::decode;
+use vnode_store::{RowKey, StoreError};
+
+use crate::rows::RowStore;
+use crate::tables::{TableKey, value_of};
+use crate::tasks::{Action, Deferred, Invocation, Kind, LAST_SEQ_KEY, TaskId, task_in};
+
+/// The prefix of the entities that hold shared indexes.
+pub const PREFIX: &str = "vnode.index:";
+/// `key`: replies with a JSON array of the guest's indexes.
+pub const NAMES: &str = "INDEX.NAMES";
+/// `key cursor mode`: takes a step towards complete indexes, and replies with the next cursor, or
+/// no bytes at the end. The mode `all` also sends the next step as a message.
+pub const FILL: &str = "INDEX.FILL";
+/// `key entity changes`: sets and removes entries of an entity's record.
+const SET: &str = "INDEX.SET";
+
+/// The entries of a record: by the index's entity and then by position.
+type Entries = BTreeMap<String, BTreeMap<String, String>>;
+
+/// Whether an SDK adds this command to a guest with indexes.
+pub fn is_command(name: &str) -> bool {
+    [NAMES, FILL, SET, "INDEX.READ"].contains(&name)
+}
+
+/// Whether a task updates a shared index.
+pub fn is_update(action: &Action) -> bool {
+    matches!(action, Action::Message { run, .. }
+        if run.command == SET && run.args.first().is_some_and(|key| key.starts_with(PREFIX.as_bytes())))
+}
+
+/// Collects the messages that must follow the host's changes to rows of one tag.
+pub struct Updates {
+    service: String,
+    hash: HashId,
+    /// The messages so far.
+    pub messages: Vec<Deferred>,
+    /// The entities whose tables have changed.
+    entities: BTreeSet<Vec<u8>>,
+}
+
+impl Updates {
+    /// No messages yet, for a service that hashes its keys with this name and function.
+    pub fn new(service: &str, hash: HashId) -> Updates {
+        Updates {
+            service: service.to_ascii_lowercase(),
+            hash,
+            messages: Vec::new(),
+            entities: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the messages for a row that changes from one object to another.
+    pub fn note(&mut self, key: &[u8], objects: [Option<&[u8]>; 2]) {
+        let Some(row) = TableKey::of(key) else {
+            return;
+        };
+        let entries = |object: Option<&[u8]>| -> Option<Entries> {
+            serde_json::from_slice(value_of(object.filter(|_| row.is_shared())?)?).ok()
+        };
+        let [old, new] = objects.map(|object| entries(object).unwrap_or_default());
+        for index in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+            let [old, new] = [old.get(index), new.get(index)];
+            if old != new && index.starts_with(PREFIX) {
+                let positions = old.into_iter().chain(new).flat_map(BTreeMap::keys);
+                let changes = positions.map(|at| (at, new.and_then(|new| new.get(at))));
+                let changes = serde_json::json!(BTreeMap::from_iter(changes)).to_string();
+                self.send(SET, [index.as_bytes(), &row.entity, changes.as_bytes()]);
+            }
+        }
+        self.entities.insert(row.entity);
+    }
+
+    /// Makes the changed entities fill their indexes, which may be younger than their rows.
+    pub fn fill(&mut self) {
+        for entity in std::mem::take(&mut self.entities) {
+            self.send(FILL, [&entity, b"", b"all"]);
+        }
+    }
+
+    /// Uses the queue of the guest's own messages to that key, so that all stay in order.
+    fn send(&mut self, command: &str, args: [&[u8]; 3]) {
+        let (service, [key, ..]) = (self.service.clone(), args);
+        let queue = self.hash.hash(service.as_bytes(), key).prefix();
+        let run = Invocation {
+            command: command.into(),
+            args: args.map(<[u8]>::to_vec).into(),
+        };
+        self.messages
+            .push(Deferred::Add(queue, Action::Message { service, run }));
+    }
+}
+
+/// Serves [`EntityRequest::Unindexed`](super::EntityRequest::Unindexed).
+pub(super) fn unindexed(
+    store: &mut RowStore,
+    hash: u64,
+    last: Option<u64>,
+) -> Result<Option<u64>, StoreError> {
+    let sent = store.get_internal(RowKey {
+        hash,
+        key: LAST_SEQ_KEY,
+    })?;
+    let last = last.or(sent.and_then(decode)).unwrap_or(u64::MAX);
+    let (prefix, mut is_pending) = (TaskId::key_prefix(hash, Kind::Message), false);
+    store.scan_current(&super::rest_of_tag(hash, &prefix), &mut |row, object| {
+        let task = task_in(row, object);
+        is_pending = task.is_some_and(|(id, task)| id.seq <= last && is_update(&task.action));
+        match is_pending || !row.key.starts_with(&prefix) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    })?;
+    Ok(is_pending.then_some(last))
+}
