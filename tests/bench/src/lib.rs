@@ -14,6 +14,7 @@ mod costs;
 mod load;
 mod nodes;
 mod peers;
+mod postgres;
 mod probe;
 mod row;
 mod scenarios;

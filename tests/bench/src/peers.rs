@@ -9,6 +9,7 @@ use tests::Starter;
 use tests::resp::{Client, Reply};
 
 use crate::load::Target;
+use crate::postgres::Postgres;
 use crate::system::{Process, output, program};
 use crate::wire::Protocol;
 
@@ -88,23 +89,6 @@ fn npm_binary(folder: &Path, name: &str) -> Command {
     // script.
     let pattern = format!("*-linux-*/bin/{name}");
     Command::new(output(Command::new("find").arg(folder).args(["-path", &pattern])).trim())
-}
-
-/// Starts PostgreSQL on a new database. Its defaults sync every commit.
-fn postgres(port: &str) -> Process {
-    let flags =
-        "-c unix_socket_directories= -c dynamic_shared_memory_type=mmap -c shared_buffers=1GB";
-    let script = format!("initdb -U postgres -D data && exec postgres -D data -p {port} {flags}");
-    drop(program("initdb", "conda-forge's postgresql"));
-    // PostgreSQL refuses to run as root, which no process is in a new user namespace.
-    let mut command = Command::new("env");
-    if output(Command::new("id").arg("-u")).trim() == "0" {
-        command.args(["unshare", "--user"]);
-    }
-    start(
-        command.args(["sh", "-c", &script]),
-        "ready to accept connections",
-    )
 }
 
 impl Peer {
@@ -213,18 +197,17 @@ impl Peer {
         let sources = tests::root().join("host/benches/conduit");
         npm_install(&sources.join("package.json"), folder);
         tests::copy(&sources, folder);
-        let (address, database_port) = (address(), address().port().to_string());
-        let database = postgres(&database_port);
+        let (address, database) = (address(), Postgres::start(1));
         let mut node = program("node", "conda-forge's nodejs");
         node.arg(folder.join("server.js"))
-            .args([address.port().to_string(), database_port]);
+            .args([address.port().to_string(), database.port]);
         let server = start(node.args(sizes.map(|size| size.to_string())), "\nready");
         let log = server.read("log");
         let token = log.lines().find_map(|line| line.strip_prefix("token "));
         let peer = Peer {
             protocol: Protocol::Http,
             address,
-            processes: vec![server, database],
+            processes: [server].into_iter().chain(database.processes).collect(),
         };
         (peer, token.expect("a token").into())
     }

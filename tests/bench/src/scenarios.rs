@@ -7,6 +7,7 @@ mod operations;
 mod overload;
 mod platforms;
 mod throughput;
+mod transfers;
 mod web;
 
 use clap::ValueEnum;
@@ -38,6 +39,8 @@ pub(crate) enum Scenario {
     Platforms,
     /// Conduit compared with Node.js and PostgreSQL, and procedures compared with commands
     Web,
+    /// Transactions of the bank guest compared with PostgreSQL
+    Transfers,
     /// The latency of live queries, and the cost of many sockets
     Live,
     /// Workflows compared with Restate, and the cost of sleeping ones
@@ -78,6 +81,7 @@ impl Scenario {
             Scenario::Defaults => throughput::defaults(bench),
             Scenario::Platforms => platforms::run(bench),
             Scenario::Web => web::run(bench),
+            Scenario::Transfers => transfers::run(bench),
             Scenario::Live => apps::live(bench),
             Scenario::Workflows => apps::workflows(bench),
             Scenario::Redis => throughput::redis(bench),
