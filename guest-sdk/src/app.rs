@@ -58,7 +58,7 @@ use crate::{Error, Reply, Result};
 /// Everything that a web application usually needs.
 pub mod prelude {
     pub use super::{App, Entity};
-    pub use crate::procedure::{Pending, join, join_all};
+    pub use crate::procedure::{Pending, atomic, consistent, join, join_all};
     pub use crate::table::{AnyIndex, Index, Page, Record, Table};
     pub use crate::web::{Request, Response};
     pub use crate::{Error, Result, config, context, effects, identity, log, store, workflow};

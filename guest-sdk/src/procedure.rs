@@ -1,11 +1,12 @@
 //! Calls that a procedure or a route can await. Needs the feature `app`.
 //!
-//! A procedure has no state of its own. It is not a transaction either: each command that it calls
-//! commits by itself, and stays if the procedure fails later. The host may run its code again from
-//! the start, with the same results, so it must not depend on global variables.
+//! A procedure has no state of its own. Each command that it calls commits by itself, unless
+//! [`atomic`] joins it with others. The host may run its code again from the start, so it must not
+//! depend on global variables.
 
 pub(crate) mod operation;
 mod task;
+mod transaction;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -18,6 +19,9 @@ use self::operation::Operation;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::task::is_running;
 pub(crate) use self::task::{Executor, Progress, Slot, Task};
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::transaction::ATOMIC;
+pub use self::transaction::{Calls, atomic, consistent};
 use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::effects::{self, Call};
 pub use crate::workflow::{Winner, race};

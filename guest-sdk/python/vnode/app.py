@@ -14,8 +14,8 @@
     async def buy(name: str) -> int:
         return await Item(name).adjust(-1)
 
-A procedure has no state, and is not a transaction: each command that it calls commits by itself.
-The host may run it again from its start, with the same results, so it must not depend on globals.
+A procedure has no state. Each command that it calls commits by itself, unless it is in `atomic`.
+The host may run it again from its start, so it must not depend on globals.
 """
 
 import inspect
@@ -26,6 +26,7 @@ from functools import partial
 from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
 
 from . import _runtime
+from ._atomic import atomic, consistent
 from ._calls import Invocation, must_use
 from ._codecs import Within
 from ._command import Command
@@ -47,7 +48,9 @@ __all__ = [
     "Singleton",
     "Visibility",
     "Within",
+    "atomic",
     "call",
+    "consistent",
     "gather",
     "race",
     "random64",

@@ -6,6 +6,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Map, Value};
 use sha2::Sha256;
 
+use super::atomic::Reads;
 use super::operations::{Endpoint, Operations, Outside};
 use super::{TestVnode, workflows, wrong_arity};
 use crate::app::{Procedure, Visibility};
@@ -13,7 +14,7 @@ use crate::app_bindings::exports::vnode::host::app::{Call, Input, Invocation, St
 use crate::bindings::vnode::host::request::User;
 use crate::effects;
 use crate::memory::request::USER;
-use crate::procedure::Task;
+use crate::procedure::{ATOMIC, Task};
 use crate::{Error, Reply, Result, Vnode, hex, json, resp};
 
 /// Answers the calls of procedures to another service, which is its first argument.
@@ -147,6 +148,7 @@ impl<T: Vnode> TestVnode<T> {
         }: Invocation,
     ) -> Result<Reply> {
         match service.filter(|other| !other.eq_ignore_ascii_case(&self.identity.service)) {
+            None if command == ATOMIC => self.call_atomic(&args, Reads::default()),
             None => self.call_until_ready(&Vec::from_iter(
                 [command.into_bytes()].into_iter().chain(args),
             )),

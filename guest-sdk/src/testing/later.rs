@@ -32,7 +32,7 @@ struct Task {
     call: Call,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Later {
     tasks: BTreeMap<Id, Task>,
     messages: u64,

@@ -34,6 +34,8 @@
 
 #[cfg(feature = "app")]
 mod app;
+#[cfg(feature = "app")]
+mod atomic;
 mod case;
 mod doors;
 mod later;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::TestVnode;
+use super::atomic::Reads;
 use super::operations::{BEGUN, Begun, Operations};
 use crate::app::export::start;
 use crate::app_bindings::exports::vnode::host::app::{Call, Input, Step};
@@ -72,7 +73,7 @@ impl<T: Vnode> TestVnode<T> {
         rounds: &mut Vec<Round>,
     ) -> Result<R> {
         let (mut made, mut bytes, mut is_concurrent) = (0, 0, false);
-        let begun_ms = self.memory.now_ms;
+        let (begun_ms, mut reads) = (self.memory.now_ms, Reads::default());
         while rounds.len() < BUSY_ROUNDS_MAX {
             let first_random = DRAWN.get();
             let (progress, operations) = self.poll(&mut task, begun_ms);
@@ -91,8 +92,8 @@ impl<T: Vnode> TestVnode<T> {
             }
             open.add(&operations, self.memory.now_ms);
             let mut results = open.results(&mut self.app.outside, self.memory.now_ms);
-            for call in &calls {
-                let result = resp::encode(self.carry_out(call));
+            let replies = self.carry_out_round(&calls, &mut reads, is_concurrent);
+            for (call, result) in calls.iter().zip(replies.into_iter().map(resp::encode)) {
                 if let Call::Command(call) = call {
                     bytes += size_of_call(&call.command, &call.args);
                 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use self::usage::{Usage, check_event, check_name};
 use super::later::is_transient;
-use super::{TestVnode, wrong_arity};
+use super::{TestVnode, atomic, wrong_arity};
 use crate::app_bindings::exports::vnode::host::app::Invocation;
 use crate::app_bindings::exports::vnode::host::workflows::{Action, Retry, State, Step};
 use crate::bindings::vnode::host::request::User;
@@ -28,7 +28,7 @@ pub(super) const INTERNAL: [&str; 3] = [ATTEMPT, EXPIRE, RESPOND];
 /// The workflows, by id.
 pub(super) type Workflows = BTreeMap<Vec<u8>, Workflow>;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Workflow {
     name: &'static str,
     args: Vec<Vec<u8>>,
@@ -49,7 +49,7 @@ pub(super) struct Workflow {
     removed_at_ms: Option<u64>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Logged {
     step: Step,
     attempts: u32,
@@ -161,7 +161,7 @@ impl<T: Vnode> TestVnode<T> {
             Action::Call(call) => {
                 let mut sensitive = T::APP.all_policies().filter(|one| one.is_sensitive);
                 if call.service.is_none()
-                    && sensitive.any(|one| one.name.eq_ignore_ascii_case(&call.command))
+                    && sensitive.any(|one| atomic::runs(&call.command, &call.args, one.name))
                 {
                     return Err("a step is stored, so it cannot call a sensitive command".into());
                 }

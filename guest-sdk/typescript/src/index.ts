@@ -14,6 +14,7 @@ export { service, type Service } from './service.ts';
 export * as store from './store.ts';
 
 export { app } from './app/application.ts';
+export { atomic, consistent } from './app/atomic.ts';
 export { call, callForBytes, type PendingCall } from './app/call.ts';
 export { entity, type Self } from './app/entity.ts';
 export { event, type WorkflowEvent } from './app/event.ts';

@@ -5,6 +5,7 @@ from dataclasses import replace
 from math import inf
 from typing import Any, TypeVar
 
+from .._atomic import ATOMIC
 from .._calls import CommandCall, HostCall, ProcedureRun, Requested
 from .._resp import resp, resp_error
 from .._runtime import Call, HttpRequest
@@ -12,10 +13,10 @@ from .._service import Service
 from .._values import Data, Error, Reply, encode
 from ..web import Response
 from . import _functions
+from ._atomic import AtomicNode, Reads
 from ._commands import Pending
 from ._memory import MemoryContext, User
 from ._operations import Chunked, Client, Endpoint, OpenList, Waiting
-from ._workflows import WorkflowNode
 
 T = TypeVar("T")
 _Advance = Callable[[list[bytes]], Requested | None]
@@ -24,7 +25,7 @@ _ROUNDS_MAX, _CALLS_MAX, _BYTES_MAX = 256, 4096, 16 << 20
 _LIFETIME_MS, _WITHOUT_CLIENT_MS = 3_600_000, 30_000
 
 
-class ProcedureNode(WorkflowNode):
+class ProcedureNode(AtomicNode):
     """The part of `TestNode` that carries out the calls of clients and procedures."""
 
     def __init__(
@@ -39,6 +40,7 @@ class ProcedureNode(WorkflowNode):
         self.fetches: list[HttpRequest] = []
         """The requests that `endpoint` has got, with their secrets filled in."""
         self._tokens = _functions.Tokens()
+        self._reads = Reads()
 
     def _submit(self, service: str, call: Call, user: User | None) -> Pending:
         """Runs a command, also one of workflows, and whatever follows from it at once."""
@@ -71,13 +73,16 @@ class ProcedureNode(WorkflowNode):
     ) -> T:
         """Runs a procedure. If it has a name, replays it too."""
         context = MemoryContext(user, self.now_ms, next(self._numbers))
-        run = ProcedureRun(start())
+        run, self._reads = ProcedureRun(start()), Reads()
         rounds: list[tuple[list[bytes], Requested | None]] = []
 
         def advance(results: list[bytes]) -> Requested | None:
             with self._guest_code(context):
                 rounds.append((results, run.advance(context, results)))
-            return rounds[-1][1]
+            if requested := rounds[-1][1]:
+                self._reads.is_concurrent |= bool(requested.operations)
+                self._add_round(service, requested.calls, self._reads)
+            return requested
 
         try:
             if requested := self._run_in_rounds(service, user, advance):
@@ -137,7 +142,7 @@ class ProcedureNode(WorkflowNode):
         self.advance(0 if step else until - self.now_ms)
 
     def _await_call(self, service: str, call: HostCall, user: User | None) -> Waiting[Any]:
-        if not isinstance(call, CommandCall):
+        if not isinstance(call, CommandCall) or call.command == ATOMIC:
             return self._carry_out(service, call, user)
         pending = self._submit(call.service or service, Call(call.command, *call.args), user)
         while not pending.done:
@@ -180,6 +185,11 @@ class ProcedureNode(WorkflowNode):
 
     def _carry_out(self, service: str, call: HostCall, user: User | None) -> Reply:
         if isinstance(call, CommandCall):
+            if call.command == ATOMIC:
+                read = self._reads.cover()
+                replies = self._call_atomic(call.service or service, call.args, user, read)
+                self.advance(0)
+                return replies
             pending = self._submit(call.service or service, Call(call.command, *call.args), user)
             if not pending.done and pending._timeout_at is not None:
                 self.advance(pending._timeout_at - self.now_ms)

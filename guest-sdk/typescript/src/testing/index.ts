@@ -9,6 +9,7 @@ import { toWord } from '../invocation.ts';
 import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
 import type { Service } from '../service.ts';
+import { Reads } from './atomic.ts';
 import { parseCase } from './case.ts';
 import { Credentials } from './credentials.ts';
 import { replaceGlobals } from './globals.ts';
@@ -201,6 +202,7 @@ export class TestNode extends CommandNode {
     const operations = new Operations(this.outside, client);
     const { now, surroundings } = this;
     const scope = { ...surroundings, now: () => now, user: () => sender.user, carryOut, replay };
-    return runProcedure(body, { ...scope, operations, waitUntil, seed: `${this.procedures++}` });
+    const [reads, seed] = [new Reads(service), `${this.procedures++}`];
+    return runProcedure(body, { ...scope, reads, operations, waitUntil, seed });
   }
 }

@@ -1,5 +1,6 @@
 // Runs the commands of services, with their rows in memory and a clock that the test advances.
 
+import { ATOMIC } from '../app/atomic.ts';
 import type { Addressed } from '../app/procedure-run.ts';
 import type { Binary } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
@@ -8,6 +9,7 @@ import { enter, NO_TRANSACTION, type Invocation, type Level } from '../host.ts';
 import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
 import { keyIndexes, type Spec } from '../spec.ts';
+import { checkAtomic, commandsOf } from './atomic.ts';
 import { asGuest } from './globals.ts';
 import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
@@ -139,7 +141,31 @@ export abstract class CommandNode {
   protected invoke(from: Deployed, call: Addressed, sender: Sender): Pending {
     const service = call.service === undefined ? from : this.find(call.service);
     if (!service) throw new Error(`there is no service ${call.service}; add it to \`peers\``);
+    if (call.command === ATOMIC) return this.runTogether(service, commandsOf(call), sender);
     return this.execute(service, call.command.toUpperCase(), call.args, sender);
+  }
+
+  /** Runs the commands of a transaction on a copy of the rows, and commits them if all succeed. */
+  private runTogether(service: Deployed, commands: Invocation[], sender: Sender): Pending {
+    checkAtomic(service, commands);
+    const draft = { ...service, rows: new Map(service.rows) };
+    const commits: (() => void)[] = [];
+    const run = ({ command, args }: Invocation) => {
+      if (service.workflows.has(command)) return this.execute(draft, command, args, sender).reply();
+      const spec = specOf(service, command);
+      this.limits.checkArgs(args);
+      for (const index of keyIndexes(spec, args.length)) this.limits.checkKey(args[index]!);
+      const tag = route(spec, args);
+      const parts = () => split(spec, args).map((part) => this.limits.checkedReply(spec.run(part)));
+      const [replies, done] = this.attempt(draft, spec, tag, parts, sender);
+      done.writes.forEach((row, key) => (row ? draft.rows.set(key, row) : draft.rows.delete(key)));
+      commits.push(() => this.commit(service, tag, done));
+      return join(spec, replies.map(plain));
+    };
+    const replies = service.workflows.undoOnError(() => commands.map(run));
+    for (const commit of commits) commit();
+    this.wake();
+    return { done: true, reply: () => replies };
   }
 
   protected initialize(service: Deployed): void {
@@ -152,8 +178,10 @@ export abstract class CommandNode {
       now: () => this.clock,
       declared: (name) => service.guest.app?.workflows.get(name),
       invoke: (call, user) => this.invoke(service, call, { user }).reply(),
-      isSensitive: ({ service: name = guest.name, command }) =>
-        this.find(name)?.guest.app?.policies.get(command.toUpperCase())?.sensitive === true,
+      isSensitive: (call) => {
+        const policies = this.find(call.service ?? guest.name)?.guest.app?.policies;
+        return commandsOf(call).some(({ command }) => policies?.get(command)?.sensitive);
+      },
       limits: this.limits,
       httpCalls: this.httpCalls,
     });

@@ -10,6 +10,7 @@ import { fromText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
+import type { Reads } from './atomic.ts';
 import { asGuest } from './globals.ts';
 import { atMost, sizeOf } from './limits.ts';
 import type { Pending } from './node.ts';
@@ -43,6 +44,7 @@ export function resultOf(call: () => Reply): Binary {
 export interface ProcedureScope extends Omit<Surroundings, 'random'> {
   seed: string;
   carryOut: (call: HostCall) => Pending;
+  reads: Reads;
   operations: Operations;
   /** Moves the clock to `due`, or to the node's next event before that. Returns the new time. */
   waitUntil: (due: number) => number;
@@ -63,7 +65,8 @@ class OpenEntries {
     const { scope, used } = this;
     this.isConcurrent ||= operations.length > 0;
     this.open.push(...operations.map((begun) => scope.operations.perform(begun)));
-    this.open.push(...calls.map((call) => this.call(call)));
+    scope.reads.addRound(calls);
+    this.open.push(...calls.map((call) => this.call(call, calls.length === 1)));
     used.rounds++;
     if (this.isConcurrent) {
       atMost('the number of open calls and operations', this.open.length, CALLS_MAX);
@@ -81,7 +84,8 @@ class OpenEntries {
     return results;
   }
 
-  private *call(call: HostCall): Work {
+  private *call(call: HostCall, isAlone: boolean): Work {
+    this.scope.reads.cover(call, isAlone, this.isConcurrent);
     const pending = this.scope.carryOut(call);
     while (this.isConcurrent && !pending.done) yield Infinity;
     return pending.reply();

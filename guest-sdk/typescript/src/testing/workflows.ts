@@ -86,6 +86,26 @@ export class Workflows {
     return isRunning;
   }
 
+  /** Runs `action`. If it throws, the workflows are as they were before. */
+  undoOnError<T>(action: () => T): T {
+    const before = [...this.instances].map(([id, instance]) => {
+      const { events, results, steps } = instance;
+      const lists = { events: [...events], results: [...results], steps: new Map(steps) };
+      const logged = [...steps.values()].map((one) => [one, { ...one }] as const);
+      return { id, instance, fields: { ...instance, ...lists }, logged };
+    });
+    try {
+      return action();
+    } catch (error) {
+      this.instances.clear();
+      for (const { id, instance, fields, logged } of before) {
+        this.instances.set(id, Object.assign(instance, fields));
+        for (const [one, saved] of logged) Object.assign(one, saved);
+      }
+      throw error;
+    }
+  }
+
   /** The names of the steps that a workflow has begun since it last continued as new. */
   steps(id: string): string[] {
     return [...(this.find(fromText(id))?.steps.values() ?? [])].map(({ step }) => step.name);

@@ -36,6 +36,15 @@ fn step(name: &str, words: &[&str]) -> workflow::Step<Reply> {
     workflow::step(name, procedure::call(call(words)))
 }
 
+fn together(commands: &str) -> Pending<Vec<Reply>> {
+    let pending = |words: Vec<String>| {
+        procedure::call(call(&Vec::from_iter(words.iter().map(String::as_str))))
+    };
+    atomic(Vec::from_iter(
+        commands.split(", ").flat_map(expand).map(pending),
+    ))
+}
+
 fn text(bytes: Option<&[u8]>) -> String {
     bytes.map_or("nil".into(), |bytes| String::from_utf8_lossy(bytes).into())
 }
@@ -103,12 +112,18 @@ fn perform(words: &[String]) -> Result<String> {
 
 async fn perform_async(words: &[String]) -> Result<String> {
     let shown = |reply: Reply| text(reply.as_bytes().or(Some(b"ok")));
+    let joined = |replies: Vec<Reply>| String::from_iter(replies.into_iter().map(shown));
 
     let borrowed = Vec::from_iter(words.iter().map(String::as_str));
     match borrowed[..] {
         ["call", ref run @ ..] => procedure::call(call(run)).await.map(shown),
         ["step", name, ref run @ ..] => step(name, run).await.map(shown),
         ["shielded", name, ref run @ ..] => step(name, run).shielded().await.map(shown),
+        ["atomic", commands] => together(commands).await.map(joined),
+        ["atomic-step", commands] => workflow::step("s", together(commands)).await.map(joined),
+        ["consistent", script] => {
+            Box::pin(consistent(run_async(&script.replace(" & ", "; ")))).await
+        }
         ["event", name] => workflow::event(name).await,
         ["sleep", name, ms] => {
             workflow::sleep(name, Duration::from_millis(number(ms))).await?;

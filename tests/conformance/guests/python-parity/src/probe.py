@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 from vnode import Error, effects, now_ms, outbound, store, workflow
-from vnode.app import App, Entity, call, gather, read, write
+from vnode.app import App, Entity, atomic, call, consistent, gather, read, write
 from vnode.effects import Call
 from vnode.table import Table
 
@@ -79,6 +79,13 @@ async def perform_async(words: list[str]) -> str:
             reply = await call(*run)
         case ["step" | "shielded" as kind, name, *run]:
             reply = await workflow.step(name, call(*run), shielded=kind == "shielded")
+        case ["atomic" | "atomic-step" as kind, commands]:
+            whole = atomic(*(call(*run) for one in commands.split(", ") for run in expand(one)))
+            replies = await (whole if kind == "atomic" else workflow.step("s", whole))
+            reply = b"".join(one if isinstance(one, bytes) else b"ok" for one in replies)
+        case ["consistent", script]:
+            async with consistent():
+                return await run_async(script.replace(" & ", "; "))
         case ["event", name]:
             return await workflow.event(name, str)
         case ["sleep", name, ms]:

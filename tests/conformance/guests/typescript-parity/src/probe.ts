@@ -1,7 +1,7 @@
 // Runs the scripts of tests/conformance/corpus.txt, which describes their syntax.
 
 import { call, CommandError, effects, entity, event, outbound, procedure } from 'vnode-sdk';
-import { step, store, table, workflow } from 'vnode-sdk';
+import { atomic, consistent, step, store, table, workflow } from 'vnode-sdk';
 import * as z from 'zod';
 
 type Words = [string, ...string[]];
@@ -56,6 +56,10 @@ const STATEMENTS = {
   call,
   step: (name: string, ...run: Words) => step.call(name, call(...run)),
   shielded: (name: string, ...run: Words) => step.call(name, call(...run), { shielded: true }),
+  atomic: (commands: string) => together(commands).then(joined),
+  'atomic-step': (commands: string) => step.call('s', together(commands)).then(joined),
+  consistent: (script: string) =>
+    consistent(() => runAsync({ script: script.replaceAll(' & ', '; ') })),
   event: (name: string) => step.event(event(name, z.string())),
   sleep: (name: string, ms: string) => step.sleep(name, +ms),
   'http-step': (method: string, url: string) => step.http('http', { method, url }),
@@ -73,6 +77,11 @@ function perform([name, ...words]: Words): unknown {
 }
 
 const shown = (value: unknown) => (typeof value === 'string' ? value : 'ok');
+const joined = (replies: unknown[]) => replies.map(shown).join('');
+
+function together(commands: string) {
+  return atomic(commands.split(', ').flatMap(expand).map((run) => call(...run)));
+}
 
 function run(_: unknown, { script }: { script: string }): string {
   return shown(script.split('; ').flatMap(expand).map(perform).at(-1));
