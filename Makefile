@@ -4,7 +4,7 @@
 CARGO  ?= cargo
 GUESTS := kv ping counter wallet limiter redis-guest
 # Built apart, so that the SDK's feature `app` stays off in the others.
-APPS   := conduit poll
+APPS   := bank conduit poll
 WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests
