@@ -184,6 +184,7 @@ s3-test: nodes
 soak: nodes conformance-guests tools
 	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate
 	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(SIMULATIONS) -- linearizable_under_random_faults
+	@SIM_SEEDS=$${TRANSACTION_SEEDS:-100} $(SIMULATIONS) -- serializable_under_random_faults
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-600} $(PROCESS_TESTS) -- --ignored
 

@@ -58,7 +58,7 @@ impl Example {
 }
 
 /// Tells a test's threads to stop, also when the test fails.
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

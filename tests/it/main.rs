@@ -61,6 +61,7 @@ mod strong;
 mod swap;
 mod tls;
 mod tools;
+mod transactions;
 mod tutorials;
 mod web;
 mod workflows;

@@ -5,7 +5,7 @@ mod conversion;
 mod dead_nodes;
 mod failover;
 mod membership;
-mod nemesis;
+pub(crate) mod nemesis;
 mod operations;
 mod tokens;
 mod transactions;

@@ -113,7 +113,11 @@ fn await_version<'a>(nodes: impl Iterator<Item = &'a Node>, version: &str) {
 }
 
 /// Waits until every vnode of `service` on these nodes runs `version`.
-fn await_service_version<'a>(nodes: impl Iterator<Item = &'a Node>, service: &str, version: &str) {
+pub(crate) fn await_service_version<'a>(
+    nodes: impl Iterator<Item = &'a Node>,
+    service: &str,
+    version: &str,
+) {
     for node in nodes {
         eventually(&format!("{} to run {version}", node.name), || {
             let vnodes = node.json("/v1/vnodes");

@@ -31,6 +31,7 @@ mod same;
 mod scale;
 mod storm;
 mod strong;
+mod transactions;
 mod world;
 
 use tracing_subscriber::fmt::format::Writer;

@@ -1,6 +1,6 @@
 //! Tests a strong service under random faults, combined with a join, a leave, a resize, a rollout
 //! or the service's conversion from causal to strong. In some runs, a second service runs timers
-//! and messages.
+//! and messages, or transactions across entities.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -11,6 +11,7 @@ use std::time::Duration;
 use tests::checkers::{Judgement, Serial, Verdict};
 use tests::dice::Dice;
 use tests::nemesis::{Fault, Limits, Schedule};
+use tests::resp::Reply;
 use tests::workload::vaults::{Calls, VaultClient};
 use tokio::time::sleep;
 use vnode_config::{Consistency, GuestSource, ServiceSettings};
@@ -18,6 +19,7 @@ use vnode_config::{Consistency, GuestSource, ServiceSettings};
 use crate::client::Connection;
 use crate::deploys::{Goal, components};
 use crate::node::{NODES, RING, Served};
+use crate::transactions::Tellers;
 use crate::world::World;
 use crate::{couriers, number};
 
@@ -40,16 +42,13 @@ pub(crate) fn served(guests: &[&str]) -> Served {
     served
 }
 
-/// Runs a client until `stop` is set. The test detects that the client has exited when its `Rc` of
-/// `calls` is dropped.
-pub(crate) async fn work(
-    mut client: VaultClient,
-    (nodes, mut dice): (Vec<&str>, Dice),
-    calls: Rc<Calls>,
-    stop: Rc<Cell<bool>>,
-) -> turmoil::Result {
+/// Returns a function that sends a command to one of the nodes, after a random pause.
+pub(crate) fn sender(
+    nodes: Vec<&str>,
+    mut dice: Dice,
+) -> impl AsyncFnMut(&[&str]) -> std::io::Result<Reply> {
     let mut connection: Option<Connection> = None;
-    let mut send = async |words: &[&str]| {
+    async move |words: &[&str]| {
         sleep(Duration::from_millis(dice.within(&(1..=30)))).await;
         let mut open = match connection.take().filter(|_| !dice.percent(5)) {
             Some(open) => open,
@@ -58,7 +57,18 @@ pub(crate) async fn work(
         let reply = open.call(words).await?;
         connection = Some(open);
         Ok(reply)
-    };
+    }
+}
+
+/// Runs a client until `stop` is set. The test detects that the client has exited when its `Rc` of
+/// `calls` is dropped.
+pub(crate) async fn work(
+    mut client: VaultClient,
+    (nodes, dice): (Vec<&str>, Dice),
+    calls: Rc<Calls>,
+    stop: Rc<Cell<bool>>,
+) -> turmoil::Result {
+    let mut send = sender(nodes, dice);
     while !stop.get() {
         client.turn(&calls, &mut send).await;
     }
@@ -126,6 +136,9 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         let courier = couriers::work(targets, Rc::clone(&stop), Rc::clone(&settled));
         world.start_client("courier", courier);
     }
+    let tellers = served
+        .has("teller")
+        .then(|| Tellers::start(&mut world, &nodes, seed));
     await_answers(&mut world, &calls);
     if converts {
         // Convert the service to strong before injecting faults, and let its writes reach the disk.
@@ -185,6 +198,9 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         Rc::strong_count(&calls) == 1
     });
     world.until("every timer and message", RECOVER_WITHIN, |_| settled.get());
+    if let Some(tellers) = tellers {
+        tellers.finish(&mut world);
+    }
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
     if is_strong {
@@ -203,6 +219,14 @@ fn strong_service_stays_linearizable_under_random_faults() {
         // Only 5 of every 44 seeds add the `courier` service, because it makes a run much slower.
         // The five seeds are consecutive, so that they cover each kind of cluster change.
         run(seed, if seed % 44 <= 4 { &both } else { &alone }, true);
+    }
+}
+
+#[test]
+fn transactions_stay_strictly_serializable_under_random_faults() {
+    let (served, first) = (served(&["vault", "teller"]), number("SIM_FROM", 1));
+    for seed in first..first + number("SIM_SEEDS", 4) {
+        run(seed, &served, true);
     }
 }
 

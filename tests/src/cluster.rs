@@ -77,9 +77,9 @@ impl Cluster {
     }
 
     /// Like [`Cluster::of`], with each node in its own namespace of a network that can be
-    /// partitioned. `None` if namespaces are unavailable.
+    /// partitioned and has room for one more. `None` if namespaces are unavailable.
     pub fn in_network(count: usize, args: &[&str]) -> Option<Cluster> {
-        let network = Network::new(count)?;
+        let network = Network::new(count + 1)?;
         let cluster = Cluster::start_all(count, args, Some(network), false);
         Some(cluster.joined())
     }
@@ -213,7 +213,9 @@ impl Cluster {
         };
         match &self.network {
             None => starter,
-            Some(network) => starter.wrapped(&network.entry(number).each_ref().map(String::as_str)),
+            Some(network) => starter
+                .env("VNODE_WEB", &format!("{}:7382", network.address(number)))
+                .wrapped(&network.entry(number).each_ref().map(String::as_str)),
         }
     }
 

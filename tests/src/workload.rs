@@ -6,6 +6,7 @@
 
 pub mod commands;
 pub mod couriers;
+pub mod lists;
 pub mod vaults;
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use crate::replication::nemesis::{cluster, inflict, limits, seeds};
 /// The node that loses its disk and leaves. Clients and random faults do not use it.
 const LAST: usize = 5;
 
-fn run_schedule(schedule: &Schedule, cluster: &mut Cluster) {
+pub(crate) fn run_schedule(schedule: &Schedule, cluster: &mut Cluster) {
     println!("{schedule}");
     let begun = Instant::now();
     for step in &schedule.steps {
@@ -36,7 +36,7 @@ fn histories_are_linearizable_under_random_kills_pauses_and_partitions() {
 
 /// Runs the CLI commands on node 1, and retries until all of them succeed. They succeed only once
 /// the cluster has settled.
-fn operate(cluster: &Cluster, commands: &[&[&str]]) {
+pub(crate) fn operate(cluster: &Cluster, commands: &[&[&str]]) {
     eventually(&format!("{commands:?}"), || {
         let succeeds = |words: &&[&str]| {
             let output = cluster.node(1).cli(words);
@@ -47,7 +47,7 @@ fn operate(cluster: &Cluster, commands: &[&[&str]]) {
     });
 }
 
-fn change(cluster: &Cluster, change: &[&str]) {
+pub(crate) fn change(cluster: &Cluster, change: &[&str]) {
     let change = [&["cluster"], change].concat();
     operate(
         cluster,

@@ -10,6 +10,7 @@ use guest_sdk::{Reply, procedure};
 app! {
     struct Teller as "teller" = App::new().entities(&[List::COMMANDS]).procedures(&[PROCEDURES]);
 
+    const VERSION: Option<&'static str> = Some(if cfg!(feature = "other") { "2" } else { "1" });
     const WAITS: &'static [&'static str] = &["AWAIT_ITEM"];
 }
 

@@ -1,0 +1,75 @@
+//! Transactions and consistent reads across entities. Most tests use the guest `teller`.
+
+mod anomalies;
+mod contention;
+mod faults;
+mod in_doubt;
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use tests::resp::Reply;
+use tests::{Cluster, Node, eventually};
+
+use crate::examples::SetOnDrop;
+use crate::strong::{SMALL, await_in_sync, deploy};
+
+/// Three nodes with failpoints that serve `teller`, deployed with these flags.
+fn tellers(flags: &[&str]) -> Cluster {
+    let cluster = Cluster::faulty(3, SMALL).joined();
+    cluster.seated();
+    deploy(cluster.node(1), "teller", flags);
+    await_in_sync(&cluster);
+    cluster
+}
+
+/// Runs a script, and returns the lists that it has read, or its error.
+fn transact(node: &Node, script: &str) -> String {
+    node.client().call(&["TRANSACT", script]).text()
+}
+
+fn is_interrupted(reply: &Reply) -> bool {
+    ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN", "BUSY"]
+        .iter()
+        .any(|code| reply.is_error(code))
+}
+
+/// Repeats a command through a failover.
+fn persist(node: &Node, words: &[&str]) -> Reply {
+    eventually(&words.join(" "), || {
+        Some(node.client().call(words)).filter(|reply| !is_interrupted(reply))
+    })
+}
+
+/// The contents of lists at one moment.
+fn items(node: &Node, lists: &[&str]) -> String {
+    let reads = Vec::from_iter(lists.iter().map(|list| format!("ITEMS {list}")));
+    persist(node, &["TRANSACT", &reads.join("; ")]).text()
+}
+
+/// Sends a command to a node that dies at this failpoint.
+fn die_at(cluster: &mut Cluster, number: usize, point: &str, words: &[&str]) {
+    cluster.end_at(number, point, 0);
+    let reply = cluster.node(number).client().attempt(words);
+    eventually(&format!("a crash at {point}, after {reply:?}"), || {
+        cluster.node_mut(number).has_ended().then_some(())
+    });
+    cluster.kill(number);
+}
+
+type Turn<'a> = Box<dyn FnMut() + Send + 'a>;
+
+/// Runs `work` while one thread for each of `turns` repeats that.
+fn during<'a, T>(turns: impl IntoIterator<Item = Turn<'a>>, work: impl FnOnce() -> T) -> T {
+    let is_over = &AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = SetOnDrop(is_over);
+        for mut turn in turns {
+            scope.spawn(move || {
+                while !is_over.load(Relaxed) {
+                    turn();
+                }
+            });
+        }
+        work()
+    })
+}
