@@ -30,6 +30,8 @@ pub mod observe;
 pub mod plan;
 pub mod problem;
 #[doc(hidden)]
+pub mod project;
+#[doc(hidden)]
 pub mod quotas;
 pub mod ring;
 pub mod rollout;

@@ -31,6 +31,8 @@ pub mod limits;
 mod membership;
 pub mod plan;
 #[doc(hidden)]
+pub mod project;
+#[doc(hidden)]
 pub mod quotas;
 mod recovery;
 pub mod resize;

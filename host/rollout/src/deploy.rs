@@ -172,20 +172,7 @@ impl RolloutManager {
         service: &Arc<Service>,
         guest: &Arc<Guest>,
     ) -> Result<(), String> {
-        let (name, running) = (guest.declared_name(), service.base_version());
-        if name != service.name() && name != running.guest.declared_name() {
-            return Err(format!(
-                "the component declares the service name {name}, but the service is named {}",
-                service.name()
-            ));
-        }
-        if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
-            return Err(format!(
-                "the guest declares strong consistency, but {0} is causal; convert the service \
-                 first with `host service set {0} --consistency strong`",
-                service.name()
-            ));
-        }
+        check_succession(service, guest)?;
         let configured = guest.configured(service.name(), &service.settings());
         self.components.try_start(configured, service.n()).await
     }
@@ -447,4 +434,23 @@ impl RolloutManager {
         }
         Ok(())
     }
+}
+
+/// Checks that a guest's name and consistency let it succeed the service's running version.
+pub(crate) fn check_succession(service: &Service, guest: &Guest) -> Result<(), String> {
+    let (name, running) = (guest.declared_name(), service.base_version());
+    if name != service.name() && name != running.guest.declared_name() {
+        return Err(format!(
+            "the component declares the service name {name}, but the service is named {}",
+            service.name()
+        ));
+    }
+    if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
+        return Err(format!(
+            "the guest declares strong consistency, but {0} is causal; convert the service \
+                 first with `host service set {0} --consistency strong`",
+            service.name()
+        ));
+    }
+    Ok(())
 }

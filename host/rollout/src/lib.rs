@@ -21,6 +21,8 @@ pub mod leases;
 mod obstacle;
 mod progress;
 #[doc(hidden)]
+pub mod project;
+#[doc(hidden)]
 pub mod reports;
 mod restore;
 pub mod schemas;

@@ -32,6 +32,7 @@ mod observe;
 mod placement;
 mod plan;
 mod problem;
+mod projects;
 mod query;
 mod quotas;
 mod ring;
@@ -170,6 +171,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         monitoring { liveness, readiness, metrics, status, openapi }
         observe { read_logs, hot_keys, slow_log, log_level, set_log_level }
         plan { plan, commit_plan }
+        projects { deploy_project(component) }
         quotas { list_quotas, change_quota, show_http_quota, change_http_quota }
         quotas { show_compute_quota, change_compute_quota }
         ring { ring, preflist }

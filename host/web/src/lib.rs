@@ -38,6 +38,8 @@ mod live;
 mod mount;
 pub mod openapi;
 mod path;
+#[doc(hidden)]
+pub mod project;
 mod proxies;
 mod refusal;
 mod sites;

@@ -2,6 +2,7 @@
 
 use super::media::Wasm;
 use crate::differences::Differences;
+use crate::project::ProjectDeploy;
 use crate::rollout::{ControlQuery, Rollout, RolloutAction, RolloutPlan, RolloutQuery, Writes};
 use crate::shadow::{ShadowQuery, ShadowReport};
 
@@ -21,6 +22,17 @@ fn start_rollout(service) query(RolloutQuery) body(Wasm) -> Rollout {
     202: "The rollout has begun",
     409: "The rollout requires the `force` option, or another rollout is in progress",
     422: "The component or an option is invalid",
+}
+
+/// Deploy a project
+///
+/// The component carries its settings, as `host deploy` appends them. The deploy adds the service
+/// or begins a rollout, and a rollback takes the settings back too. Repeating it changes nothing.
+PUT "/v1/services/{service}/project" needs Service(Deploy);
+fn deploy_project(service) query(RolloutQuery) body(Wasm) -> ProjectDeploy {
+    200: "What has changed, or with `plan` what would",
+    409: "The deploy requires `force`, or another rollout is in progress",
+    422: "The component, a setting or an option is invalid",
 }
 
 // Reports contain the service's keys and replies, so they need access to the service.

@@ -31,6 +31,7 @@ impl AppSettings {
     #[must_use]
     pub fn of(map: &ClusterMap, service: &str) -> AppSettings {
         let mut app = map.app(service).cloned().unwrap_or_default();
+        app.project.pending = None;
         for name in map.secrets(service).names() {
             app.secrets.entry(name.clone()).or_default();
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::refused;
 use super::http_limits::HttpLimits;
+use super::project::Project;
 use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
@@ -30,6 +31,8 @@ pub fn check_compute_ms(ms: u64) -> Result<(), String> {
 pub struct App {
     /// The secrets that are not stored in the clear. `None` is one whose value a backup lacked.
     pub secrets: BTreeMap<String, Option<Ciphertext>>,
+    /// The settings that its project owns.
+    pub project: Project,
     /// Which of its tokens are valid.
     pub sessions: Sessions,
     /// The prefixes that were removed from its allowlist. Requests for them wait.

@@ -12,6 +12,7 @@ use super::history::RetentionChange;
 use super::leases::{LeaseEvent, Switch};
 use super::limits::TransferLimits;
 use super::plan::{self, PlanId};
+use super::project::Declaration;
 use super::quotas::Quota;
 use super::resize::{self, ResizeEvent};
 use super::secrets_key::KeyId;
@@ -134,6 +135,8 @@ pub enum MapChange {
     GrantKept(String, Option<Grant>, u64),
     /// An entity is about to be erased.
     Erasing(Intent),
+    /// A project sets its service's settings, in one step with adding it or beginning a rollout.
+    ProjectDeployed(String, Declaration, Option<Box<ServiceEvent>>),
 }
 
 impl MapChange {
@@ -238,6 +241,9 @@ impl ClusterMap {
                 self.level3
                     .retentions
                     .change(&self.services, &service, change, epoch)?;
+            }
+            MapChange::ProjectDeployed(service, declaration, event) => {
+                declaration.deploy(self, &service, event)?
             }
             MapChange::App(service, event) => self.apply_app_event(&service, event)?,
             MapChange::KeyAnnounced(node, key) => {

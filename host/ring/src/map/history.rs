@@ -8,7 +8,7 @@ use super::error::{MapError, refused};
 use crate::service::{Mode, Services};
 
 /// The size budget of a history whose operator has not chosen one.
-const BYTES_DEFAULT: u64 = 1 << 30;
+pub(super) const BYTES_DEFAULT: u64 = 1 << 30;
 const BYTES_MIN: u64 = 64 * 1024;
 const RETENTION_MIN_MS: u64 = 1000;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::history::Retention;
 use super::quotas::Quota;
 use super::web::{Secrets, TOKEN_KEY, WebEvent, WebSettings};
-use super::{ClusterMap, MapError, resize};
+use super::{ClusterMap, MapError, project, resize};
 use crate::member::{Member, MemberStatus};
 use crate::rollout::{self, ClusterState, Rollout, RolloutEvent, Versions};
 use crate::service::{
@@ -206,7 +206,10 @@ impl ClusterMap {
                 let rollout = (self.epoch() + 1, guard);
                 self.services.begin_upgrade(service, rollout, commands)?;
             }
-            ServiceEvent::GuardLifted(name, rollout) => self.services.lift_guard(name, *rollout)?,
+            ServiceEvent::GuardLifted(name, rollout) => {
+                self.services.lift_guard(name, *rollout)?;
+                project::follow_rollout(self, name);
+            }
             ServiceEvent::UsesTasks(name) => self.services.hosted_mut(name)?.has_tasks = true,
             ServiceEvent::Converted(name, epoch, holders) => {
                 resize::check_none(self)?;
@@ -258,6 +261,7 @@ impl ClusterMap {
             self.services.follow_rollout(service, &before, &after);
         }
         self.versions.insert(service.to_owned(), after);
+        project::follow_rollout(self, service);
         Ok(())
     }
 

@@ -15,9 +15,10 @@ use vnode_api::service::{self as api, DeployQuery, RemoveQuery, Removed, Service
 use vnode_api::web::WebServiceChange;
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::service::{Change, Limits, Mode, Placement};
+use vnode_ring::service::{Change, Limits, Mode, Placement, Settings};
 use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
+use vnode_web::project::check_endpoint;
 
 use super::access::Identity;
 use super::backups::leases::require_unleased;
@@ -104,17 +105,7 @@ async fn deploy(
         }
         web::apply(node, &name, mount).await?;
     }
-    let mut defaults = settings::from_flags(&node.config, &name, &guest);
-    if !node.config.placement.contains_key(&name) {
-        // The request may choose another mode, and the ring may hash differently than the flags
-        // say.
-        let (mode, ring) = (change.mode.unwrap_or(defaults.mode), view.ring().hash());
-        defaults.placement =
-            match settings::is_single_by_default(&guest, mode, ring == vnode_ring::HashId::Slots) {
-                true => Placement::Single,
-                false => Placement::Sharded,
-            };
-    }
+    let defaults = default_settings(node, &name, &guest, change.mode);
     let deployed = node
         .rollouts()
         .deploy(&name, (guest, bytes), &defaults, &change);
@@ -122,6 +113,26 @@ async fn deploy(
     node.health().web.get().inspect(|web| web.open_if_needed());
     let service = services::find(node, &name)?;
     Ok(Json(services::describe(node, &service)))
+}
+
+/// The settings with which a new service starts. `mode` is the one that its deploy requests.
+pub(super) fn default_settings(
+    node: &Shared,
+    name: &str,
+    guest: &Guest,
+    mode: Option<Mode>,
+) -> Settings {
+    let mut defaults = settings::from_flags(&node.config, name, guest);
+    if !node.config.placement.contains_key(name) {
+        // The ring may hash differently than the flags say.
+        let has_slots = node.runtime().view().ring().hash() == vnode_ring::HashId::Slots;
+        let mode = mode.unwrap_or(defaults.mode);
+        defaults.placement = match settings::is_single_by_default(guest, mode, has_slots) {
+            true => Placement::Single,
+            false => Placement::Sharded,
+        };
+    }
+    defaults
 }
 
 /// Checks the caller's role. Only an admin may allow a guest to call HTTP endpoints, because the
@@ -138,7 +149,7 @@ fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Pro
 
 /// Refuses to redeploy a removed service with a guest of another name, because that guest would be
 /// given the old guest's rows.
-fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
+pub(super) fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     let (name, last) = (removed.name(), removed.base_version());
     let (old, new) = (last.guest.declared_name(), guest.declared_name());
     if old == new {
@@ -155,7 +166,7 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
 
 /// Refuses to deploy a service if the process limits are too low for its guest instances plus those
 /// of the existing services.
-fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
+pub(super) fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     let view = node.runtime().view();
     let others = node.serving().into_iter().filter(|one| one.name() != name);
     let vnodes = (others.count() + 1) * view.ring().partitions_of(view.me()).count();
@@ -259,7 +270,7 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
     requested
         .allow_http
         .iter()
-        .try_for_each(|url| check_endpoint(url))?;
+        .try_for_each(|url| check_endpoint(url).map_err(invalid))?;
     let allowed = requested.allow_http.iter().map(|url| (url.clone(), true));
     let denied = requested.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
@@ -282,20 +293,6 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
         endpoints: allowed.chain(denied).collect(),
         config: unset.chain(set).collect::<Result<_, _>>()?,
     })
-}
-
-/// Checks that an endpoint URL is valid, parsing it in the same way as the guests' HTTP client.
-fn check_endpoint(url: &str) -> Result<(), Problem> {
-    let uri = url.parse::<axum::http::Uri>();
-    let uri = uri.map_err(|error| invalid(format!("{url:.128} is not a URL: {error}")))?;
-    let has_address = uri.authority().is_some_and(|one| match one.port_u16() {
-        Some(port) => port != 0,
-        None => one.as_str() == one.host(),
-    });
-    match has_address {
-        true => Ok(()),
-        false => Err(invalid(format!("{url:.128} has no valid host and port"))),
-    }
 }
 
 /// Returns the component from a request body, or an error response if the body cannot be read.

@@ -59,8 +59,31 @@ pub(super) async fn start_rollout(
     let (keeps_files, body) = (with_files.is_some(), with_files.unwrap_or(body));
     let guest = load(&node, &identity, &service, body.clone()).await?;
     super::web::check_clash(&node, service.name(), None, guest.manifest())?;
+    let (mut plan, from, terms) = review(&node, &service, &guest, &query).await?;
+    if query.plan {
+        let kept = "the present static files stay; --static replaces and --no-static removes them";
+        plan.warnings.extend(keeps_files.then(|| kept.into()));
+        return Ok(Json(plan).into_response());
+    }
+    let how = (terms, !query.unguarded);
+    let begun = node
+        .rollouts()
+        .begin_rollout(&service, from, (guest, body), how);
+    begun.await.map_err(deploys::refused)?;
+    let rollout = rollout_report(&node, &service).await?;
+    Ok((StatusCode::ACCEPTED, Json(rollout)).into_response())
+}
+
+/// Compares a new version with the serving one. Returns the plan, the serving version and the
+/// rollout's terms. Unless only a plan is requested, it refuses changes that need `force`.
+pub(super) async fn review(
+    node: &Shared,
+    service: &Arc<Service>,
+    guest: &Arc<Guest>,
+    query: &RolloutQuery,
+) -> Result<(api::RolloutPlan, Release, RolloutOptions), Problem> {
     let view = node.runtime().view();
-    let from = served(&view, &service)?;
+    let from = served(&view, service)?;
     let mut changes = Changes::new(
         from.guest.descriptor(),
         guest.descriptor(),
@@ -70,50 +93,39 @@ pub(super) async fn start_rollout(
     // changes its kind or arity. Skip the search if `needs_force` is empty, because such a change
     // would be listed there.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
-        let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
+        let stranded = census::stranded_by(node.runtime(), service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; these tasks would become dead letters");
         changes.needs_force.extend(stranded.iter().map(why));
     }
     if query.plan || !query.force {
         changes
             .needs_force
-            .extend(workflows::divergences(&node, &service, &guest).await);
+            .extend(workflows::divergences(node, service, guest).await);
     }
-    let terms = terms(&node, &service, &query, &guest)?;
+    let terms = terms(node, service, query, guest)?;
     let (from, to) = (from.guest.release(), guest.release());
     changes.needs_force.extend(unverified_members(&view, &to));
-    if query.plan {
-        let mut plan = report::plan(
-            &view,
-            &service,
-            (&from, &to),
-            terms,
-            changes,
-            guest.migrates(),
-        );
-        let obstacle = node.rollouts().cannot_guard(&from, &to);
-        plan.guarded = !query.unguarded && obstacle.is_none();
-        let obstacle = obstacle.filter(|_| !query.unguarded);
-        plan.warnings
-            .extend(obstacle.map(|why| format!("the rollout cannot be guarded: {why}")));
-        let kept = "the present static files stay; --static replaces and --no-static removes them";
-        plan.warnings.extend(keeps_files.then(|| kept.into()));
-        return Ok(Json(plan).into_response());
-    }
-    if !changes.needs_force.is_empty() && !query.force {
+    if !(changes.needs_force.is_empty() || query.force || query.plan) {
         let why = changes.needs_force.join("; ");
         return Err(Problem::conflict(format!(
             "the rollout was refused because these changes need --force: {why}"
         ))
-        .hint("`host guest upgrade FILE --dry-run` shows all changes; --force accepts them"));
+        .hint("--dry-run shows all changes; --force accepts them"));
     }
-    let how = (terms, !query.unguarded);
-    let begun = node
-        .rollouts()
-        .begin_rollout(&service, from, (guest, body), how);
-    begun.await.map_err(deploys::refused)?;
-    let rollout = rollout_report(&node, &service).await?;
-    Ok((StatusCode::ACCEPTED, Json(rollout)).into_response())
+    let mut plan = report::plan(
+        &view,
+        service,
+        (&from, &to),
+        terms.clone(),
+        changes,
+        guest.migrates(),
+    );
+    let obstacle = node.rollouts().cannot_guard(&from, &to);
+    plan.guarded = !query.unguarded && obstacle.is_none();
+    let obstacle = obstacle.filter(|_| !query.unguarded);
+    plan.warnings
+        .extend(obstacle.map(|why| format!("the rollout cannot be guarded: {why}")));
+    Ok((plan, from, terms))
 }
 
 /// Returns a warning if unreachable members may still hold values that the new version cannot read.
@@ -347,7 +359,10 @@ pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Ro
     })
 }
 
-async fn rollout_report(node: &Shared, service: &Service) -> Result<api::Rollout, Problem> {
+pub(super) async fn rollout_report(
+    node: &Shared,
+    service: &Service,
+) -> Result<api::Rollout, Problem> {
     let gate = node.rollouts().gate(service.name()).await;
     let view = node.runtime().view();
     let rollout = rollout_of(&view, service)?;

@@ -8,7 +8,8 @@ use vnode_api::web::{Web, WebService, WebServiceChange};
 use vnode_protocol::app::{Manifest, Route, Visibility};
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::web::{WebChange, WebEvent};
-use vnode_web::{Mount, check_issuer, parse_origin};
+use vnode_web::project::check_trust;
+use vnode_web::{Mount, parse_origin};
 
 use super::access::Identity;
 use super::body::JsonBody;
@@ -77,13 +78,8 @@ pub(super) fn validate(
     if change.mount.is_some() || change.issuers.is_some() || change.may_call.is_some() {
         identity.authorize(Role::Admin, Resource::Service(service))?;
     }
-    let are_valid = |audiences: &str| {
-        let mut each = audiences.split('\n').enumerate();
-        each.all(|(nth, one)| nth < 16 && (1..=512).contains(&one.len()))
-    };
-    let issuer = |(url, audience): (String, String)| match are_valid(&audience) {
-        true => check_issuer(&url).map(|()| (url, audience)),
-        false => Err("an issuer needs 1 to 16 audiences of 1 to 512 bytes".to_owned()),
+    let issuer = |(url, audiences): (String, String)| {
+        check_trust(&url, &audiences).map(|()| (url, audiences))
     };
     let callable = |name: String| match check_service_name(&name) {
         Ok(()) => Ok(name.to_ascii_lowercase()),

@@ -1,0 +1,106 @@
+//! Plans and makes the deploys of projects.
+
+use axum::body::Bytes;
+use axum::extract::rejection::{BytesRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use vnode_access::{Resource, Role};
+use vnode_api::project::{ProjectDeploy, SettingChange};
+use vnode_api::rollout::RolloutQuery;
+use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::Versions;
+use vnode_ring::map::project::{Declaration, Difference, Setting};
+use vnode_rollout::project::{Checked, Code};
+use vnode_web::project::settings_of;
+
+use super::access::Identity;
+use super::backups::leases::require_unleased;
+use super::problem::{OrHint, Problem};
+use super::{Node, deploys, rollouts, services, web};
+
+pub(super) async fn deploy_project(
+    State(node): Node,
+    Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
+    query: Result<Query<RolloutQuery>, QueryRejection>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<ProjectDeploy>, Problem> {
+    let Query(query) = query.or_hint("the parameters are those of a rollout")?;
+    let bytes = deploys::component(body)?;
+    check_service_name(&name).map_err(Problem::invalid)?;
+    require_unleased(&node, &name, None).await?;
+    let mut declaration = Declaration {
+        settings: settings_of(&bytes).map_err(Problem::invalid)?,
+        by_admin: false,
+    };
+    let guest = deploys::compile(&node, &identity, Some(&name), bytes.clone()).await?;
+    let (view, known) = (
+        node.runtime().view(),
+        node.runtime().registry.service(&name),
+    );
+    let name = known.map_or(name, |service| service.name().to_owned());
+    let differences = declaration.differences(view.map(), &name);
+    if let Some(Difference { setting, .. }) = differences.iter().find(|one| one.needs_admin()) {
+        let hint = format!("an admin must make the deploy that changes {setting}");
+        let allowed = identity.authorize(Role::Admin, Resource::Cluster);
+        allowed.map_err(|problem| problem.hint(hint))?;
+        declaration.by_admin = true;
+    }
+    let mount = differences.iter().find(|one| one.setting == Setting::Mount);
+    let mount = mount.map(|one| one.to.as_deref().unwrap_or_default());
+    web::check_clash(&node, &name, mount, guest.manifest())?;
+
+    let serving = services::find(&node, &name).ok();
+    let mut deploy = ProjectDeploy {
+        service: name.clone(),
+        digest: guest.release().digest,
+        is_new: serving.is_none(),
+        settings: differences.into_iter().map(describe).collect(),
+        ..ProjectDeploy::default()
+    };
+    let versions = view.map().versions().get(&name);
+    let under_way = versions.and_then(Versions::under_way).map(|one| &one.to);
+    let newest = under_way.or(versions.map(Versions::current));
+    let code = match &serving {
+        None => {
+            known.map_or(Ok(()), |removed| deploys::check_same_guest(removed, &guest))?;
+            deploys::check_capacity(&node, &name)?;
+            let kept = view
+                .map()
+                .services()
+                .get(&name)
+                .filter(|one| one.is_hosted());
+            let defaults = || deploys::default_settings(&node, &name, &guest, None);
+            Code::Add(kept.map_or_else(defaults, |entry| entry.settings.clone()))
+        }
+        Some(_) if newest.is_some_and(|one| one.digest == deploy.digest) => Code::Keep,
+        Some(service) => {
+            let (plan, from, mut terms) = rollouts::review(&node, service, &guest, &query).await?;
+            deploy.plan = Some(plan);
+            // A plan shows what needs force, and is not refused for it.
+            terms.forced |= query.plan;
+            Code::Replace {
+                service,
+                from,
+                terms,
+                guarded: !query.unguarded,
+            }
+        }
+    };
+    let checked = Checked::new(node.rollouts(), &name, (guest, declaration), code).await;
+    let checked = checked.map_err(deploys::refused)?;
+    if query.plan {
+        return Ok(Json(deploy));
+    }
+    checked.commit(bytes).await.map_err(deploys::refused)?;
+    node.health().web.get().inspect(|web| web.open_if_needed());
+    if let Some(service) = serving.filter(|_| deploy.plan.is_some() || under_way.is_some()) {
+        deploy.rollout = Some(rollouts::rollout_report(&node, &service).await?);
+    }
+    Ok(Json(deploy))
+}
+
+fn describe(Difference { setting, from, to }: Difference) -> SettingChange {
+    let setting = setting.to_string();
+    SettingChange { setting, from, to }
+}

@@ -1,0 +1,98 @@
+//! Checks the settings of a project, and carries them in a section of its component. A change of
+//! settings thus makes a new version. Only the route of `host deploy` reads that section.
+
+use std::collections::BTreeMap;
+
+use vnode_protocol::app::sections::{self, Section};
+use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::map::project::Setting;
+use vnode_ring::service::Endpoints;
+
+use crate::{Mount, check_issuer, parse_origin};
+
+const SECTION: &str = "vnode-settings";
+const SECTION_BYTES_MAX: usize = 128 << 10;
+
+/// Appends settings to a component.
+pub fn append(component: &mut Vec<u8>, settings: &BTreeMap<Setting, String>) {
+    let pairs = serde_json::json!(Vec::from_iter(settings));
+    sections::append(component, SECTION, pairs.to_string().as_bytes());
+}
+
+/// The settings that were last appended to a component.
+///
+/// # Errors
+/// If there are none, or one is invalid.
+pub fn settings_of(component: &[u8]) -> Result<BTreeMap<Setting, String>, String> {
+    let custom = sections::of(component).filter_map(Section::custom);
+    let last = custom
+        .filter(|(name, _)| *name == SECTION.as_bytes())
+        .last();
+    let (_, json) = last.ok_or("the component has no settings; send it with `host deploy`")?;
+    if json.len() > SECTION_BYTES_MAX {
+        return Err(format!("the settings exceed {SECTION_BYTES_MAX} bytes"));
+    }
+    let pairs: Vec<(Setting, String)> = serde_json::from_slice(json)
+        .map_err(|why| format!("this node cannot read the settings: {why}"))?;
+    pairs
+        .into_iter()
+        .map(|(setting, value)| normalize(setting, value))
+        .collect()
+}
+
+/// A setting and its value, as the cluster map keeps them.
+///
+/// # Errors
+/// Says what is invalid.
+pub fn normalize(setting: Setting, value: String) -> Result<(Setting, String), String> {
+    Ok(match &setting {
+        Setting::Config(_) | Setting::Limit(_) => (setting, value),
+        Setting::Endpoint(url) => {
+            Endpoints::default().set(url, true)?;
+            check_endpoint(url)?;
+            (
+                Setting::Endpoint(url.trim_end_matches('/').into()),
+                String::new(),
+            )
+        }
+        Setting::Callable(name) => {
+            check_service_name(name).map_err(|why| why.to_string())?;
+            (Setting::Callable(name.to_ascii_lowercase()), String::new())
+        }
+        Setting::Mount => (setting, Mount::parse(&value)?.to_string()),
+        Setting::Origin(origin) => (Setting::Origin(parse_origin(origin)?), String::new()),
+        Setting::Issuer(url) => {
+            check_trust(url, &value)?;
+            (setting, value)
+        }
+    })
+}
+
+/// Checks an issuer's URL and its audiences, which are one on each line.
+///
+/// # Errors
+/// Says what is invalid.
+pub fn check_trust(url: &str, audiences: &str) -> Result<(), String> {
+    let mut each = audiences.split('\n').enumerate();
+    match each.all(|(nth, one)| nth < 16 && (1..=512).contains(&one.len())) {
+        true => check_issuer(url),
+        false => Err("an issuer needs 1 to 16 audiences of 1 to 512 bytes".into()),
+    }
+}
+
+/// Checks an endpoint's URL by parsing it as the guests' HTTP client does.
+///
+/// # Errors
+/// Says what is invalid.
+pub fn check_endpoint(url: &str) -> Result<(), String> {
+    let uri = url.parse::<hyper::Uri>();
+    let uri = uri.map_err(|error| format!("{url:.128} is not a URL: {error}"))?;
+    let has_address = uri.authority().is_some_and(|one| match one.port_u16() {
+        Some(port) => port != 0,
+        None => one.as_str() == one.host(),
+    });
+    match has_address {
+        true => Ok(()),
+        false => Err(format!("{url:.128} has no valid host and port")),
+    }
+}
