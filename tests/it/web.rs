@@ -12,6 +12,7 @@ mod listener;
 mod live;
 mod operations;
 mod procedures;
+pub(crate) mod projects;
 mod rollouts;
 mod secrets;
 

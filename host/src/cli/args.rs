@@ -123,8 +123,10 @@ fn require_service(command: clap::Command) -> clap::Command {
 pub(super) enum Command {
     /// Create a guest project
     New(New),
-    /// Build a guest, serve it on temporary nodes, and hot-swap it on every save
+    /// Build a guest, serve it locally, and hot-swap it on every save
     Dev(Dev),
+    /// Build a project, and roll out its code, pages and settings as one version
+    Deploy(DeployProject),
     /// Build a guest project and inspect the result
     Build {
         /// Directory of the project.

@@ -1,40 +1,44 @@
-//! `host dev`: runs a guest on temporary nodes and hot-swaps it on every save.
+//! `host dev`: runs a guest on local nodes and hot-swaps it on every save.
 //!
 //! A worker thread builds the guest, starts the nodes and swaps in new versions (`build_and_swap`).
 //! The main thread prints the worker's output until a signal arrives, a node exits or the worker
-//! fails. It then stops the nodes and deletes their data (`fleet`). `watch` detects changes to the
-//! sources.
+//! fails. It then stops the nodes (`fleet`). `watch` detects changes to the sources.
 
 mod events;
 mod fleet;
 mod notice;
 mod source;
+mod swap;
 mod watch;
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::SignalKind;
 use vnode_api::routes;
-use vnode_wasm::digest_of;
 
 use self::fleet::{Fleet, Started};
 use self::notice::Notice;
 use self::source::Source;
+use self::swap::{Build, Swapper};
 use self::watch::Watch;
-use super::args::{Dev, Global, Goal, Terms};
+use super::args::{Dev, Global, Goal};
 use super::client::Client;
 use super::guest::{self, Inspection};
 use super::interrupt::on_signals;
-use super::output::{DEFAULT_TIMEOUT, Session};
-use super::report::{Exit, Failure, exit_of, explain, render};
-use super::{build, rollout, wait};
+use super::output::{DEFAULT_TIMEOUT, SLOW_REQUEST_TIMEOUT, Session};
+use super::report::{Exit, Failure, render};
+use super::{build, wait};
 
 /// Time limit for the nodes to form a cluster, and for a new version to run on all of them.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Where a project with a `vnode.toml` keeps its data.
+const DATA: &str = "target/dev-data";
+/// A node starts only with a guest, but a project's own must not start before it has its settings.
+const FIRST_GUEST: &str = "ping";
 /// Distance between the base ports of consecutive nodes.
 const PORTS_APART: u16 = 10;
 /// Ports per node: RESP, HTTP and peer.
@@ -55,13 +59,15 @@ impl Write for OutputForwarder {
     }
 }
 
-/// Runs a guest on temporary nodes and swaps in each newly saved version, until interrupted.
+/// Runs a guest on local nodes and swaps in each newly saved version, until interrupted.
 pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit> {
     let ports = ports(args.port, args.nodes)?;
     let source = Source::of(&args.source)?;
     let (notices, inbox) = mpsc::channel();
     stop_on_signals(notices.clone())?;
-    let fleet = Arc::new(Fleet::new(notices.clone(), args.nodes > 1)?);
+    let keeps_data = source.project().is_some() && args.nodes == 1 && !args.fresh;
+    let kept = keeps_data.then(|| source.path().join(DATA));
+    let fleet = Arc::new(Fleet::new(notices.clone(), args.nodes > 1, kept)?);
     let (nodes, global) = (Arc::clone(&fleet), session.global().clone());
     std::thread::spawn(move || {
         let mut out = OutputForwarder(notices.clone());
@@ -136,33 +142,53 @@ fn build_and_swap(
     ports: &[u16],
 ) -> anyhow::Result<std::convert::Infallible> {
     let mut watch = Watch::new(source.scan());
-    let file = current_component(source)?;
-    let inspection = match source {
-        Source::Project(_) => build::report(session, &file)?,
+    let built = Build::of(source)?;
+    let mut inspection = match source {
+        Source::Project(_) => build::report(session, &built.file)?,
         Source::Component(_) => {
-            let inspection = Inspection::with_spinner(session, &file)?;
+            let inspection = Inspection::with_spinner(session, &built.file)?;
             let text = guest::text(session, &inspection);
             session.print(&text)?;
             inspection
         }
     };
-    let nodes = start(session, fleet, &file, ports)?;
-    let text = startup_text(session, &inspection, &nodes, source);
-    session.print(&text)?;
+    let file = built
+        .project
+        .as_ref()
+        .map_or(&*built.file, |_| Path::new(FIRST_GUEST));
+    let mut nodes = start(session, fleet, file, ports)?;
     let first = nodes.first().map(|node| node.http.clone());
     let swapper = Swapper {
-        client: Client::new(&first.unwrap_or_default(), CLUSTER_TIMEOUT)?,
-        service: inspection.name,
+        client: Client::new(&first.unwrap_or_default(), SLOW_REQUEST_TIMEOUT)?,
+        service: inspection.name.clone(),
         global: Global {
             timeout: Some(CLUSTER_TIMEOUT),
             ..global.clone()
         },
     };
+    if let Some(project) = &built.project {
+        swapper.swap(session, &built)?;
+        inspection.name.clone_from(&project.service);
+        for node in &mut nodes {
+            let web = Client::new(&node.http, DEFAULT_TIMEOUT)?.fetch(routes::show_web())?;
+            node.web = web.url.unwrap_or_default();
+        }
+        if let (Some(line), Some(node)) = (&built.page_server, nodes.first()) {
+            fleet.serve_pages(project.shell(line).env("WEB_URL", &node.web))?;
+        }
+    }
+    session.print(&startup_text(
+        session,
+        &inspection,
+        &nodes,
+        source,
+        fleet.keeps_data(),
+    ))?;
     loop {
         let changed = watch.next_change(source);
         session.print(&format!("{}\n", source.describe_change(&changed)))?;
         let began = Instant::now();
-        let text = match current_component(source).and_then(|file| swapper.swap(session, &file)) {
+        let text = match Build::of(source).and_then(|built| swapper.swap(session, &built)) {
             Ok(Some(digest)) => outcome(session, &digest, began.elapsed()),
             Ok(None) => "the component has not changed\n".into(),
             Err(error) => format!(
@@ -172,14 +198,6 @@ fn build_and_swap(
             ),
         };
         session.print(&text)?;
-    }
-}
-
-/// Returns the path of the current component, building it first if the source is a project.
-fn current_component(source: &Source) -> anyhow::Result<PathBuf> {
-    match source {
-        Source::Project(folder) => build::component_of(folder, build::Purpose::Dev),
-        Source::Component(file) => Ok(file.clone()),
     }
 }
 
@@ -210,7 +228,12 @@ fn startup_text(
     inspection: &Inspection,
     nodes: &[Started],
     source: &Source,
+    keeps_data: bool,
 ) -> String {
+    let fate = match keeps_data {
+        true => format!("keeps their data in {DATA}"),
+        false => "deletes their data".into(),
+    };
     let command = inspection.descriptor.commands.first();
     let try_it = command.map_or_else(String::new, |command| {
         let text = format!("{}.{} {}", inspection.name, command.name, command.syntax);
@@ -229,8 +252,7 @@ fn startup_text(
         }
     }
     text.push_str(&format!(
-        "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and deletes their \
-         data\n",
+        "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and {fate}\n",
         session.good("ready"),
         source.path().display()
     ));
@@ -244,54 +266,6 @@ fn outcome(session: &Session<'_>, digest: &str, took: Duration) -> String {
         "{swapped} to sha256 {digest} in {:.1} s\n",
         took.as_secs_f64()
     )
-}
-
-/// Replaces the guest of the running service with newly built versions.
-struct Swapper {
-    client: Client,
-    service: String,
-    global: Global,
-}
-
-impl Swapper {
-    /// Rolls a component out to all partitions at once, and waits for the rollout to finish.
-    /// Returns the component's digest, or `None` if that version is already running. A rollout
-    /// that needs `--force` is forced, with a warning.
-    fn swap(&self, session: &mut Session<'_>, file: &Path) -> anyhow::Result<Option<String>> {
-        let mut terms = Terms {
-            canary: None,
-            expect_divergence: None,
-            all_at_once: true,
-            soak: Some(Duration::ZERO),
-            force: false,
-            unguarded: true,
-        };
-        let bytes = rollout::component(file)?;
-        let digest = digest_of(&bytes);
-        let served = self.client.fetch(routes::list_services())?;
-        if served.services.iter().any(|one| one.digest == digest) {
-            return Ok(None);
-        }
-        let send = |terms: &Terms| rollout::send(&self.client, &self.service, &bytes, terms, false);
-        let body = match send(&terms).map_err(anyhow::Error::from) {
-            Err(refusal) if exit_of(&refusal) == Exit::Refused => {
-                terms.force = true;
-                let body = send(&terms)?;
-                session.print(&format!(
-                    "warning: forced, although {}\n",
-                    explain(&refusal).what
-                ))?;
-                body
-            }
-            sent => sent?,
-        };
-        let begun = self.client.view(&body)?;
-        // Discard the progress output, because the rollout is too short for it to be useful.
-        let mut sink = io::sink();
-        let mut session = Session::new(&self.global, &mut sink);
-        rollout::follow(&mut session, &self.client, &begun)?;
-        Ok(Some(digest))
-    }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use super::output::Session;
 use super::report::Exit;
 use super::{
     backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, generate,
-    guest, import, jobs, new, observe, quota, recover, ring, rollout, scrub, secret, services,
-    settings, shadow, shell, status, tls, transfers, users, vnode, workflow,
+    guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub, secret,
+    services, settings, shadow, shell, status, tls, transfers, users, vnode, workflow,
 };
 
 pub(super) fn run(
@@ -23,6 +23,7 @@ pub(super) fn run(
     match command {
         Command::New(args) => new::new(session, args),
         Command::Dev(args) => dev::dev(session, args),
+        Command::Deploy(args) => project::deploy(session, args),
         Command::Build { dir } => build::build(session, dir),
         Command::Call(args) => call::call(session, args),
         Command::Inspect { file } => guest::inspect(session, file),

@@ -32,9 +32,23 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Client) -> anyhow::
         out,
         native,
     } = command;
-    let mut document = document(session, source)?;
+    let document = document(session, source)?;
+    let service = document.pointer("/info/title").cloned();
+    let paths = write(document, *lang, *native, out)?;
+    let wrote = |path: &PathBuf| format!("wrote {}\n", path.display());
+    let text: String = paths.iter().map(wrote).collect();
+    session.print_either(&json!({"service": service, "files": paths}), &text)
+}
+
+/// Writes the client of an OpenAPI document, and returns its files.
+pub(super) fn write(
+    mut document: Value,
+    lang: ClientLanguage,
+    native: bool,
+    out: &Path,
+) -> anyhow::Result<Vec<PathBuf>> {
     let has_bigint = matches!(lang, ClientLanguage::Typescript);
-    native::mark(&mut document, *native, has_bigint);
+    native::mark(&mut document, native, has_bigint);
     let api = Api::of(&document);
     if api.calls.is_empty() {
         let failure = Failure::new(format!("{} has no public calls", api.service));
@@ -53,23 +67,28 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Client) -> anyhow::
         .try_for_each(|(path, _)| check_replaceable(path, &header))?;
     std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     for (path, text) in &files {
-        let written = std::fs::write(path, format!("{header}\n{text}"));
-        written.with_context(|| format!("cannot write {}", path.display()))?;
+        let text = format!("{header}\n{text}");
+        // A needless write would make `host dev` and bundlers build again.
+        if !std::fs::read_to_string(path).is_ok_and(|old| old == text) {
+            let written = std::fs::write(path, text);
+            written.with_context(|| format!("cannot write {}", path.display()))?;
+        }
     }
-    let paths = Vec::from_iter(files.iter().map(|(path, _)| path));
-    let wrote = |path: &&PathBuf| format!("wrote {}\n", path.display());
-    let text: String = paths.iter().map(wrote).collect();
-    session.print_either(&json!({"service": api.service, "files": paths}), &text)?;
-    Ok(Exit::Ok)
+    Ok(files.into_iter().map(|(path, _)| path).collect())
 }
 
 fn document(session: &mut Session<'_>, source: &str) -> anyhow::Result<Value> {
     if let (Ok(service), false) = (service_name(source), Path::new(source).is_file()) {
         return Ok(session.client()?.send(routes::describe_service(&service))?);
     }
-    let guest = spin_while(session, COMPILING, || guest::load(Path::new(source)))?;
+    spin_while(session, COMPILING, || describe(Path::new(source), None))
+}
+
+/// The OpenAPI document of a component, which may be served under another name than its own.
+pub(super) fn describe(file: &Path, service: Option<&str>) -> anyhow::Result<Value> {
+    let guest = guest::load(file)?;
     Ok(openapi::describe(
-        &guest.descriptor().name,
+        service.unwrap_or(&guest.descriptor().name),
         &guest,
         (&Mount::default(), guest.is_strong()),
     ))

@@ -39,6 +39,7 @@ mod output;
 mod plan;
 mod preview;
 mod progress;
+mod project;
 mod quota;
 mod recover;
 mod reply;

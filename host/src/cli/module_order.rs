@@ -17,7 +17,7 @@ const ORDER: &str = "
     observe settings tls users scrub recover bench shell
     effects dead_letters workflow jobs quota secret web guest rollout shadow services
     backup export import history preview deploy
-    call new build dev generate
+    call new build generate project dev
     dispatch legacy mod";
 
 /// Rewrites a file of `cli` as if that module were the root of the crate. Leaves out tests.

@@ -22,6 +22,7 @@ const RESERVED: &str = "\
 
 /// The Cargo dependency for the copy of the SDK inside the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
+const PROJECT_FILE: &str = include_str!("../../templates/vnode.toml");
 const DEV: &str = "host dev          run the guest, and reload it on every save";
 
 /// The contents of a new project.
@@ -99,10 +100,12 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
     for file in project.template {
         write(&root.join(file.path), &fill(file.text, name, sdk))?;
     }
+    write(&root.join("vnode.toml"), &fill(PROJECT_FILE, name, sdk))?;
     for file in project.sdk_files {
         write(&root.join(file.path), file.text)?;
     }
     let mut written: Vec<&str> = project.template.iter().map(|file| file.path).collect();
+    written.push("vnode.toml");
     written.extend(project.sdk_folders);
     let body = json!({ "directory": name, "files": written, "sdk": sdk });
     let list = written.join("  ");

@@ -69,7 +69,13 @@ impl<'a> Session<'a> {
 
     /// Returns a client for requests that compile a component or apply a change on every node.
     pub(super) fn long_timeout_client(&self) -> Result<Client, ClientError> {
-        self.client_within(self.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT))
+        self.long_timeout_client_of(&self.global.endpoint)
+    }
+
+    /// The same for another node.
+    pub(super) fn long_timeout_client_of(&self, endpoint: &str) -> Result<Client, ClientError> {
+        let timeout = self.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT);
+        Client::trusting(endpoint, timeout, self.ca_file)
     }
 
     /// Returns a client for the node at `--endpoint`, with the given response timeout.

@@ -175,7 +175,11 @@ pub(super) fn send(
     terms: &Terms,
     plan: bool,
 ) -> Result<Value, ClientError> {
-    let query = RolloutQuery {
+    client.send(routes::start_rollout(service, &query(terms, plan), bytes))
+}
+
+pub(super) fn query(terms: &Terms, plan: bool) -> RolloutQuery {
+    RolloutQuery {
         canary: terms.canary,
         all_at_once: terms.all_at_once,
         soak_ms: terms.soak.map(milliseconds),
@@ -183,8 +187,7 @@ pub(super) fn send(
         expect_divergence: terms.expect_divergence.clone(),
         plan,
         unguarded: terms.unguarded,
-    };
-    client.send(routes::start_rollout(service, &query, bytes))
+    }
 }
 
 /// Chooses the service for a component. If the node has exactly one service, returns its name.
@@ -377,7 +380,7 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
     text
 }
 
-fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
+pub(super) fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     let short = |released: &Release| released.digest.chars().take(12).collect::<String>();
     let title = format!(
         "{} {} -> {}",

@@ -79,7 +79,7 @@ pub(super) fn with_files(mut component: Vec<u8>, options: &StaticFiles) -> anyho
         let size = component.len();
         append_directory(&mut component, directory, "")?;
         if component.len() == size {
-            let failure = Failure::usage("the --static directory has no file to serve");
+            let failure = Failure::usage("the directory of static files has no file to serve");
             bail!(
                 failure
                     .place(directory.display())
@@ -93,7 +93,7 @@ pub(super) fn with_files(mut component: Vec<u8>, options: &StaticFiles) -> anyho
 /// Appends files in the order of their names, so that equal directories give equal digests. Hidden
 /// files and symbolic links are left out, because they could publish what was not meant to be.
 fn append_directory(component: &mut Vec<u8>, directory: &Path, prefix: &str) -> anyhow::Result<()> {
-    let unreadable = |path: &Path| format!("cannot read {} for --static", path.display());
+    let unreadable = |path: &Path| format!("cannot read the static files in {}", path.display());
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.with_context(|| unreadable(directory))?;
     entries.sort_by_key(fs::DirEntry::file_name);

@@ -132,3 +132,27 @@ fn every_command_refuses_users_below_its_required_role() {
         }
     }
 }
+
+#[test]
+fn a_project_needs_an_admin_only_when_it_changes_what_admins_decide() {
+    let node = Node::in_memory();
+    let admin = User::first(&node);
+    let deployer = admin.add(&node, "ci", "--role deploy");
+    let project = crate::web::projects::Project::new("one", "");
+    let deploy = format!("deploy --soak=0s {}", project.0.path().display());
+    let allowed = "allow_http = ['https://a.example']";
+    for setting in [
+        "may_call = ['kv']",
+        "web.mount = '/a'",
+        "quota.storage = '1GiB'",
+        allowed,
+    ] {
+        project.edit("one", setting);
+        deployer.refused(&node, &deploy, "an admin must make the deploy");
+    }
+    admin.must(&node, &deploy);
+    project.edit("two", &format!("{allowed}\nconfig.A = 1"));
+    deployer.must(&node, &deploy);
+    admin.must(&node, "service set shop --deny-http https://a.example");
+    deployer.refused(&node, &deploy, "allow_http https://a.example");
+}

@@ -6,6 +6,8 @@ use clap::{Args, ValueEnum};
 
 use super::values::duration;
 
+pub(crate) const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:7380";
+
 /// The options that all subcommands accept.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Common options")]
@@ -17,7 +19,7 @@ pub struct Global {
         global = true,
         value_name = "URL",
         env = "VNODE_ENDPOINT",
-        default_value = "http://127.0.0.1:7380",
+        default_value = DEFAULT_ENDPOINT,
         hide_env_values = true
     )]
     pub endpoint: String,

@@ -1,10 +1,11 @@
-//! The arguments of `host new`, `dev`, `call` and `client`.
+//! The arguments of `host new`, `dev`, `deploy`, `call` and `client`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::guest::Terms;
 use crate::cli::language::Language;
 use crate::cli::templates::Template;
 
@@ -30,13 +31,32 @@ pub struct Dev {
     /// Directory of a guest project, or a component
     #[arg(default_value = ".", value_name = "FILE|DIR")]
     pub source: PathBuf,
-    /// Number of nodes in the cluster; their data is deleted on exit
+    /// Number of nodes in the cluster; only a single node keeps its data
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
     /// RESP port of the first node; each node also uses the next three for HTTP, peers and the web,
     /// and consecutive nodes are 10 ports apart; 0 picks free ports
     #[arg(long, default_value = "7379", value_name = "PORT")]
     pub port: u16,
+    /// Run on temporary data, even if the project has a vnode.toml
+    #[arg(long)]
+    pub(crate) fresh: bool,
+}
+
+/// Arguments of `host deploy`.
+#[derive(Args, Debug)]
+pub(crate) struct DeployProject {
+    /// Directory with a vnode.toml
+    #[arg(default_value = ".")]
+    pub(crate) dir: PathBuf,
+    /// Name of an environment in vnode.toml
+    #[arg(long, value_name = "NAME")]
+    pub(crate) env: Option<String>,
+    /// Only build, and show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) terms: Terms,
 }
 
 /// Arguments of `host call`.
@@ -74,7 +94,8 @@ pub(crate) enum Client {
     },
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum ClientLanguage {
     /// For browsers and Node.js, with a React hook
     Typescript,

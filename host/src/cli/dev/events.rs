@@ -29,14 +29,15 @@ impl Events {
         };
         let config = Config::default().with_event_kinds(EventKindMask::CORE);
         let mut watcher = RecommendedWatcher::new(forward, config)?;
-        // Watch the nearest directory that exists. `cargo clean` may have removed the component's
-        // directory, and its recreation must be noticed.
-        if let Some(folder) = source.path().ancestors().find(|path| path.is_dir()) {
-            watcher.watch(folder, RecursiveMode::NonRecursive)?;
-        }
-        let sources = source.path().join("src");
-        if sources.is_dir() {
-            watcher.watch(&sources, RecursiveMode::Recursive)?;
+        for input in source.inputs() {
+            // Watch the nearest directory that exists. `cargo clean` may have removed the
+            // component's directory, and its recreation must be noticed.
+            if let Some(folder) = input.ancestors().skip(1).find(|path| path.is_dir()) {
+                watcher.watch(folder, RecursiveMode::NonRecursive)?;
+            }
+            if input.is_dir() {
+                watcher.watch(&input, RecursiveMode::Recursive)?;
+            }
         }
         Ok(Self {
             received,

@@ -1,10 +1,10 @@
-//! The nodes of `host dev`: child processes of this program, with a temporary data directory.
+//! The nodes of `host dev`: child processes of this program.
 //!
 //! After [`Fleet::end`], no node is running and no other thread can start one.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +29,8 @@ pub(super) struct Fleet {
     named: bool,
     /// Suppresses log lines during shutdown, when the nodes would report each other as down.
     quiet: Arc<AtomicBool>,
+    /// Where the nodes keep their data between runs, if they do.
+    kept: Option<PathBuf>,
     state: Mutex<State>,
 }
 
@@ -36,6 +38,7 @@ struct State {
     /// The data directory; `None` after shutdown.
     data: Option<TempDir>,
     nodes: Vec<Process>,
+    page_server: Option<Child>,
 }
 
 /// A node's child process.
@@ -81,18 +84,36 @@ impl Started {
 
 impl Fleet {
     /// Creates the temporary data directory for the nodes of `host dev`. No node is started yet.
-    pub(super) fn new(notices: Sender<Notice>, named: bool) -> anyhow::Result<Fleet> {
+    pub(super) fn new(
+        notices: Sender<Notice>,
+        named: bool,
+        kept: Option<PathBuf>,
+    ) -> anyhow::Result<Fleet> {
         let data = tempfile::Builder::new().prefix("host-dev-").tempdir();
         let data = data.context("cannot create the nodes' data directory")?;
         Ok(Fleet {
             notices,
             named,
+            kept,
             quiet: Arc::default(),
             state: Mutex::new(State {
                 data: Some(data),
                 nodes: Vec::new(),
+                page_server: None,
             }),
         })
+    }
+
+    pub(super) fn keeps_data(&self) -> bool {
+        self.kept.is_some()
+    }
+
+    /// Starts a server for the pages, such as Vite, which runs until the nodes stop.
+    pub(super) fn serve_pages(&self, command: &mut Command) -> anyhow::Result<()> {
+        let mut state = self.state.lock();
+        state.data.as_ref().context("`host dev` is shutting down")?;
+        state.page_server = Some(command.process_group(0).spawn().context("cannot run sh")?);
+        Ok(())
     }
 
     /// Starts the next node and waits until it is ready. `join` is the HTTP address of a cluster
@@ -124,15 +145,19 @@ impl Fleet {
         let name = format!("node{}", state.nodes.len() + 1);
         let program =
             std::env::current_exe().context("cannot find the path of the running executable")?;
+        let (storage, folder) = match &self.kept {
+            Some(folder) => ("disk", &**folder),
+            None => ("memory", data.path()),
+        };
         let mut command = Command::new(program);
         command
-            .args(["run", "--storage", "memory", "--color", "never"])
+            .args(["run", "--storage", storage, "--color", "never"])
             .args(["--log", LOG, "--log-format", "text"])
             .args(["--name", &format!("{name}@127.0.0.1")])
             .args(["--founding-delay", "0"])
             .args(["--port", &port.to_string()])
             .arg("--data")
-            .arg(data.path().join(&name))
+            .arg(folder.join(&name))
             .arg("--vnode")
             .arg(file)
             // Use a separate process group, so that the terminal's Ctrl-C does not reach the nodes.
@@ -179,7 +204,7 @@ impl Fleet {
         })
     }
 
-    /// Kills all nodes and deletes their data.
+    /// Kills all nodes and deletes their temporary data.
     ///
     /// `gone` may name a node that has already exited. In that case, this method first forwards the
     /// rest of that node's log, and it returns that node's exit status.
@@ -191,7 +216,13 @@ impl Fleet {
             .find(|node| Some(node.name.as_str()) == gone);
         let status = gone.and_then(Process::wait_for_exit);
         self.quiet.store(true, Ordering::Relaxed);
-        // Kill the nodes without draining them, because their data is about to be deleted.
+        if let Some(mut server) = state.page_server.take() {
+            // Signal its whole group, because npm does not pass signals on.
+            let line = format!("kill -s KILL -- -{}", server.id());
+            drop(Command::new("sh").args(["-c", &line]).output());
+            drop(server.wait());
+        }
+        // Draining is needless: the data is temporary, or every acknowledged write is on disk.
         for node in &mut nodes {
             drop(node.child.kill());
         }

@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crate::cli::language::Language;
+use crate::cli::project::{DEV, FILE, Project};
 use crate::cli::report::Failure;
 
-/// The files in a project's root that affect its build.
-const ROOT_FILES: [&str; 5] = [
+/// The entries of a guest's directory that affect its build.
+const INPUTS: [&str; 7] = [
+    "src",
+    "static",
     "Cargo.toml",
     "build.rs",
     "pyproject.toml",
@@ -40,7 +43,9 @@ impl Source {
     /// Classifies a path: a directory with a manifest is a project, and a file is a component.
     pub(super) fn of(path: &Path) -> Result<Source, Failure> {
         match path.canonicalize() {
-            Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
+            Ok(folder) if Language::of(&folder).is_some() || folder.join(FILE).is_file() => {
+                Ok(Source::Project(folder))
+            }
             Ok(file) if file.is_file() => Ok(Source::Component(file)),
             _ => Err(Failure::usage(
                 "the path is neither a component nor a project with a Cargo.toml, \
@@ -60,40 +65,57 @@ impl Source {
         }
     }
 
+    /// Reads the project's `vnode.toml`, if it has one.
+    pub(super) fn project(&self) -> Option<Result<Project, Failure>> {
+        let exists = self.path().join(FILE).is_file();
+        exists.then(|| Project::read(self.path(), Some(DEV)))
+    }
+
+    /// The files and directories from which the component is built. They need not exist.
+    pub(super) fn inputs(&self) -> Vec<PathBuf> {
+        let (root, project) = (self.path(), self.project().and_then(Result::ok));
+        let guest = match &project {
+            Some(project) => root.join(&project.source),
+            None => root.to_owned(),
+        };
+        let mut inputs = match guest.is_dir() {
+            true => Vec::from_iter(INPUTS.map(|name| guest.join(name))),
+            false => vec![guest],
+        };
+        inputs.push(root.join(FILE));
+        // Pages that a command builds are an output.
+        let pages = project
+            .and_then(|one| one.pages)
+            .filter(|one| one.build.is_none());
+        inputs.extend(pages.map(|pages| root.join(pages.dir)));
+        inputs
+    }
+
     /// Whether a change to `path` can affect the source files that [`Source::scan`] lists.
     pub(super) fn depends_on(&self, path: &Path) -> bool {
-        let Ok(inside) = path.strip_prefix(self.path()) else {
-            return self.path().starts_with(path);
-        };
         let scratch = |name: &std::ffi::OsStr| is_scratch(&name.to_string_lossy());
-        path == self.path()
-            || ROOT_FILES.iter().any(|name| inside == Path::new(name))
-            || (inside.starts_with("src") && !inside.iter().any(scratch))
+        self.inputs()
+            .iter()
+            .any(|input| match path.strip_prefix(input) {
+                Ok(inside) => !inside.iter().any(scratch),
+                Err(_) => input.starts_with(path),
+            })
     }
 
     /// Lists the source files. Skips unreadable files, because the compiler gives a clearer error
     /// for them.
     pub(super) fn scan(&self) -> Snapshot {
         let mut snapshot = Snapshot::new();
-        match self {
-            Source::Component(file) => record_file(&mut snapshot, file.clone()),
-            Source::Project(folder) => {
-                for name in ROOT_FILES {
-                    record_file(&mut snapshot, folder.join(name));
-                }
-                let mut folders = vec![folder.join("src"), folder.join("static")];
-                while let Some(folder) = folders.pop() {
-                    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                        if is_scratch(&entry.file_name().to_string_lossy()) {
-                            continue;
-                        }
-                        match entry.file_type() {
-                            Ok(kind) if kind.is_dir() => folders.push(entry.path()),
-                            _ => record_file(&mut snapshot, entry.path()),
-                        }
-                    }
+        let mut paths = self.inputs();
+        while let Some(path) = paths.pop() {
+            for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
+                match entry.file_type() {
+                    _ if is_scratch(&entry.file_name().to_string_lossy()) => {}
+                    Ok(kind) if kind.is_dir() => paths.push(entry.path()),
+                    _ => record_file(&mut snapshot, entry.path()),
                 }
             }
+            record_file(&mut snapshot, path);
         }
         snapshot
     }

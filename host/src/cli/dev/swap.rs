@@ -1,0 +1,152 @@
+//! Puts each new build on the nodes of `host dev`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use vnode_api::rollout::Rollout;
+use vnode_api::routes;
+use vnode_ring::map::project::Setting;
+use vnode_wasm::digest_of;
+
+use super::source::Source;
+use crate::cli::args::{Global, Terms};
+use crate::cli::build::{self, Purpose};
+use crate::cli::client::{Client, ClientError};
+use crate::cli::output::Session;
+use crate::cli::project::{self, Project, secrets};
+use crate::cli::report::{Exit, exit_of, explain};
+use crate::cli::rollout;
+use crate::text::warn;
+
+/// A built guest, and its project if that has a `vnode.toml`.
+pub(super) struct Build {
+    pub(super) file: PathBuf,
+    pub(super) project: Option<Project>,
+    /// The command that serves the pages, which the project then leaves out.
+    pub(super) page_server: Option<String>,
+}
+
+impl Build {
+    pub(super) fn of(source: &Source) -> anyhow::Result<Build> {
+        let mut project = source.project().transpose()?;
+        let file = match (&project, source) {
+            (Some(project), _) => project.build(Purpose::Dev)?,
+            (None, Source::Project(folder)) => build::component_of(folder, Purpose::Dev)?,
+            (None, Source::Component(file)) => file.clone(),
+        };
+        let page_server = project.as_mut().and_then(localize);
+        Ok(Build {
+            file,
+            project,
+            page_server,
+        })
+    }
+}
+
+/// Drops the host name of the mount, and takes the command of the page server.
+fn localize(project: &mut Project) -> Option<String> {
+    if let Some(mount) = project.settings.get_mut(&Setting::Mount) {
+        *mount = format!("/{}", mount.split_once('/').unwrap_or_default().1);
+    }
+    project.pages.take_if(|pages| pages.dev.is_some())?.dev
+}
+
+/// Replaces the guest of the running service with newly built versions.
+pub(super) struct Swapper {
+    pub(super) client: Client,
+    pub(super) service: String,
+    pub(super) global: Global,
+}
+
+impl Swapper {
+    /// Rolls a build out to all partitions at once, and waits for that. Returns its digest, or
+    /// `None` if it is already running.
+    pub(super) fn swap(
+        &self,
+        session: &mut Session<'_>,
+        build: &Build,
+    ) -> anyhow::Result<Option<String>> {
+        match &build.project {
+            Some(project) => self.deploy(session, project, &build.file),
+            None => self.upgrade(session, &build.file),
+        }
+    }
+
+    fn deploy(
+        &self,
+        session: &mut Session<'_>,
+        project: &Project,
+        file: &Path,
+    ) -> anyhow::Result<Option<String>> {
+        let (client, bytes) = (&self.client, project.package(file)?);
+        let deploy = forcing(session, |terms| {
+            project::send(client, project, &bytes, terms, false)
+        })?;
+        for name in &project.secrets {
+            if let Some(value) = secrets::from_environment(name) {
+                client.send(routes::set_secret(&project.service, name, value.as_bytes()))?;
+            }
+        }
+        for name in secrets::missing(client, project)? {
+            warn(&format!(
+                "the secret {name} has no value; set it as an environment variable"
+            ));
+        }
+        deploy
+            .rollout
+            .iter()
+            .try_for_each(|begun| self.follow(begun))?;
+        project.write_client(|| Ok(client.send(routes::describe_service(&project.service))?))?;
+        Ok(project::has_changes(&deploy).then_some(deploy.digest))
+    }
+
+    fn upgrade(&self, session: &mut Session<'_>, file: &Path) -> anyhow::Result<Option<String>> {
+        let (client, bytes) = (&self.client, rollout::component(file)?);
+        let (digest, served) = (digest_of(&bytes), client.fetch(routes::list_services())?);
+        if served.services.iter().any(|one| one.digest == digest) {
+            return Ok(None);
+        }
+        let body = forcing(session, |terms| {
+            rollout::send(client, &self.service, &bytes, terms, false)
+        })?;
+        self.follow(&client.view(&body)?)?;
+        Ok(Some(digest))
+    }
+
+    /// Shows no progress, because the rollout is too short for that to be useful.
+    fn follow(&self, begun: &Rollout) -> anyhow::Result<()> {
+        let mut sink = io::sink();
+        rollout::follow(
+            &mut Session::new(&self.global, &mut sink),
+            &self.client,
+            begun,
+        )
+        .map(drop)
+    }
+}
+
+/// Begins a rollout. One that needs `--force` is forced, with a warning.
+fn forcing<T>(
+    session: &mut Session<'_>,
+    send: impl Fn(&Terms) -> Result<T, ClientError>,
+) -> anyhow::Result<T> {
+    let mut terms = Terms {
+        canary: None,
+        expect_divergence: None,
+        all_at_once: true,
+        soak: Some(Duration::ZERO),
+        force: false,
+        unguarded: true,
+    };
+    match send(&terms).map_err(anyhow::Error::from) {
+        Err(refusal) if exit_of(&refusal) == Exit::Refused => {
+            terms.force = true;
+            let sent = send(&terms)?;
+            let why = explain(&refusal).what;
+            session.print(&format!("warning: forced, although {why}\n"))?;
+            Ok(sent)
+        }
+        sent => sent,
+    }
+}

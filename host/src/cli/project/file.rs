@@ -1,0 +1,305 @@
+//! Reads `vnode.toml`, and names the line of any mistake.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytesize::ByteSize;
+use serde::Deserialize;
+use toml::de::{DeTable, DeValue, Deserializer};
+use toml::{Spanned, Value};
+use vnode_ring::map::project::{Limit, Setting, Unit};
+use vnode_ring::map::web::Secret;
+use vnode_web::project::normalize;
+
+use crate::cli::args::{ClientLanguage, milliseconds, service_name};
+use crate::cli::report::Failure;
+
+pub(crate) const FILE: &str = "vnode.toml";
+/// The environment of `host dev`. It need not be declared.
+pub(crate) const DEV: &str = "dev";
+
+/// A project in one environment. Its paths are relative to `root`.
+#[derive(Debug)]
+pub(crate) struct Project {
+    pub(crate) root: PathBuf,
+    pub(crate) service: String,
+    pub(crate) source: PathBuf,
+    pub(crate) endpoint: Option<String>,
+    pub(crate) secrets: Vec<String>,
+    pub(crate) pages: Option<Pages>,
+    pub(crate) client: Option<ClientFiles>,
+    pub(crate) settings: BTreeMap<Setting, String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+pub(crate) struct Pages {
+    pub(crate) dir: PathBuf,
+    /// A shell command that writes `dir`.
+    pub(crate) build: Option<String>,
+    /// A shell command that serves the pages under `host dev`, in place of `build`.
+    pub(crate) dev: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+pub(crate) struct ClientFiles {
+    pub(crate) lang: ClientLanguage,
+    pub(crate) out: PathBuf,
+    #[serde(default)]
+    pub(crate) native: bool,
+}
+
+type Text = Spanned<String>;
+type Table = BTreeMap<Text, Value>;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Document {
+    service: Option<Text>,
+    source: PathBuf,
+    endpoint: Option<String>,
+    secrets: Vec<Text>,
+    allow_http: Vec<Text>,
+    may_call: Vec<Text>,
+    config: Table,
+    pages: Option<Pages>,
+    client: Option<ClientFiles>,
+    web: Web,
+    history: Table,
+    limits: Table,
+    quota: Table,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
+struct Web {
+    mount: Option<Text>,
+    cors: Vec<Text>,
+    issuers: BTreeMap<Text, Vec<String>>,
+}
+
+/// What is wrong, and the offset at which it begins.
+#[derive(Debug)]
+struct Mistake(String, usize);
+
+fn at<E: Display>(span: Range<usize>) -> impl Fn(E) -> Mistake {
+    move |why| Mistake(why.to_string(), span.start)
+}
+
+impl From<toml::de::Error> for Mistake {
+    fn from(error: toml::de::Error) -> Mistake {
+        at(error.span().unwrap_or_default())(error.message().replace('\n', " "))
+    }
+}
+
+impl Project {
+    pub(crate) fn read(root: &Path, environment: Option<&str>) -> Result<Project, Failure> {
+        let path = root.join(FILE);
+        let text = vnode_config::text_file::read(&path).map_err(|why| {
+            Failure::usage(format!("cannot read the project's file: {why}"))
+                .place(path.display())
+                .next("change to the project, or create the file with the line service = \"NAME\"")
+        })?;
+        parse(root, &text, environment).map_err(|Mistake(what, offset)| {
+            let line = 1 + text
+                .bytes()
+                .take(offset)
+                .filter(|byte| *byte == b'\n')
+                .count();
+            Failure::usage(what)
+                .place(format!("{}, line {line}", path.display()))
+                .next("correct the file; the manual's guide \"Projects\" lists its keys")
+        })
+    }
+}
+
+/// Checks every environment, so that a mistake does not wait for the deploy to production.
+fn parse(root: &Path, text: &str, wanted: Option<&str>) -> Result<Project, Mistake> {
+    let mut base = DeTable::parse(text)?;
+    let environments = base.get_mut().remove("env").map(table).transpose()?;
+    let project = |table| Document::deserialize(Deserializer::from(table))?.resolve(root);
+    let (plain, mut all) = (project(base.clone())?, BTreeMap::new());
+    for (name, overrides) in environments.into_iter().flatten() {
+        let mut merged = base.clone();
+        merge(merged.get_mut(), table(overrides)?);
+        all.insert(name.into_inner().into_owned(), project(merged)?);
+    }
+    match wanted.map(|name| (name, all.remove(name))) {
+        Some((_, Some(found))) => Ok(found),
+        None | Some((DEV, None)) => Ok(plain),
+        Some((name, None)) => {
+            let known = Vec::from_iter(all.keys());
+            Err(Mistake(
+                format!("there is no [env.{name}]; the environments are {known:?}"),
+                0,
+            ))
+        }
+    }
+}
+
+fn table(value: Spanned<DeValue<'_>>) -> Result<DeTable<'_>, Mistake> {
+    let mistake = at(value.span());
+    match value.into_inner() {
+        DeValue::Table(table) => Ok(table),
+        _ => Err(mistake(
+            "an environment is a table, such as [env.production]",
+        )),
+    }
+}
+
+/// Tables are merged key by key, and any other value is replaced.
+fn merge<'a>(base: &mut DeTable<'a>, overrides: DeTable<'a>) {
+    for (key, value) in overrides {
+        let (span, mut value) = (value.span(), value.into_inner());
+        if let Some(DeValue::Table(mut old)) = base.remove(&key).map(Spanned::into_inner)
+            && let DeValue::Table(new) = &mut value
+        {
+            merge(&mut old, std::mem::take(new));
+            *new = old;
+        }
+        base.insert(key, Spanned::new(span, value));
+    }
+}
+
+impl Document {
+    fn resolve(self, root: &Path) -> Result<Project, Mistake> {
+        let settings = self.settings()?;
+        let unnamed = || Mistake("the file must begin with service = \"NAME\"".into(), 0);
+        let service = self.service.ok_or_else(unnamed)?;
+        for name in &self.secrets {
+            Secret::check_name(name.get_ref()).map_err(at(name.span()))?;
+        }
+        Ok(Project {
+            root: root.to_owned(),
+            service: service_name(service.get_ref()).map_err(at(service.span()))?,
+            source: self.source,
+            endpoint: self.endpoint,
+            secrets: self.secrets.into_iter().map(Spanned::into_inner).collect(),
+            pages: self.pages,
+            client: self.client,
+            settings,
+        })
+    }
+
+    fn settings(&self) -> Result<BTreeMap<Setting, String>, Mistake> {
+        let (web, mut all) = (&self.web, Vec::new());
+        let mut add = |place: &Text, make: &dyn Fn(String) -> Result<(Setting, String), String>| {
+            let made = make(place.get_ref().clone());
+            let normal = made.and_then(|(setting, value)| normalize(setting, value));
+            all.push(normal.map_err(at(place.span())));
+        };
+        let lists = [&self.allow_http, &self.may_call, &web.cors].into_iter();
+        for (list, setting) in lists.zip([Setting::Endpoint, Setting::Callable, Setting::Origin]) {
+            for member in list {
+                add(member, &|text| Ok((setting(text), String::new())));
+            }
+        }
+        if let Some(mount) = &web.mount {
+            add(mount, &|text| Ok((Setting::Mount, text)));
+        }
+        for (url, audiences) in &web.issuers {
+            add(url, &|url| Ok((Setting::Issuer(url), audiences.join("\n"))));
+        }
+        for (key, value) in &self.config {
+            add(key, &|key| Ok((Setting::Config(key), scalar(value)?)));
+        }
+        for (name, table) in [
+            ("history", &self.history),
+            ("limits", &self.limits),
+            ("quota", &self.quota),
+        ] {
+            for (key, value) in table {
+                add(key, &|key| limit(name, &key, &scalar(value)?));
+            }
+        }
+        all.into_iter().collect()
+    }
+}
+
+fn scalar(value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => Ok(value.to_string()),
+        _ => Err(
+            "expected a string, a number or a boolean; keys such as `secrets` go above the \
+                  first [table]"
+                .into(),
+        ),
+    }
+}
+
+fn limit(table: &str, key: &str, text: &str) -> Result<(Setting, String), String> {
+    let Some(limit) = Limit::named(&format!("{table}.{key}")) else {
+        let key_of = |one: &Limit| one.name().strip_prefix(table)?.strip_prefix('.');
+        let keys = Vec::from_iter(Limit::ALL.iter().filter_map(key_of)).join(", ");
+        return Err(format!("[{table}] has no key `{key}`; its keys are {keys}"));
+    };
+    let (number, example) = match limit.unit() {
+        Unit::Milliseconds => (
+            humantime::parse_duration(text).ok().map(milliseconds),
+            "time, such as \"30s\"",
+        ),
+        Unit::Bytes => (
+            text.parse().ok().map(|size: ByteSize| size.as_u64()),
+            "size, such as \"64MiB\"",
+        ),
+        Unit::Count => (text.parse().ok(), "whole number"),
+    };
+    match number {
+        Some(number @ 1..) => Ok((Setting::Limit(limit), number.to_string())),
+        _ => Err(format!("{table}.{key} must be a positive {example}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_environment_merges_tables_and_replaces_lists() {
+        let text = "service = 'shop'\nallow_http = ['https://a.example/']\n[config]\nA = 1\nB = 2\n\
+                    [env.live]\nallow_http = []\nconfig.B = 'x'\nhistory.keep = '1m'";
+        let settings = |name| {
+            let all = parse(Path::new("."), text, name).unwrap().settings;
+            Vec::from_iter(all.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
+        };
+        assert_eq!(
+            settings(Some(DEV)),
+            "config.A=1 config.B=2 allow_http https://a.example="
+        );
+        assert_eq!(
+            settings(Some("live")),
+            "config.A=1 config.B=x history.keep=60000"
+        );
+        assert!(parse(Path::new("."), text, Some("life")).is_err());
+    }
+
+    #[test]
+    fn a_mistake_is_located_on_its_line() {
+        for (rest, words) in [
+            ("secret = []", "`secrets`"),
+            ("secrets = ['a b']", "secret's name"),
+            ("allow_http = [\n'a.example']", "not a valid endpoint"),
+            ("[config]\nsecrets = []", "above the first"),
+            ("[history]\nkeep = 7", "such as \"30s\""),
+            ("[quota]\ncpu = 7", "cpu_percent"),
+            ("[web]\nmount = 'https://a.example'", "not a valid mount"),
+            (
+                "history.keep = '1d'\n[env.live]\nhistory.keep = '0s'",
+                "positive",
+            ),
+            ("[env]\nlive = 1", "is a table"),
+            ("[pages]", "`dir`"),
+        ] {
+            let text = format!("service = 'shop'\n{rest}");
+            let Mistake(what, offset) = parse(Path::new("."), &text, None).unwrap_err();
+            assert!(
+                what.contains(words) && Some(offset) > text.rfind('\n'),
+                "{rest}: {what}"
+            );
+        }
+    }
+}
