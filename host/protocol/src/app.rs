@@ -19,6 +19,11 @@ const METHODS: [&str; 6] = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 const ERROR: &str = "ERROR";
 /// In place of a method, declares a `POST` route that pages of any site may submit a form to.
 const CROSS_SITE_POST: &str = "CROSS_SITE_POST";
+/// In place of a method, declares a route for every request at and below its path that no other
+/// route or file answers. It suits a guest with a router of its own.
+const ANY: &str = "ANY";
+/// Like [`ANY`], but the route also does its own CORS.
+const CROSS_SITE_ANY: &str = "CROSS_SITE_ANY";
 
 /// Who may call a command or a procedure, from the fewest callers to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,9 +66,13 @@ pub struct Route {
 impl Route {
     /// A route as a guest has declared it.
     pub fn new(method: &str, path: Pattern, procedure: String, is_anonymous: bool) -> Route {
-        let is_cross_site = method == CROSS_SITE_POST;
+        let (method, is_cross_site) = match method {
+            CROSS_SITE_POST => ("POST", true),
+            CROSS_SITE_ANY => (ANY, true),
+            _ => (method, false),
+        };
         Route {
-            method: if is_cross_site { "POST" } else { method }.to_owned(),
+            method: method.to_owned(),
             path,
             procedure,
             is_anonymous,
@@ -74,6 +83,16 @@ impl Route {
     /// Whether it shapes the host's refusals instead of answering a method.
     pub fn is_for_errors(&self) -> bool {
         self.method == ERROR
+    }
+
+    /// Whether it takes all methods, at and below its path.
+    pub fn is_catch_all(&self) -> bool {
+        self.method == ANY
+    }
+
+    /// Whether it answers preflight requests and sets the CORS headers, in place of the host.
+    pub fn has_own_cors(&self) -> bool {
+        self.is_cross_site && self.is_catch_all()
     }
 }
 
@@ -167,7 +186,8 @@ impl Manifest {
         self.routes.sort_by(|a, b| a.path.precedence(&b.path));
         let mut seen = BTreeSet::new();
         for route in &self.routes {
-            let why = if !METHODS.contains(&route.method.as_str()) && !route.is_for_errors() {
+            let is_special = route.is_for_errors() || route.is_catch_all();
+            let why = if !METHODS.contains(&route.method.as_str()) && !is_special {
                 format!("needs one of the methods {}", METHODS.join(", "))
             } else if !self.procedures.contains(&route.procedure) {
                 format!("names the unknown procedure {:?}", route.procedure)

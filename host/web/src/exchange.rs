@@ -173,9 +173,13 @@ pub(crate) fn headers_of(request: &Parts) -> Vec<(String, String)> {
 }
 
 /// The response for what a procedure or a command has returned.
-pub(crate) fn respond(outcome: Outcome, manifest: &Manifest) -> Result<Response, Refusal> {
+pub(crate) fn respond(
+    outcome: Outcome,
+    manifest: &Manifest,
+    has_own_cors: bool,
+) -> Result<Response, Refusal> {
     match outcome {
-        Outcome::Response(response) => checked(response).map_err(Refusal::internal),
+        Outcome::Response(response) => checked(response, has_own_cors).map_err(Refusal::internal),
         reply => Ok(json_response(
             StatusCode::OK,
             format!(r#"{{"value":{}}}"#, value(reply, manifest)?),
@@ -200,7 +204,7 @@ pub(crate) fn value(outcome: Outcome, manifest: &Manifest) -> Result<String, Ref
 }
 
 /// Validates a guest's response, whose headers may contain a client's text.
-fn checked(answer: HttpResponse) -> Result<Response, String> {
+fn checked(answer: HttpResponse, has_own_cors: bool) -> Result<Response, String> {
     let status = StatusCode::from_u16(answer.status)
         .ok()
         .filter(|_| (200..600).contains(&answer.status));
@@ -225,7 +229,8 @@ fn checked(answer: HttpResponse) -> Result<Response, String> {
             .zip(HeaderValue::try_from(value).ok());
         let (name, value) =
             parsed.ok_or_else(|| format!("the route's header {name:.40?} is invalid"))?;
-        if !HOST_HEADERS.contains(&name.as_str()) && !name.as_str().starts_with("access-control-") {
+        let is_cors = name.as_str().starts_with("access-control-");
+        if !HOST_HEADERS.contains(&name.as_str()) && (has_own_cors || !is_cors) {
             response.headers_mut().append(name, value);
         }
     }
@@ -273,11 +278,14 @@ mod tests {
     #[test]
     fn a_guest_cannot_split_or_reframe_a_response() {
         let with = |name: &str, value: &str| {
-            checked(HttpResponse {
-                status: 200,
-                headers: vec![(name.into(), value.into())],
-                body: Vec::new(),
-            })
+            checked(
+                HttpResponse {
+                    status: 200,
+                    headers: vec![(name.into(), value.into())],
+                    body: Vec::new(),
+                },
+                false,
+            )
         };
         assert!(with("location", "/a\r\nset-cookie: a=b").is_err());
         assert!(with("a: b\r\nc", "d").is_err());

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::header::{self, HeaderValue};
 use http::request::Parts;
+use http::uri::Authority;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use vnode_protocol::app::pattern::RESERVED;
@@ -51,6 +52,7 @@ struct Handler<'a> {
     /// The site that the request is for, once that is known.
     site: Option<&'a Site>,
     grant: Grant,
+    has_own_cors: bool,
     /// Whether the response is a static file, whose memory all clients share.
     is_file: bool,
     /// Whether the guest has been called, so that a refusal may be its own.
@@ -99,6 +101,7 @@ pub(crate) async fn handle(
         source,
         site: None,
         grant: Grant::default(),
+        has_own_cors: false,
         is_file: false,
         has_run: false,
         upload: None,
@@ -132,7 +135,9 @@ impl<'a> Handler<'a> {
     async fn respond(&mut self, body: Incoming) -> Result<Response, Refusal> {
         // CORS comes before the limits, or a page would see their refusals as network errors.
         let (request, target) = (self.request, self.find());
-        if let Some(site) = self.site {
+        self.has_own_cors =
+            matches!(&target, Some(Target::Mounted(Found::Route(one, _))) if one.has_own_cors());
+        if let Some(site) = self.site.filter(|_| !self.has_own_cors) {
             self.grant = Grant::of(&site.settings.cors, &request.headers);
             if let Some(method) = cors::preflight_method(request) {
                 return self.grant.preflight(method, request);
@@ -272,6 +277,19 @@ impl<'a> Handler<'a> {
             .is_some_and(|path| *path == [RESERVED, "socket"])
     }
 
+    /// The scheme and the host that the client has addressed.
+    fn own_origin(&self) -> String {
+        let (trusted, peer) = (&self.web.settings.proxies, self.source.peer);
+        let Parts { uri, headers, .. } = self.request;
+        let is_secure = self.web.has_tls() || proxies::was_secure(trusted, peer, headers);
+        let host = proxies::original_host(trusted, peer, headers)
+            .or_else(|| uri.authority().map(Authority::as_str))
+            .or_else(|| text(headers, header::HOST))
+            .filter(|host| host.parse::<Authority>().is_ok());
+        let scheme = if is_secure { "https" } else { "http" };
+        format!("{scheme}://{}", host.unwrap_or("localhost"))
+    }
+
     fn foreign_origin(&self) -> Option<HeaderValue> {
         let (trusted, headers) = (&self.web.settings.proxies, &self.request.headers);
         cors::foreign_origin(
@@ -352,7 +370,15 @@ impl<'a> Handler<'a> {
         (route, params): (&Route, Vec<(String, String)>),
         (body, ticket): (Incoming, &mut Ticket),
     ) -> Result<Response, Refusal> {
-        let caller = self.authenticate(site, route.is_anonymous, ticket).await?;
+        let caller = match self.authenticate(site, route.is_anonymous, ticket).await {
+            // A guest with its own router may also have its own tokens.
+            Err(refusal)
+                if route.is_anonymous && route.is_catch_all() && refusal.is_unauthorized() =>
+            {
+                None
+            }
+            caller => caller?,
+        };
         let settings = &self.web.settings;
         let body = match site.manifest().uploads.get(&route.procedure) {
             Some(max) => {
@@ -380,9 +406,16 @@ impl<'a> Handler<'a> {
         let target = site
             .command(&self.sites.table, &route.procedure)
             .ok_or_else(Refusal::not_found)?;
+        let (method, params) = match route.is_catch_all() {
+            true => (
+                self.request.method.as_str(),
+                vec![("origin".to_owned(), self.own_origin())],
+            ),
+            false => (self.method(), params),
+        };
         let request = HttpRequest {
             body,
-            method: self.method().to_owned(),
+            method: method.to_owned(),
             path: self.request.uri.path().to_owned(),
             params,
             query: self.request.uri.query().unwrap_or_default().to_owned(),
@@ -456,11 +489,11 @@ impl<'a> Handler<'a> {
         let Some(departure) = self.departure.take_if(|_| manifest.has_operations) else {
             let serving =
                 spans::continuing_untrusted(runtime, trace, procedure::serve(runtime, invoke));
-            return exchange::respond(serving.await, manifest);
+            return exchange::respond(serving.await, manifest, self.has_own_cors);
         };
         let running = streaming::run(runtime, invoke, trace, self.upload.take(), departure);
         let (outcome, remainder) = Box::pin(running).await?;
-        let response = exchange::respond(outcome, manifest)?;
+        let response = exchange::respond(outcome, manifest, self.has_own_cors)?;
         self.sequel = remainder.map_or(Sequel::Body, Sequel::Stream);
         Ok(response)
     }

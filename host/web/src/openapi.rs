@@ -17,7 +17,7 @@ pub fn describe(service: &str, guest: &Guest, (mount, is_strong): (&Mount, bool)
             paths.insert(path, json!({"post": call(manifest, spec, is_strong)}));
         }
     }
-    for route in &manifest.routes {
+    for route in manifest.routes.iter().filter(|one| !one.is_catch_all()) {
         let path = format!("{}{}", mount.prefix(), route.path).replace("{*", "{");
         if let Value::Object(methods) = paths.entry(path).or_insert_with(|| json!({})) {
             methods.insert(

@@ -38,6 +38,12 @@ pub(crate) fn original_host<'a>(
     is_proxy(proxies, peer).then(|| crate::headers::list(headers, "x-forwarded-host").next())?
 }
 
+/// Whether a trusted proxy has received the request over HTTPS.
+pub(crate) fn was_secure(proxies: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> bool {
+    is_proxy(proxies, peer)
+        && crate::headers::list(headers, "x-forwarded-proto").next() == Some("https")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -138,6 +138,10 @@ impl Refusal {
         Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", message)
     }
 
+    pub(crate) fn is_unauthorized(&self) -> bool {
+        self.0.status == StatusCode::UNAUTHORIZED
+    }
+
     pub(crate) fn internal(detail: String) -> Refusal {
         Refusal::new(
             StatusCode::INTERNAL_SERVER_ERROR,

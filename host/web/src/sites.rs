@@ -184,9 +184,22 @@ impl Sites {
         let reads = request.method == "GET";
         first(&|site| site.route(request.method, path))
             .or_else(|| first(&|site| site.file(path, request.ends_with_slash).filter(|_| reads)))
+            .or_else(|| catch_all(sites.clone(), path))
             .or_else(|| first(&|site| site.other_methods(path)))
             .or_else(|| first(&|site| site.fallback().filter(|_| reads && request.wants_page)))
     }
+}
+
+/// The catch-all route with the longest prefix of a path.
+fn catch_all<'a>(
+    sites: impl Iterator<Item = &'a Site>,
+    path: &[Cow<'_, str>],
+) -> Option<(&'a Site, Found<'a>)> {
+    let (site, route) = sites
+        .flat_map(|site| site.manifest().routes.iter().map(move |one| (site, one)))
+        .filter(|(_, route)| route.is_catch_all() && route.path.is_prefix_of(path))
+        .min_by_key(|(_, route)| Reverse(route.path.depth()))?;
+    Some((site, Found::Route(route, Vec::new())))
 }
 
 /// A request that two guests would both answer if they had the same mount.
