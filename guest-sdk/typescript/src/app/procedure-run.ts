@@ -46,14 +46,20 @@ export type Round<T> = Outcome<T> | Waiting;
 
 type Receive = (result: Uint8Array) => void;
 
+/** How often a run looks whether another has settled a promise for it. */
+const POLL_MS = 5;
+
 export class ProcedureRun<T> extends Task<T> {
   /** Whether the run goes on after its outcome for as long as a call is open. */
   awaitsCalls = false;
+  /** The waiting runs of this instance, with which a library may share a promise. */
+  neighbours: Map<unknown, ProcedureRun<T>> | undefined;
 
   private added: Waiting = { operations: [], calls: [] };
   /** In the host's order, in which the operations of a round precede its calls. */
   private open: Receive[] = [];
   private openCalls = 0;
+  private isPolling = false;
   private lastId = 0;
   private wokenAt: number | undefined;
   private readonly made = new WeakMap<object, Promise<unknown>>();
@@ -115,7 +121,18 @@ export class ProcedureRun<T> extends Task<T> {
 
   private round(): Round<T> {
     if (this.outcome && !(this.awaitsCalls && this.openCalls > 0)) return this.outcome;
+    if (this.jobs.borrowed > 0 || this.open.length === 0) this.poll();
     if (this.open.length > 0) return this.added;
-    return { thrown: new Error("a procedure can await only the SDK's calls") };
+    const why = "a procedure can await only the SDK's calls, and nothing will settle this promise";
+    return { thrown: new Error(why) };
+  }
+
+  /** Only the host can resume a run, so one that waits for a neighbour sleeps. */
+  private poll(): void {
+    const isBusy = (run: ProcedureRun<T>) =>
+      run !== this && (run.open.length > Number(run.isPolling) || run.jobs.ready.length > 0);
+    if (this.isPolling || ![...(this.neighbours?.values() ?? [])].some(isBusy)) return;
+    this.isPolling = true;
+    this.operate({ name: 'sleep', ms: POLL_MS }, new Uint8Array(), () => (this.isPolling = false));
   }
 }

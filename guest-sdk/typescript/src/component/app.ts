@@ -82,6 +82,7 @@ export function exportsOf({ guest, sources, files }: Program) {
 
     start(id: bigint, name: string, input: Input) {
       const run = new ProcedureRun(taskHost, () => answer(name, input));
+      if ('begin' in operations) run.neighbours = waiting;
       return witStep(id, run, run.start());
     },
 
