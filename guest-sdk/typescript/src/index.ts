@@ -30,4 +30,5 @@ export { float, type SortKey } from './table/key.ts';
 export type { Page, Query } from './table/query.ts';
 export { table, type Table } from './table/table.ts';
 export { upload } from './web/host-body.ts';
+export { mount } from './web/mount.ts';
 export { disconnected, sleep } from './web/timers.ts';

@@ -38,6 +38,11 @@ export class Request<Param extends string = string> {
     this.client = raw.client;
   }
 
+  /** For the SDK's `mount`. */
+  static rawOf(request: Request<never>): RawRequest {
+    return request.raw;
+  }
+
   header(name: string): string | undefined {
     const wanted = name.toLowerCase();
     return this.raw.headers.find(([given]) => given === wanted)?.[1];

@@ -47,6 +47,8 @@ const HOST_STATUSES: Record<string, number> = {
 
 type Incoming = RawRequest & Pick<RequestOptions, 'disconnectAfter'>;
 
+const CATCH_ALL = ['ANY', 'CROSS_SITE_ANY'];
+
 const notFound = () => new CommandError('not found', 'NOTFOUND');
 const segmentsOf = (path: string) => path.replace(/\/$/, '').split('/').slice(1);
 
@@ -71,7 +73,7 @@ function rawRequest(method: string, target: string, options: RequestOptions): In
     ...options.headers,
   });
   return {
-    method: method === 'HEAD' ? 'GET' : method,
+    method,
     path,
     params: [],
     query: query.join('?'),
@@ -102,31 +104,44 @@ function answer(backend: Backend, request: Incoming): Response {
   }
 
   const path = segmentsOf(request.path).map((segment) => percentDecode(fromText(segment)));
+  const routed = { ...request, method: request.method === 'HEAD' ? 'GET' : request.method };
   const [match] = [...backend.app.routes.values()]
-    .filter(({ method }) => method.replace('CROSS_SITE_', '') === request.method)
+    .filter(({ method }) => method.replace('CROSS_SITE_', '') === routed.method)
     .sort((a, b) => precedence(a).localeCompare(precedence(b)))
     .flatMap((route) => {
       const params = paramsOf(route, path);
       return params ? [{ route, params }] : [];
     });
+  const content = routed.method === 'GET' ? fileAt(backend.app, request.path) : undefined;
+  if (!match && content !== undefined) return new Response(content);
+  const route = match?.route ?? routeAbove(backend.app, path, CATCH_ALL);
   let user;
   try {
-    if (!match) return file(backend.app, request);
-    user = admit(backend, request, match.route.anonymous);
+    if (!route) throw notFound();
+    user = admit(backend, request, route.anonymous);
   } catch (refusal) {
-    return shape(backend, request, path, refusal as CommandError);
+    // A mounted handler may have its own tokens.
+    if (match || !route?.anonymous) return shape(backend, routed, path, refusal as CommandError);
   }
-  return run(backend, user, match.route, { ...request, params: match.params });
+  if (match) return run(backend, user, route, { ...routed, params: match.params });
+  const origin = `http://${new Map(request.headers).get('host') ?? 'localhost'}`;
+  return run(backend, user, route, { ...request, params: [['origin', origin]] });
+}
+
+/** Among the routes with these methods, the one with the longest prefix of a path. */
+function routeAbove({ routes }: Application, path: string[], methods: string[]): Route | undefined {
+  if (path[0] === '_vnode') return undefined;
+  const depth = (route: Route) => segmentsOf(route.path).length;
+  return [...routes.values()]
+    .filter((one) => methods.includes(one.method) && paramsOf(one, path.slice(0, depth(one))))
+    .sort((a, b) => depth(b) - depth(a))[0];
 }
 
 /** Lets the error route with the longest prefix answer a refusal, or else throws that. */
 function shape(backend: Backend, request: RawRequest, path: string[], refusal: CommandError) {
   const routes = [...backend.app.routes.values()];
-  const depth = (route: Route) => segmentsOf(route.path).length;
-  const [route] = routes
-    .filter((one) => one.method === 'ERROR' && paramsOf(one, path.slice(0, depth(one))))
-    .sort((a, b) => depth(b) - depth(a));
-  if (!route || path[0] === '_vnode') throw refusal;
+  const route = routeAbove(backend.app, path, ['ERROR']);
+  if (!route) throw refusal;
   const hasRoute = routes.some((one) => one.method !== 'ERROR' && paramsOf(one, path));
   let seen = { status: '404', code: refusal.code, message: refusal.message };
   if (refusal.code === 'UNAUTHORIZED') seen.status = '401';
@@ -169,10 +184,8 @@ function argsOf({ body }: RawRequest): string[] {
   return args.map((arg) => (typeof arg === 'string' ? arg : JSON.stringify(arg)));
 }
 
-function file({ files }: Application, { method, path }: RawRequest): Response {
-  const content = files[path.endsWith('/') ? `${path}index.html` : path];
-  if (method !== 'GET' || content === undefined) throw notFound();
-  return new Response(content);
+function fileAt({ files }: Application, path: string): Data | undefined {
+  return files[path.endsWith('/') ? `${path}index.html` : path];
 }
 
 /** Sorts a literal before a parameter, and that before the rest of a path. */
