@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::history::{ChangedRow, EntityChange, RowName};
+use crate::history::{ChangedRow, EntityChange, RedisValue, RowName};
 use crate::workflows::Workflow;
 
 /// Selects an entity, and a page of its rows or of its history.
@@ -58,6 +58,9 @@ pub struct EntityRow {
     /// When the value expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// What `value` means, for a key of the redis guest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis: Option<RedisValue>,
 }
 
 /// A timer, message or HTTP request of an entity.
@@ -99,6 +102,9 @@ pub struct EntityRestore {
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
+    /// Also undo the entity's part of transactions whose other entities keep theirs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// What restoring an entity changes.
@@ -111,6 +117,8 @@ pub struct EntityRestored {
     pub restored: bool,
     /// The number of changes since that time.
     pub changes: usize,
+    /// How many of them are parts of transactions across entities. Undoing those needs `force`.
+    pub transactions: usize,
     /// The rows and timers, each from its current value to its earlier one.
     pub rows: Vec<ChangedRow>,
     /// The latest messages, HTTP requests and publications of those changes. None is taken back.

@@ -44,7 +44,8 @@ pub struct FeedQuery {
     /// change that is kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
-    /// The most changes to return, from 1 to 10 000; 1000 by default.
+    /// The most changes to return, from 1 to 10 000; 1000 by default. A page exceeds it to
+    /// complete a transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
     /// How long to wait for a change if there is none, up to 60 000.
@@ -72,6 +73,9 @@ pub struct EntityChange {
     pub id: String,
     /// The entity's tag; null if neither the rows nor the arguments name it.
     pub tag: Value,
+    /// Identifies the transaction, if the change is a part of one across entities.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<String>,
     /// When the change was committed.
     pub time: String,
     /// Who started it: `client`, `transaction`, `coverage`, `timer`, `message`, `response`,
@@ -109,6 +113,27 @@ pub struct ChangedRow {
     /// When the value after expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// What `before` means, for a key of the redis guest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_before: Option<RedisValue>,
+    /// What `after` means, for a key of the redis guest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_after: Option<RedisValue>,
+}
+
+/// The value of a key of the redis guest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct RedisValue {
+    /// `string`, `hash`, `list`, `set`, `zset` or `stream`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The number of its elements, or of a string's bytes.
+    pub length: usize,
+    /// A string; an object of fields or of scores; or an array of elements or of stream entries.
+    pub value: Value,
+    /// Whether `value` has only a part of a large value.
+    pub partial: bool,
 }
 
 /// Names a row.

@@ -48,23 +48,24 @@ pub fn create(
     let pacer = Pacer::new(options.bytes_per_second, progress);
     let mut copier = Copier::new(cluster, repository, &earlier, pacer);
     let definitions = || catalog.services.iter().map(|entry| &entry.definition);
-    let senders = Vec::from_iter(
-        definitions()
-            .filter(|one| one.has_tasks)
-            .map(|one| one.name.clone()),
-    );
     // Strong services, and services that send messages, must be copied as they are during one pause
     // of message delivery. Other causal services can be read afterwards, because they must tolerate
     // duplicate messages anyway.
     let (held, others): (Vec<_>, Vec<_>) =
         definitions().partition(|one| one.has_tasks || one.settings.mode == Mode::Strong);
-    let mut drafts = if senders.is_empty() && with_token_key(cluster)?.is_empty() {
+    // From feature level 4 on, which has settings, the pause also stops the transactions across
+    // ranges that any strong service can have.
+    let paused = held
+        .iter()
+        .filter(|one| one.has_tasks || begun_ms.is_some());
+    let paused = Vec::from_iter(paused.map(|one| one.name.clone()));
+    let mut drafts = if paused.is_empty() {
         let untracked = held.iter().map(|one| copier.empty_draft(one));
         untracked.collect::<Result<_, _>>()?
     } else {
         copier.draft_all(&held)?
     };
-    while_held(cluster, &senders, || {
+    while_held(cluster, &paused, || {
         drafts.iter_mut().try_for_each(|one| copier.complete(one))
     })?;
     let keyed = with_token_key(cluster)?;
@@ -97,7 +98,7 @@ pub fn create(
     };
     // Older hosts would hash the keys of a restored copy with the wrong name.
     let has_copy = definitions().any(|one| one.settings.origin().is_some());
-    let has_additions = settings.is_some() || has_copy || !senders.is_empty();
+    let has_additions = settings.is_some() || has_copy || definitions().any(|one| one.has_tasks);
     let additions = match has_additions && cluster.is_at_level_3()? {
         true => Some(Additions {
             paused_effects: cluster.paused_effects()?,

@@ -6,7 +6,7 @@
 //! - [`create()`] takes a backup; `segments` stores only changed rows, and `hold` pauses the
 //!   delivery of messages.
 //! - [`verify`] reads a backup, and [`restore()`] loads it under a `lease`.
-//! - [`lines`] is the JSON Lines format of exports, and `tables` decodes the SDKs' rows.
+//! - [`lines`] is the JSON Lines format of exports. `tables` and `redis` decode guests' rows.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod changes;
@@ -22,6 +22,8 @@ mod hold;
 mod lease;
 pub mod lines;
 mod pace;
+#[doc(hidden)]
+pub mod redis;
 mod repository;
 mod restore;
 mod segments;

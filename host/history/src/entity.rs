@@ -32,6 +32,8 @@ pub struct Plan {
     pub rows: Vec<RowChange>,
     /// The number of commands that the restore undoes.
     pub commands: usize,
+    /// How many of them were transactions that also changed other entities.
+    pub transactions: usize,
     /// The latest messages, requests and publications of those commands, each with its time.
     pub effects: Vec<(u64, Deferred)>,
     /// The number of all such effects.
@@ -90,6 +92,8 @@ impl History<'_> {
 
     /// Works out how to take an entity back to a time.
     pub async fn plan(self, hash: u64, to_ms: u64) -> Result<Plan, HistoryError> {
+        self.settle(BucketSpan::of_hash(hash)).await?;
+        let mut transactions = 0;
         let (mut query, mut seen) = (Some(query_of(hash, None, to_ms)), None);
         let (mut rows, mut bytes) = (BTreeMap::<Vec<u8>, RowChange>::new(), 0);
         let (mut commands, mut effects, mut effect_count) = (0, Vec::new(), 0);
@@ -103,7 +107,10 @@ impl History<'_> {
                 let record = record_of(entry)?;
                 if record.call.source == Source::Erase {
                     return Err(HistoryError::Erased);
+                } else if record.effective_ms() <= to_ms {
+                    continue;
                 }
+                transactions += usize::from(record.is_shared());
                 commands += usize::from(record.call.source != Source::Host);
                 for effect in record
                     .call
@@ -137,6 +144,7 @@ impl History<'_> {
         Ok(Plan {
             rows: rows.into_values().collect(),
             commands,
+            transactions,
             effects,
             effect_count,
             rewind,

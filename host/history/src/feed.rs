@@ -1,9 +1,10 @@
 //! The change feed: all records of a service, in order for each entity.
 //!
 //! A [`Cursor`] has a log position for each span of buckets. It names no node or range, so it stays
-//! valid when the ring changes.
+//! valid when the ring changes. `merge` keeps the records of a transaction together.
 
-use std::collections::VecDeque;
+mod merge;
+
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -14,18 +15,19 @@ use vnode_ring::RingSize;
 use vnode_ring::strong::{decode, encode};
 use vnode_runtime::join_all;
 
-use crate::{History, HistoryError, record_of};
+use self::merge::{Merge, Place, Ranges};
+use crate::{History, HistoryError};
 
-/// A page ends after this many bytes of records, or after this time.
-const PAGE_BYTES: usize = 4 << 20;
+/// A page ends after this time.
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
-/// How many spans are read at once.
-const SPANS_AT_ONCE: usize = 16;
 /// The backoff with which a waiting reader polls the ranges.
 const POLL_FIRST: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(200);
 /// How often a reader without a cursor starts over because the oldest records were just pruned.
 const STARTS_MAX: usize = 8;
+/// The limits on the pages that a reader skips to reach the latest change.
+const SKIPPED_PAGES_MAX: usize = 8;
+const SKIPPED_RECORDS: usize = 1000;
 
 /// A position in the feed.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -91,8 +93,8 @@ pub struct Page<T> {
 }
 
 impl History<'_> {
-    /// Reads up to `limit` changes, waiting up to `wait` for the first. `select` converts a record,
-    /// or leaves it out.
+    /// Reads up to `limit` changes and the rest of the last transaction, waiting up to `wait` for
+    /// the first. `select` converts a record, or leaves it out.
     pub async fn feed<T>(
         self,
         start: Start,
@@ -131,6 +133,9 @@ impl History<'_> {
             if let Start::Latest = start {
                 let summaries = self.summaries().await?.into_iter();
                 cursor.set_spans(summaries.map(|(span, summary)| (span, summary.last)));
+                if self.runtime.is_at_level_4() {
+                    self.skip_open_transactions(&mut cursor).await?;
+                }
             } else {
                 let ranges = BucketSpan::ALL.split(self.runtime.ring_size());
                 let starts = ranges.map(|span| self.call(span, HistoryRequest::Starts));
@@ -159,120 +164,55 @@ impl History<'_> {
         if cursor.era != self.era || self.service.timeline.era() != self.era {
             return Err(HistoryError::Gone);
         }
-        let (spans, deadline) = (
-            cursor.spans(self.runtime.ring_size()),
-            Instant::now() + PAGE_WITHIN,
-        );
-        let probes = join_all(spans.iter().map(|at| self.newer(*at, 0)).collect()).await;
-        let mut readers = Vec::with_capacity(spans.len());
-        for ((span, after), probe) in spans.into_iter().zip(probes) {
-            readers.push(Reader {
-                span,
-                after,
-                unread_buckets: probe?.unread_buckets,
-                changes: VecDeque::new(),
-            });
-        }
-        let (mut room, mut bytes) = (limit, 0);
-        while room > 0 && bytes < PAGE_BYTES && Instant::now() < deadline {
-            let (chosen, share) = choose(&mut readers, cursor.turn, room);
-            if chosen.is_empty() {
-                break;
-            }
-            let read = |one: &&mut Reader<T>| {
-                self.newer((one.span, one.after), share.max(one.unread_buckets))
-            };
-            let pages = join_all(chosen.iter().map(read).collect()).await;
-            for (reader, page) in chosen.into_iter().zip(pages) {
-                if room > 0 {
-                    cursor.turn = reader.span.last + 1;
-                    bytes += reader.take(page?, &mut room, select)?;
-                }
-            }
-        }
-        cursor.set_spans(readers.iter().map(|one| (one.span, one.after)));
+        let places = cursor.spans(self.runtime.ring_size());
+        let limits = (limit, Instant::now() + PAGE_WITHIN);
+        let mut merge = Merge::begin(self, places, |_| None, limits).await?;
+        cursor.turn = merge.fill(cursor.turn, select).await?;
+        cursor.set_spans(merge.places());
         Ok(Page {
             cursor,
-            has_more: readers.iter().any(|one| one.unread_buckets > 0),
-            changes: merge(readers.into_iter().map(|one| one.changes).collect()),
+            has_more: merge.has_more(),
+            changes: merge.into_changes(),
         })
     }
 
-    async fn newer(
-        self,
-        (span, after): (BucketSpan, ChangeId),
-        limit: usize,
-    ) -> Result<NewerPage, HistoryError> {
+    /// The ends of the ranges are from different moments, so a cursor made of them can be past a
+    /// part of a transaction and before its lead. This moves it past all such leads.
+    async fn skip_open_transactions(self, cursor: &mut Cursor) -> Result<(), HistoryError> {
+        let ends = self.summaries().await?;
+        let end = |span: BucketSpan| {
+            let at = ends.partition_point(|(range, _)| range.last < span.first);
+            ends.get(at).map(|(_, summary)| summary.last)
+        };
+        for _ in 0..SKIPPED_PAGES_MAX {
+            let places = cursor.spans(self.runtime.ring_size());
+            let limits = (SKIPPED_RECORDS, Instant::now() + PAGE_WITHIN);
+            let mut merge = Merge::begin(self, places, end, limits).await?;
+            merge.fill(0, &|_, _: &Record| None::<()>).await?;
+            cursor.set_spans(merge.places());
+            if !merge.has_more() {
+                return Ok(());
+            }
+        }
+        Err(self.unresolved().into())
+    }
+}
+
+impl Ranges for History<'_> {
+    async fn newer(self, (span, after): Place, limit: usize) -> Result<NewerPage, HistoryError> {
         let page: Option<_> = self.call(span, HistoryRequest::Newer(after, limit)).await?;
         page.ok_or(HistoryError::Gone)
     }
-}
 
-/// The progress of one span within a page.
-struct Reader<T> {
-    span: BucketSpan,
-    after: ChangeId,
-    unread_buckets: usize,
-    /// The selected changes, each with its time.
-    changes: VecDeque<(u64, T)>,
-}
-
-impl<T> Reader<T> {
-    /// Adds records until the page is full, and returns their size.
-    fn take(
-        &mut self,
-        page: NewerPage,
-        room: &mut usize,
-        select: impl Fn(ChangeId, &Record) -> Option<T>,
-    ) -> Result<usize, HistoryError> {
-        let mut bytes = 0;
-        for entry in &page.entries {
-            if *room == 0 {
-                return Ok(bytes);
-            }
-            let record = record_of(entry)?;
-            if let Some(change) = select(entry.id, &record) {
-                self.changes.push_back((record.time_ms, change));
-                (*room, bytes) = (*room - 1, bytes + entry.size());
-            }
-            self.after = entry.id;
-        }
-        self.unread_buckets = page.unread_buckets;
-        Ok(bytes)
+    async fn is_resolved(
+        self,
+        hash: u64,
+        id: u128,
+        deadline: Instant,
+    ) -> Result<bool, HistoryError> {
+        let span = BucketSpan::of_hash(hash);
+        Ok(self.are_resolved(span, vec![id], deadline).await?)
     }
-}
-
-/// Chooses the next spans from `turn` on that together have at least `room` unread records. Also
-/// returns each one's share of the room.
-fn choose<T>(readers: &mut [Reader<T>], turn: u16, room: usize) -> (Vec<&mut Reader<T>>, usize) {
-    let (earlier, later) =
-        readers.split_at_mut(readers.partition_point(|one| one.span.first < turn));
-    let unread = later
-        .iter_mut()
-        .chain(earlier)
-        .filter(|one| one.unread_buckets > 0);
-    let mut records = 0;
-    let enough = unread.take(SPANS_AT_ONCE).take_while(|one| {
-        let is_needed = records < room;
-        records += one.unread_buckets;
-        is_needed
-    });
-    let chosen = Vec::from_iter(enough);
-    let share = room.div_ceil(chosen.len().max(1));
-    (chosen, share)
-}
-
-/// Interleaves lists by time. Each keeps its own order, even where a clock has jumped.
-fn merge<T>(mut lists: Vec<VecDeque<(u64, T)>>) -> Vec<T> {
-    lists.retain(|list| !list.is_empty());
-    let next = || {
-        let heads = lists
-            .iter_mut()
-            .filter_map(|list| Some((list.front()?.0, list)));
-        let (_, earliest) = heads.min_by_key(|(time_ms, _)| *time_ms)?;
-        earliest.pop_front().map(|(_, change)| change)
-    };
-    std::iter::from_fn(next).collect()
 }
 
 #[cfg(test)]
@@ -315,12 +255,5 @@ mod tests {
         for spans in [&[][..], &[(1, 1)], &[(0, 1), (0, 2)], &[(0, 1), (4096, 2)]] {
             assert!(!is_valid(spans), "{spans:?}");
         }
-    }
-
-    #[test]
-    fn merging_by_time_keeps_the_order_of_a_span_whose_clock_went_back() {
-        let lists = [vec![(9, 'a'), (1, 'b')], vec![], vec![(2, 'c'), (10, 'd')]];
-        let merged = merge(lists.map(VecDeque::from).into());
-        assert_eq!(String::from_iter(merged), "cabd");
     }
 }

@@ -5,12 +5,15 @@
 //! - [`entity`] reads and restores one entity, and [`erasure`] erases it.
 //! - [`past`] hands rows and records to the CLI, which restores or replays a whole service.
 //! - [`retention`] deletes old records.
+//! - [`snapshot`] reads the current rows, and [`intents`] waits for transactions in flight.
 
 pub mod entity;
 pub mod erasure;
 pub mod feed;
+pub mod intents;
 pub mod past;
 pub mod retention;
+pub mod snapshot;
 
 use bincode::Decode;
 use vnode::failure::Failure;

@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 use vnode::backup::{BackupAnswer, BackupRequest};
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_replica::history::OlderQuery;
+use vnode_replica::history::{BucketSpan, OlderQuery};
 use vnode_replica::{Read, cursor, is_transient};
 use vnode_ring::service::Settings;
 use vnode_ring::strong::encode;
@@ -110,6 +110,11 @@ impl History<'_> {
                 })
             }
             PastRequest::Rows(from, to_hash) => {
+                // At the start of a range, let the transactions that are decided reach its rows.
+                let start = cursor::row(&from);
+                if start.key.is_empty() {
+                    self.settle(BucketSpan::of_hash(start.hash)).await?;
+                }
                 encode(&rows(runtime, service, (from, to_hash)).await?)
             }
             PastRequest::Records(era, _) if era != self.era => return Err(HistoryError::Gone),

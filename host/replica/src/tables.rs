@@ -61,6 +61,14 @@ pub fn lost_index_text(name: &str) -> String {
     )
 }
 
+/// The latest value of an object, and its deadline.
+pub fn latest(object: &[u8]) -> Option<(&[u8], Option<u64>)> {
+    let versions = ObjectRef::parse(object).ok()?.versions();
+    let written = versions.filter(|one| one.value.is_some());
+    let content = written.max_by_key(|one| (one.hlc, one.dot))?.content();
+    Some((content.value?, content.deadline_ms))
+}
+
 /// Bytes as text, escaped if they are not UTF-8.
 pub fn text(bytes: &[u8]) -> String {
     std::str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
@@ -115,6 +123,11 @@ impl TableKey {
     /// Whether the row lists what a record has in shared indexes.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self.rest.first(), Some(Part::Integer(SHARED)))
+    }
+
+    /// Whether the row is a record.
+    pub fn is_record(&self) -> bool {
+        matches!(self.rest.first(), Some(Part::Integer(RECORD)))
     }
 
     /// The primary key as text, if the row is a record.

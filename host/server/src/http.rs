@@ -164,6 +164,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         effects { list_effects, pause_effects, resume_effects }
         events { events }
         history { show_history, change_history, read_changes, read_past }
+        history::snapshot { read_snapshot }
         history::entity { show_entity, show_entity_history, restore_entity, erase_entity }
         history::entity { check_erasure }
         history::browse { list_entities, list_entity_types, read_table }

@@ -24,6 +24,9 @@ use crate::runner::GuestRunner;
 const CATCH_UP_PAGES_MAX: usize = 16;
 const CATCH_UP_RECORDS: usize = 4096;
 
+/// The last argument of a restore's call if it may undo its entity's part of a transaction.
+pub const FORCE: &str = "--force";
+
 /// A request to the primary of a range. It is sent with the era that it expects, and the buckets
 /// that the range must have. The order of the variants is part of the wire format.
 #[derive(Debug, Encode, Decode)]
@@ -49,6 +52,8 @@ pub enum HistoryRequest {
     Starts,
     /// Replaces `Erase` from feature level 4 on, and has the same answer.
     EraseStep(u64, Erase),
+    /// Returns the ids of the transactions that have an intent in the range. Needs feature level 4.
+    Intents,
 }
 
 /// The rows that restore an entity to an earlier time.
@@ -99,7 +104,8 @@ pub(crate) fn serve(
         HistoryRequest::Erase(hash, _) | HistoryRequest::EraseStep(hash, _) => Some(hash),
         _ => None,
     };
-    let needs_era = erased.is_none() && !matches!(operation, HistoryRequest::Sweep);
+    let needs_era =
+        erased.is_none() && !matches!(operation, HistoryRequest::Sweep | HistoryRequest::Intents);
     if era != runner.service().timeline.era() || needs_era && era == 0 {
         let why = "the history of the service has just been turned on or off";
         return Err(Failure::NotActive(why.into()));
@@ -122,6 +128,7 @@ pub(crate) fn serve(
         HistoryRequest::Prune(before_ms, bytes) => {
             history.prune((before_ms, bytes), at).map(encoded_answer)
         }
+        HistoryRequest::Intents => history.intents().map(encoded_answer),
         HistoryRequest::Starts => history.starts(at).map(encoded_answer),
         HistoryRequest::Sweep => history.sweep(era).map(encoded_answer),
         HistoryRequest::Restore(rewind, call) => {
@@ -173,7 +180,9 @@ fn restore(
     let mut updates = index_updates(runner);
     let has_indexes = runner.version().guest.descriptor().command(FILL).is_some();
     let state = runner.try_state()?;
-    if !catch_up(state.replica_mut(), &mut rewind, (era, now_ms))? {
+    let last = call.commands.first().and_then(|one| one.args.last());
+    let is_forced = last.is_some_and(|arg| arg == FORCE.as_bytes());
+    if !catch_up(state.replica_mut(), &mut rewind, is_forced, (era, now_ms))? {
         return Ok(None);
     }
     state.allow(budget);
@@ -223,7 +232,12 @@ fn restore(
 
 /// Adds the rows that have changed since `rewind` was made. Returns false if the entity has been
 /// erased since.
-fn catch_up(replica: &mut Replica, rewind: &mut Rewind, at: (u64, u64)) -> Result<bool, Failure> {
+fn catch_up(
+    replica: &mut Replica,
+    rewind: &mut Rewind,
+    is_forced: bool,
+    at: (u64, u64),
+) -> Result<bool, Failure> {
     for _ in 0..CATCH_UP_PAGES_MAX {
         let after = (BucketSpan::of_hash(rewind.hash), rewind.seen);
         let page = replica.history().newer(after, CATCH_UP_RECORDS, at);
@@ -237,6 +251,9 @@ fn catch_up(replica: &mut Replica, rewind: &mut Rewind, at: (u64, u64)) -> Resul
                 continue;
             } else if record.call.source == Source::Erase {
                 return Ok(false);
+            } else if record.is_shared() && !is_forced {
+                let why = "a transaction has just changed the entity; nothing was restored";
+                return Err(Failure::NotActive(why.into()));
             }
             for (row, change) in record.changes() {
                 if change

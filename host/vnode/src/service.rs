@@ -82,6 +82,9 @@ pub struct Service {
     /// Whether the service records its history, and the time of its records.
     #[doc(hidden)]
     pub timeline: Arc<Timeline>,
+    /// Held by the snapshot that pauses the service from this node; has the time of the next turn.
+    #[doc(hidden)]
+    pub snapshot_turn: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     /// What its HTTP requests wait for.
     #[doc(hidden)]
     pub blocked: blocked::Blocked,
@@ -201,6 +204,7 @@ impl Service {
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.engine().limits().value_bytes_max),
             timeline: Arc::default(),
+            snapshot_turn: tokio::sync::Mutex::default(),
             blocked: blocked::Blocked::default(),
             keyring: OnceLock::new(),
             tracer: OnceLock::new(),

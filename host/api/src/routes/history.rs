@@ -31,7 +31,7 @@ fn change_history(service) body(HistoryChange) -> HistoryStatus {
 /// Read the change feed of a service
 ///
 /// Every change arrives at least once, and in order for its entity. A cursor stays valid through
-/// failovers and changes of the ring.
+/// failovers and changes of the ring. The changes of a transaction are adjacent, on one page.
 GET "/v1/services/{service}/changes" needs Cluster(Read);
 fn read_changes(service) query(FeedQuery) -> Feed {
     200: "The next changes",
@@ -51,6 +51,18 @@ fn read_past(service) body(Bytes) -> Bytes {
     404: NO_SERVICE,
     409: "The service keeps no history",
     410: "The history has been turned off since the first step",
+    503: "A range is unavailable; repeat the request",
+}
+
+/// Read a snapshot of a service's rows
+///
+/// This route is for `host sql` and `host export`, and its format is internal. A user gets the rows
+/// that the change feed would show them.
+POST "/v1/services/{service}/snapshot" needs Cluster(Read);
+fn read_snapshot(service) body(Bytes) -> Bytes {
+    200: "The answer to one step",
+    404: NO_SERVICE,
+    409: "The snapshot was interrupted; start again",
     503: "A range is unavailable; repeat the request",
 }
 
@@ -80,7 +92,7 @@ POST "/v1/services/{service}/entity/restore" needs Service(Deploy);
 fn restore_entity(service) body(EntityRestore) -> EntityRestored {
     200: "What was changed, or would be",
     404: NO_SERVICE,
-    409: "The service keeps no history",
+    409: "The service keeps no history, or the restore would undo a part of a transaction",
     410: "The entity's history does not reach back that far",
     422: "The time is invalid, or the rows cannot be written",
     503: "The entity's range is unavailable",

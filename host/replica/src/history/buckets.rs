@@ -178,7 +178,7 @@ pub(super) fn stage_record(
     stage(store, (id.bucket, &id.key(era)), dot, record)
 }
 
-fn stage(
+pub(super) fn stage(
     store: &mut RowStore,
     (bucket, key): (u16, &[u8]),
     dot: Dot,

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
+use vnode_ring::strong::encode;
 use vnode_store::{Batch, RowKey, Scan, StoreError};
 
-use super::buckets::{Buckets, Mark, stage_mark};
+use super::buckets::{Buckets, Mark, stage, stage_mark};
 use super::keys::{self, BucketSpan, ChangeId};
 use super::read::{Found, OlderQuery};
 use crate::rows::RowStore;
@@ -64,7 +65,15 @@ impl Buckets {
     ) -> Result<Option<OlderQuery>, StoreError> {
         let page = self.older(store, query)?;
         for entry in &page.entries {
-            self.stage_removal(store, entry.id)?;
+            // The feed finds the other entities of a transaction through this one's link.
+            match entry.record().filter(|record| record.transaction.is_some()) {
+                Some(mut record) => {
+                    (record.call, record.rows) = Default::default();
+                    let (dot, key) = (store.next_dot()?, entry.id.key(self.era));
+                    stage(store, (entry.id.bucket, &key), dot, &encode(&record))?;
+                }
+                None => self.stage_removal(store, entry.id)?,
+            }
         }
         self.oldest_ms = None;
         Ok(page.next)

@@ -76,6 +76,11 @@ impl Record {
         self.transaction.as_ref().map(|member| member.link)
     }
 
+    /// Whether undoing the change alone would leave a part of its transaction.
+    pub fn is_shared(&self) -> bool {
+        self.link().is_some_and(|link| link.entities > 1) && !self.rows.is_empty()
+    }
+
     /// When the change took effect. All changes of a transaction do so when it is decided, which
     /// can be before they are committed.
     pub fn effective_ms(&self) -> u64 {

@@ -20,7 +20,7 @@ use vnode_replica::{Read, RowPage, cursor};
 use vnode_ring::service::Mode;
 use vnode_ring::strong::encode;
 use vnode_ring::{HashId, MemberStatus, NodeName, ObjectError, ObjectRef, PartitionId, Role, View};
-use vnode_store::Batch;
+use vnode_store::{Batch, RowKey};
 
 use super::call_range;
 use super::merge::{append, merge};
@@ -73,6 +73,15 @@ impl Position {
         let config = bincode::config::standard().with_limit::<POSITION_BYTES_MAX>();
         let (position, read) = bincode::decode_from_slice(bytes, config).ok()?;
         (read == bytes.len()).then_some(position)
+    }
+
+    /// The position that follows a row, in a scan without a reader.
+    #[doc(hidden)]
+    pub fn after(row: RowKey<'_>) -> Position {
+        Position {
+            from: cursor::encode(row.hash, &[row.key, &[0]].concat()),
+            open: None,
+        }
     }
 
     fn at(hash: u64) -> Position {

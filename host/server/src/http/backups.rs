@@ -21,6 +21,7 @@ use vnode_api::backup::{
     StepDone,
 };
 use vnode_handoff::survey::survey;
+use vnode_history::intents::settle;
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::service::{Entry, Mode, Settings};
 use vnode_ring::{MemberStatus, Versions, View};
@@ -200,7 +201,7 @@ pub(super) async fn read_rows(
     Ok(page.encode())
 }
 
-fn read_failed(error: ReadError) -> Problem {
+pub(super) fn read_failed(error: ReadError) -> Problem {
     match error {
         ReadError::Unavailable(why) => unavailable(why),
         ReadError::Interrupted => Problem::conflict(error)
@@ -221,6 +222,9 @@ pub(super) async fn hold_messages(
         HoldAction::Begin => {
             take(HoldStep::Begin).await?;
             tokio::time::sleep(HOLD_GRACE).await;
+            for service in &services {
+                settle(node.runtime(), service).await.map_err(unavailable)?;
+            }
             take(HoldStep::Renew).await?;
         }
         HoldAction::Renew => take(HoldStep::Renew).await?,

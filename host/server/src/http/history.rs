@@ -7,6 +7,7 @@ pub(super) mod browse;
 pub(super) mod entity;
 mod raw;
 mod rows;
+pub(super) mod snapshot;
 mod viewer;
 
 use std::time::Duration;

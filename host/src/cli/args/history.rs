@@ -89,6 +89,9 @@ pub(crate) struct RestoreEntity {
     /// A time such as 2026-01-31T14:05:00Z, or a duration ago, such as 10m
     #[arg(long, value_name = "TIME")]
     pub(crate) to: String,
+    /// Also undo its part of transactions, although their other entities keep theirs
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) change: EntityChange,
 }

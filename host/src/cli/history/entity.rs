@@ -100,6 +100,7 @@ pub(in crate::cli) fn restore(
         tag: entity.tag.clone(),
         to: args.to.clone(),
         dry_run: !change.applies(),
+        force: args.force,
     };
     let done = client.fetch(routes::restore_entity(&entity.service, &request))?;
     session.print_either(&done, &restore_text(&done))?;
@@ -197,9 +198,12 @@ fn entity_text(entity: &Entity) -> String {
 fn rows_text(rows: &[&EntityRow]) -> String {
     Table::of(rows)
         .column("KEY", |one| text::name(&one.row))
-        .column("VALUE", |one| match &one.expires {
-            Some(at) => format!("{} (until {at})", cell(&plain(&one.value))),
-            None => cell(&plain(&one.value)),
+        .column("VALUE", |one| {
+            let value = cell(&plain(&text::meaning(&one.value, one.redis.as_ref())));
+            match &one.expires {
+                Some(at) => format!("{value} (until {at})"),
+                None => value,
+            }
         })
         .to_string()
 }
@@ -231,7 +235,12 @@ fn restore_text(done: &EntityRestored) -> String {
         return format!("the entity's rows and timers are as they were at {to}\n");
     }
     let (changes, rows) = (count(done.changes, "change"), text::rows(&done.rows));
-    let effects = effects_text(&done.effects, done.effect_count) + &lost_indexes_text(done);
+    let mut effects = effects_text(&done.effects, done.effect_count) + &lost_indexes_text(done);
+    if done.transactions > 0 {
+        let transactions = count(done.transactions, "transaction");
+        effects +=
+            &format!("other entities keep their part of {transactions}, which needs --force\n");
+    }
     match done.restored {
         true => format!("restored to {to}, undoing {changes}:\n{rows}{effects}"),
         false => format!(

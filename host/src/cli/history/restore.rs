@@ -151,7 +151,7 @@ impl Copy<'_> {
         // The records before an erasure are still there while it runs, or if it has failed.
         let mut erased = BTreeSet::new();
         let since_ms = self.past.records(all, |_, record| {
-            if erased.contains(&record.hash) {
+            if erased.contains(&record.hash) || record.effective_ms() <= self.to_ms {
                 return Ok(true);
             } else if record.call.source == Source::Erase {
                 erased.insert(record.hash);

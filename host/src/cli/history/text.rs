@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use vnode_api::history::{ChangedRow, EntityChange, RowName};
+use vnode_api::history::{ChangedRow, EntityChange, RedisValue, RowName};
 
 use crate::text::one_line;
 
@@ -21,6 +21,17 @@ pub(super) fn plain(value: &Value) -> String {
         (Value::String(text), _) => text.clone(),
         (_, Some(bytes)) => bytes.escape_ascii().to_string(),
         _ => value.to_string(),
+    }
+}
+
+/// A stored value, or the text of its decoded form.
+pub(super) fn meaning(stored: &Value, redis: Option<&RedisValue>) -> Value {
+    match redis {
+        None => stored.clone(),
+        Some(one) if one.partial => {
+            format!("{} of length {} with {}", one.kind, one.length, one.value).into()
+        }
+        Some(one) => plain(&one.value).into(),
     }
 }
 
@@ -62,7 +73,11 @@ pub(super) fn change(change: &EntityChange) -> String {
     }
     let source = Some(change.source.clone()).filter(|_| change.version.is_some());
     let facts = [
-        source.filter(|source| source != "client"),
+        (change
+            .transaction
+            .as_ref()
+            .map(|id| format!("transaction {id}")))
+        .or(source.filter(|source| source != "client")),
         change.caller.as_ref().map(|caller| format!("by {caller}")),
         change
             .version
@@ -84,7 +99,11 @@ pub(super) fn change(change: &EntityChange) -> String {
 }
 
 pub(super) fn rows(rows: &[ChangedRow]) -> String {
-    let mut shown = rows.iter().filter(|one| !is_index(&one.row));
+    let has_redis = rows.iter().any(|one| one.redis_after.is_some());
+    let is_page = |row: &RowName| has_redis && row.kind.as_deref() == Some("private");
+    let mut shown = rows
+        .iter()
+        .filter(|one| !is_index(&one.row) && !is_page(&one.row));
     let lines: String = shown.by_ref().take(ROWS_MAX).map(row).collect();
     match shown.count() {
         0 => lines,
@@ -98,8 +117,12 @@ fn row(
         before,
         after,
         expires,
+        redis_before,
+        redis_after,
     }: &ChangedRow,
 ) -> String {
+    let before = &meaning(before, redis_before.as_ref());
+    let after = &meaning(after, redis_after.as_ref());
     let (name, shown) = (name(row), |value| cell(&plain(value)));
     let until = expires
         .as_ref()

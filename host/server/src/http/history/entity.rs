@@ -6,6 +6,7 @@ use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use vnode::history::FORCE;
 use vnode::service::Service;
 use vnode_access::{Resource, Role};
 use vnode_api::entity::{
@@ -72,6 +73,8 @@ pub(in crate::http) async fn show_entity(
     while let Some(from) = next.filter(|_| entity.next.is_none()) {
         let page = past::rows(node.runtime(), &service, (from, hash.prefix())).await;
         let (page, now_ms) = (page.map_err(failed)?, node.runtime().clock.now_ms());
+        let redis =
+            viewer.redis_rows(Changes::new(&page.rows).map(|one| (one.row.key, one.object)));
         for Change { row, object, .. } in Changes::new(&page.rows) {
             // A cursor is a key, so a page cannot end before a row that the user may not see.
             if entity.rows.len() >= ROWS_MAX && viewer.sees_row(row.key) {
@@ -80,7 +83,7 @@ pub(in crate::http) async fn show_entity(
             }
             add(
                 &mut entity,
-                &viewer,
+                (&viewer, &redis),
                 (row, object.unwrap_or_default()),
                 now_ms,
             );
@@ -94,7 +97,7 @@ pub(in crate::http) async fn show_entity(
 }
 
 /// Older nodes do not know the requests that read and erase an entity.
-fn require_upgraded(node: &Shared) -> Result<(), Problem> {
+pub(super) fn require_upgraded(node: &Shared) -> Result<(), Problem> {
     let is_upgraded = node.rollouts().has_leases().then_some(());
     is_upgraded.ok_or_else(|| refused(DeployError::OldMembers))
 }
@@ -130,15 +133,22 @@ fn authorized<'a>(
     Ok(viewer)
 }
 
-fn add(entity: &mut Entity, viewer: &Viewer<'_>, (row, object): (RowKey<'_>, &[u8]), now_ms: u64) {
+fn add(
+    entity: &mut Entity,
+    (viewer, redis): (&Viewer<'_>, &rows::RedisRows<'_>),
+    (row, object): (RowKey<'_>, &[u8]),
+    now_ms: u64,
+) {
     if !is_internal(row.key, object) {
         let life = ObjectRef::parse(object).map(|object| object.life(now_ms, false));
         if matches!(life, Ok(Life::Until(_))) && viewer.sees_row(row.key) {
+            let redis = redis.value(row.key);
             let (row, (value, expires)) = (rows::name(row.key), rows::value(Some(object)));
             entity.rows.push(EntityRow {
                 row,
                 value,
                 expires,
+                redis,
             });
         }
     } else if viewer.sees_all {
@@ -218,12 +228,17 @@ pub(in crate::http) async fn restore_entity(
     let rows = Vec::from_iter(rows.map(|change| restored_row(&viewer, hash, change)));
     let changes = if rows.is_empty() { 0 } else { plan.commands };
     if !request.dry_run && changes > 0 {
-        let call = action(
-            &node,
-            (&service, &identity),
-            Source::Restore,
-            &[&request.tag, &to],
-        );
+        if plan.transactions > 0 && !request.force {
+            let why =
+                format!("a transaction has changed the entity together with others since {to}");
+            return Err(Problem::conflict(why).hint(
+                "nothing was changed; use `host history restore-service`, or add --force to undo \
+                 only this entity's part",
+            ));
+        }
+        let mut args = vec![request.tag.as_str(), &to];
+        args.extend(request.force.then_some(FORCE));
+        let call = action(&node, (&service, &identity), Source::Restore, &args);
         rewinding(&node, (&service, to_ms), history.restore(&plan, call)).await??;
     }
     let effects = plan.effects.iter().map(|(time_ms, effect)| SentEffect {
@@ -234,6 +249,7 @@ pub(in crate::http) async fn restore_entity(
         to,
         restored: !request.dry_run,
         changes,
+        transactions: plan.transactions,
         rows,
         effects: effects.collect(),
         effect_count: plan.effect_count,
@@ -262,7 +278,7 @@ fn restored_row(viewer: &Viewer<'_>, hash: u64, change: &RowChange) -> ChangedRo
             },
             before: before.map_or(Value::Null, Value::String),
             after: after.map_or(Value::Null, Value::String),
-            expires: None,
+            ..ChangedRow::default()
         },
     }
 }

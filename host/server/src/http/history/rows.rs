@@ -1,11 +1,14 @@
 //! Decodes the keys and objects of rows for display. No I/O.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value as Json;
-use vnode_api::history::RowName;
+use vnode_api::history::{RedisValue, RowName};
 use vnode_api::time;
-use vnode_backup::tables::{TableKey, private_part, text};
+use vnode_backup::redis;
+use vnode_backup::tables::{TableKey, latest, private_part, text};
 use vnode_protocol::resp::value::Value;
-use vnode_ring::{ObjectRef, database_key};
+use vnode_ring::database_key;
 
 /// Bytes as a string, or as Base64 if they are not UTF-8.
 pub(super) fn json(bytes: &[u8]) -> Json {
@@ -14,19 +17,28 @@ pub(super) fn json(bytes: &[u8]) -> Json {
 
 /// The latest value of an object, and when it expires.
 pub(super) fn value(object: Option<&[u8]>) -> (Json, Option<String>) {
-    let versions = object.and_then(|object| ObjectRef::parse(object).ok());
-    let versions = versions.iter().flat_map(ObjectRef::versions);
-    let latest = versions
-        .filter(|one| one.value.is_some())
-        .max_by_key(|one| one.hlc);
-    latest
-        .map(|one| one.content())
-        .map_or((Json::Null, None), |content| {
-            (
-                content.value.map_or(Json::Null, json),
-                content.deadline_ms.map(time::format),
-            )
-        })
+    (object.and_then(latest)).map_or((Json::Null, None), |(value, deadline_ms)| {
+        (json(value), deadline_ms.map(time::format))
+    })
+}
+
+/// Some rows of the redis guest, from which its values are decoded. The default has none.
+#[derive(Default)]
+pub(super) struct RedisRows<'a>(BTreeMap<&'a [u8], &'a [u8]>);
+
+impl<'a> RedisRows<'a> {
+    /// Takes the key and the object of each row.
+    pub(super) fn of(rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Self {
+        RedisRows(
+            rows.filter_map(|(key, object)| Some((key, latest(object?)?.0)))
+                .collect(),
+        )
+    }
+
+    pub(super) fn value(&self, key: &[u8]) -> Option<RedisValue> {
+        let head = self.0.get(key).filter(|_| database_key(key).is_some())?;
+        redis::decode(head, &|page| self.0.get(page).map(|value| value.to_vec()))
+    }
 }
 
 /// The key that a client would name to reach a row, if the row tells.

@@ -12,17 +12,18 @@ use vnode::transaction::detach_database;
 use vnode_access::{Resource, Role};
 use vnode_api::history::{ChangedRow, EntityChange};
 use vnode_api::time;
+use vnode_backup::redis;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::server::split_database;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::entities::shared;
-use vnode_replica::history::{Call, ChangeId, Record, RowChange, Source};
+use vnode_replica::history::{Call, ChangeId, Link, Record, RowChange, Source};
 use vnode_replica::tasks::{Action, Deferred, Invocation};
 use vnode_runtime::{Runtime, tasks};
 
-use super::rows::{self, json};
+use super::rows::{self, RedisRows, json};
 use crate::http::access::Identity;
 use crate::http::problem::Problem;
 
@@ -75,6 +76,22 @@ impl<'a> Viewer<'a> {
         })
     }
 
+    pub(super) fn is_redis(&self) -> bool {
+        let guest = &self.version.guest;
+        guest.server().is_some() && guest.declared_name() == redis::GUEST
+    }
+
+    /// These rows if the service runs the redis guest, and otherwise none.
+    pub(super) fn redis_rows<'b>(
+        &self,
+        rows: impl Iterator<Item = (&'b [u8], Option<&'b [u8]>)>,
+    ) -> RedisRows<'b> {
+        match self.is_redis() {
+            true => RedisRows::of(rows),
+            false => RedisRows::default(),
+        }
+    }
+
     fn sees_key(&self, key: &[u8]) -> bool {
         (self.identity).may(Role::Read, Resource::Key(self.service.name(), key))
     }
@@ -111,18 +128,29 @@ impl<'a> Viewer<'a> {
         let (call, is_whole) = (&record.call, self.sees_call(record));
         let rows = record.rows.iter();
         let rows = rows.filter(|change| !change.is_internal() && self.sees_row(&change.key));
-        let rows = Vec::from_iter(rows.map(changed_row));
+        let all = || record.rows.iter();
+        let before = self.redis_rows(all().map(|one| (one.key.as_slice(), one.before.as_deref())));
+        let after = self.redis_rows(all().map(|one| (one.key.as_slice(), one.after.as_deref())));
+        let rows = Vec::from_iter(rows.map(|change| ChangedRow {
+            redis_before: before.value(&change.key),
+            redis_after: after.value(&change.key),
+            ..changed_row(change)
+        }));
         let is_erasure = call.source == Source::Erase && self.sees_erasure(call);
-        if rows.is_empty() && !is_erasure && (!is_whole || call.source == Source::Host) {
+        // The lead of a transaction has no command if its entity was not written.
+        let has_command = call.source != Source::Host && !call.commands.is_empty();
+        if rows.is_empty() && !is_erasure && !(is_whole && has_command) {
             return None;
         }
         let outline = (!is_whole).then(|| call.outline());
         let shown = outline.as_ref().unwrap_or(call);
         let effects = shown.effects.iter().filter(|_| self.sees_all);
+        let link = record.link().filter(|link| *link != Link::default());
         Some(EntityChange {
             id: id.to_string(),
             tag: self.tag(record).map_or(Json::Null, |tag| json(&tag)),
-            time: time::format(record.time_ms),
+            transaction: link.map(|link| format!("{:032x}", link.id)),
+            time: time::format(link.map_or(record.time_ms, |link| link.time_ms)),
             source: call.source.name().into(),
             command: call.name(),
             args: args(shown),
@@ -214,6 +242,7 @@ pub(super) fn changed_row(RowChange { key, before, after }: &RowChange) -> Chang
         before: rows::value(before.as_deref()).0,
         after,
         expires,
+        ..ChangedRow::default()
     }
 }
 

@@ -1,0 +1,231 @@
+//! Reads a service's rows so that they have each transaction whole or not at all.
+//!
+//! Like a backup, a snapshot scans the rows while the ranges track their changes, and reads the last
+//! changes during a hold. Here the node takes and ends that hold within one request, so a slow or
+//! dead client pauses nothing. The service needs no history.
+
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use tokio::time::{Instant, sleep_until, timeout};
+use vnode_ring::HashId;
+use vnode_runtime::backup::changes::Tracking;
+use vnode_runtime::backup::read::{self, ReadError, Walk};
+use vnode_runtime::backup::{HoldStep, hold};
+use vnode_store::{Batch, Change, Changes};
+
+use crate::intents::settle;
+
+const PAGE_BYTES: usize = 1 << 20;
+/// The changes are read after this many pages, so that the ranges do not lose track of them.
+const PAGES_PER_PASS: u8 = 32;
+/// The limits of the last changes. With more bytes, the hold is put off until the client has them.
+const LAST_BYTES_MAX: usize = 64 << 20;
+const HOLD_MAX: Duration = Duration::from_secs(5);
+/// After a hold, a node lets the service run for this many times as long before its next one.
+const REST_FACTOR: u32 = 4;
+
+/// A request of the client. The order of the variants is part of the wire format.
+#[derive(Debug, Encode, Decode)]
+pub enum SnapshotRequest {
+    /// Returns the [`Origin`].
+    Describe,
+    /// Returns a [`Page`] to the reader with this random id; without a position, the first one.
+    Read(u64, Option<Position>),
+}
+
+/// Whose rows a snapshot has. A copy can only be continued while this stays the same.
+#[derive(Debug, Encode, Decode)]
+pub struct Origin {
+    /// The cluster, and the service's name in the store.
+    pub storage: (String, String),
+    /// The key prefixes that the user is limited to.
+    pub prefixes: Vec<String>,
+    /// How the service hashes its keys.
+    #[bincode(with_serde)]
+    pub hash: HashId,
+    /// The name with which it hashes them.
+    pub hashed_name: String,
+    /// Whether the values have the format of the redis guest.
+    pub is_redis: bool,
+}
+
+/// How far a snapshot has been read. The client keeps it.
+#[derive(Debug, Encode, Decode)]
+pub struct Position {
+    /// The position of the scan, until it has ended.
+    scan: Option<Vec<u8>>,
+    /// The watches of a strong service's ranges.
+    tracking: Option<Vec<u8>>,
+    /// The pages that were scanned since the changes were read.
+    pages: u8,
+}
+
+/// A part of a snapshot.
+#[derive(Debug, Encode, Decode)]
+pub struct Page {
+    /// The rows, encoded as in a batch.
+    pub rows: Vec<u8>,
+    /// Whether these are changed or deleted rows, which other pages may have too. The last
+    /// correction of a row is its state in the snapshot.
+    pub corrects: bool,
+    /// The position of the next page.
+    pub next: Option<Position>,
+}
+
+/// Reads the next page of the rows that `is_visible` accepts. The future must not be dropped, since
+/// its hold would stay until it lapses.
+pub async fn page(
+    walk: &Walk<'_>,
+    at: Option<Position>,
+    is_visible: &(dyn Fn(&Change<'_>) -> bool + Sync),
+) -> Result<Page, ReadError> {
+    let mut at = match at {
+        Some(at) => at,
+        None => Position {
+            scan: Some(Vec::new()),
+            tracking: match walk.service.is_strong() {
+                true => Some(Tracking::begin(walk).await?.to_bytes()),
+                false => None,
+            },
+            pages: 0,
+        },
+    };
+    let corrects = at.tracking.is_some() && (at.scan.is_none() || at.pages >= PAGES_PER_PASS);
+    let rows = match corrects {
+        // This step cannot be repeated, because some ranges may have handed out changes.
+        true => match correct(walk, &mut at).await {
+            Ok(rows) => visible(&rows, is_visible),
+            Err(_) => return Err(ReadError::Interrupted),
+        },
+        false => scan(walk, &mut at, is_visible).await?,
+    };
+    Ok(Page {
+        rows: rows.as_bytes().to_vec(),
+        corrects,
+        next: (at.scan.is_some() || at.tracking.is_some()).then_some(at),
+    })
+}
+
+fn visible(rows: &[u8], is_visible: &dyn Fn(&Change<'_>) -> bool) -> Batch {
+    let mut kept = Batch::new();
+    for Change { row, object, .. } in Changes::new(rows).filter(is_visible) {
+        match object {
+            Some(object) => kept.pass_on(row, object),
+            // The key comes from a batch, so it fits into one.
+            None => drop(kept.remove(row, false)),
+        }
+    }
+    kept
+}
+
+/// Scans until it has some visible rows. A position contains a key, so it is taken from one of them.
+async fn scan(
+    walk: &Walk<'_>,
+    at: &mut Position,
+    is_visible: &(dyn Fn(&Change<'_>) -> bool + Sync),
+) -> Result<Batch, ReadError> {
+    let walk = Walk {
+        reader: None,
+        ..*walk
+    };
+    let from = at
+        .scan
+        .take()
+        .and_then(|bytes| read::Position::from_bytes(&bytes));
+    let mut from = from.ok_or(ReadError::Interrupted)?;
+    at.pages = at.pages.saturating_add(1);
+    loop {
+        let page = walk.page(from, PAGE_BYTES).await?;
+        let rows = visible(page.rows.as_bytes(), is_visible);
+        match (page.next, rows.changes().last()) {
+            (Some(next), None) => from = next,
+            (next, last) => {
+                at.scan = next
+                    .and(last)
+                    .map(|one| read::Position::after(one.row).to_bytes());
+                return Ok(rows);
+            }
+        }
+    }
+}
+
+/// Reads the next changed rows. Once the scan and a pass have ended, these are the last ones.
+async fn correct(walk: &Walk<'_>, at: &mut Position) -> Result<Vec<u8>, ReadError> {
+    let tracking = at
+        .tracking
+        .take()
+        .and_then(|bytes| Tracking::from_bytes(&bytes));
+    let mut changes = Corrections {
+        walk,
+        tracking: tracking.ok_or(ReadError::Interrupted)?,
+        rows: Vec::new(),
+    };
+    let is_last = match changes.read_next().await {
+        Ok(false) if at.scan.is_none() => changes.finish().await,
+        Ok(has_more) => {
+            at.pages = if has_more { PAGES_PER_PASS } else { 0 };
+            Ok(false)
+        }
+        failed => failed,
+    };
+    match is_last {
+        Ok(false) => at.tracking = Some(changes.tracking.to_bytes()),
+        _ => changes.tracking.end(walk).await,
+    }
+    is_last.map(|_| changes.rows)
+}
+
+struct Corrections<'a> {
+    walk: &'a Walk<'a>,
+    tracking: Tracking,
+    rows: Vec<u8>,
+}
+
+impl Corrections<'_> {
+    /// Returns false at the end of a pass.
+    async fn read_next(&mut self) -> Result<bool, ReadError> {
+        let rows = self.tracking.next(self.walk).await?;
+        self.rows.extend(rows.as_bytes());
+        Ok(!rows.is_empty())
+    }
+
+    /// Waits for the transactions in flight, and reads a pass. Returns false if it is too large.
+    async fn read_settled(&mut self) -> Result<bool, ReadError> {
+        settle(self.walk.runtime, self.walk.service).await?;
+        while self.rows.len() < LAST_BYTES_MAX {
+            if !self.read_next().await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads the changes that complete the snapshot. Returns false if they are too many for now.
+    async fn finish(&mut self) -> Result<bool, ReadError> {
+        let (runtime, service) = (self.walk.runtime, self.walk.service);
+        if !runtime.is_at_level_4() || service.placement.hash == HashId::Single {
+            return Ok(true);
+        }
+        let mut rested_at = service.snapshot_turn.lock().await;
+        sleep_until(rested_at.unwrap_or_else(Instant::now)).await;
+        // If nothing has changed since the last pass, the rows are from one moment already.
+        let is_read = self.read_settled().await?;
+        if !is_read || self.rows.is_empty() {
+            return Ok(is_read);
+        }
+        let (id, started) = (self.walk.reader.unwrap_or(0), Instant::now());
+        let outcome = timeout(HOLD_MAX, self.read_held(id)).await;
+        // A hold that does not get this request lapses.
+        drop(hold(runtime, service, id, HoldStep::End).await);
+        *rested_at = Some(Instant::now() + started.elapsed() * REST_FACTOR);
+        outcome.unwrap_or(Err(ReadError::Interrupted))
+    }
+
+    async fn read_held(&mut self, id: u64) -> Result<bool, ReadError> {
+        let (runtime, service) = (self.walk.runtime, self.walk.service);
+        Ok(hold(runtime, service, id, HoldStep::Begin).await?
+            && self.read_settled().await?
+            && hold(runtime, service, id, HoldStep::Renew).await?)
+    }
+}
