@@ -182,6 +182,8 @@ pub(super) enum Command {
     /// The older form of `host history changes`
     #[command(hide = true)]
     Changes(Changes),
+    /// Query a snapshot of a service's tables and keys with SQLite
+    Sql(Sql),
     /// Back up a running cluster to a directory or S3, and restore it
     #[command(subcommand)]
     Backup(Backup),

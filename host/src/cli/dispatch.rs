@@ -12,7 +12,7 @@ use super::report::Exit;
 use super::{
     backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, generate,
     guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub, secret,
-    services, settings, shadow, shell, status, tls, transfers, users, vnode, workflow,
+    services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, workflow,
 };
 
 pub(super) fn run(
@@ -92,6 +92,7 @@ pub(super) fn run(
         Command::History(History::RestoreService(args))
         | Command::Service(Service::Restore(args)) => restore::run(session, args),
         Command::Backup(command) => backup::run(session, command),
+        Command::Sql(options) => sql::run(session, options),
         Command::Export { service } => export::run(session, service),
         Command::Import(args) => import::run(session, args),
 

@@ -54,6 +54,8 @@ mod services;
 mod settings;
 mod shadow;
 mod shell;
+mod snapshot;
+mod sql;
 mod status;
 mod table;
 mod templates;

@@ -16,7 +16,7 @@ const ORDER: &str = "
     status vnode ring transfers wait changes plan cluster
     observe settings tls users scrub recover bench shell
     effects dead_letters workflow jobs quota secret web guest rollout shadow services
-    backup export import history preview deploy
+    backup snapshot sql export import history preview deploy
     call new build generate project dev
     dispatch legacy mod";
 

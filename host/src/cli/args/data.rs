@@ -1,11 +1,28 @@
-//! The arguments of `host backup` and `host import`.
+//! The arguments of `host sql`, `host backup` and `host import`.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use bytesize::ByteSize;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueHint};
 
-use super::values::{OptionalService, default_service};
+use super::values::{OptionalService, default_service, service_name};
+
+/// Arguments of `host sql`.
+#[derive(Args, Debug)]
+pub(crate) struct Sql {
+    /// Name of the service
+    #[arg(value_parser = service_name)]
+    pub(crate) service: String,
+    /// One query, or .schema to list the tables [default: a prompt, unless --out is given]
+    pub(crate) query: Option<String>,
+    /// Keep the snapshot in this SQLite file, in place of an earlier one
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub(crate) out: Option<PathBuf>,
+    /// Keep the file current from the service's history; continues where it has stopped
+    #[arg(long, requires = "out", conflicts_with = "query")]
+    pub(crate) follow: bool,
+}
 
 /// The commands of `host backup`.
 #[derive(Debug, Subcommand)]

@@ -60,7 +60,7 @@ impl Remote {
         query
     }
 
-    fn feature_level_is_at_least(&self, level: u8) -> Result<bool, ClientError> {
+    pub(in crate::cli) fn feature_level_is_at_least(&self, level: u8) -> Result<bool, ClientError> {
         let cluster = self.fetch(routes::cluster())?;
         Ok(cluster.feature_level >= Some(level.into()))
     }
