@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vnode_replica::history::{BucketSpan, ChangeId, Link, NewerPage, Record};
+use vnode_replica::history::{BucketSpan, ChangeId, Link, NewerPage, Record, Source};
 use vnode_runtime::join_all;
 
 use crate::{HistoryError, record_of};
@@ -50,6 +50,14 @@ struct Stored {
     id: ChangeId,
     record: Record,
     bytes: usize,
+}
+
+impl Stored {
+    /// Whether the next record is of the same command, which has changed several entities.
+    fn continues(&self) -> bool {
+        let (source, (part, parts)) = (self.record.call.source, self.record.part);
+        part + 1 < parts && source.is_guest() && source != Source::Coverage
+    }
 }
 
 fn decode(page: &NewerPage) -> Result<Vec<Arc<Stored>>, HistoryError> {
@@ -253,9 +261,9 @@ impl<R: Ranges, T> Merge<R, T> {
         bucket: u16,
         select: &impl Fn(ChangeId, &Record) -> Option<T>,
     ) -> Result<bool, HistoryError> {
-        let mut waiting = vec![bucket];
+        let (mut waiting, mut is_within_call) = (vec![bucket], false);
         while let Some(&bucket) = waiting.last() {
-            if !self.has_room() {
+            if !self.has_room() && !is_within_call {
                 return Ok(false);
             } else if self.reader(bucket)?.buffer.is_empty() {
                 self.fetch(bucket).await?;
@@ -267,6 +275,10 @@ impl<R: Ranges, T> Merge<R, T> {
                 Step::Unresolved => return Ok(false),
                 Step::Pass(records) => {
                     self.deliver(&next, &records, select)?;
+                    is_within_call = next.continues();
+                    if is_within_call {
+                        continue;
+                    }
                     waiting.pop();
                     if !waiting.is_empty() && Instant::now() >= self.deadline {
                         return Ok(false);

@@ -229,8 +229,7 @@ pub(in crate::http) async fn restore_entity(
     let changes = if rows.is_empty() { 0 } else { plan.commands };
     if !request.dry_run && changes > 0 {
         if plan.transactions > 0 && !request.force {
-            let why =
-                format!("a transaction has changed the entity together with others since {to}");
+            let why = format!("a transaction across entities has changed this one since {to}");
             return Err(Problem::conflict(why).hint(
                 "nothing was changed; use `host history restore-service`, or add --force to undo \
                  only this entity's part",
