@@ -6,6 +6,7 @@ mod failures;
 mod operations;
 mod overload;
 mod platforms;
+mod sql;
 mod throughput;
 mod transfers;
 mod web;
@@ -67,6 +68,8 @@ pub(crate) enum Scenario {
     Production,
     /// How much recording a history slows writes down
     History,
+    /// How long `host sql` takes to load a million records
+    Sql,
     /// Goodput and latency at up to ten times the load that a node can take
     Overload,
     /// Instructions, allocations, system calls and peer messages per command
@@ -95,6 +98,7 @@ impl Scenario {
             Scenario::Rollouts => operations::rollouts(bench),
             Scenario::Production => operations::production(bench),
             Scenario::History => operations::history(bench),
+            Scenario::Sql => sql::run(bench),
             Scenario::Overload => overload::run(bench),
             Scenario::Costs => costs::run(bench),
         }
