@@ -4,7 +4,9 @@ mod consistency;
 mod export;
 mod replacing;
 mod s3;
+mod sql;
 mod storage;
+mod transactions;
 
 use std::path::Path;
 use std::process::{Child, Stdio};

@@ -35,6 +35,17 @@ fn the_history_follows_roles_and_key_prefixes() {
         own.contains("of-ann") && !own.contains("of-bob") && !own.contains("{ann}"),
         "{own}"
     );
+    let [all, own] = [&reader, &ann].map(|user| user.must(node, "sql courier SELECT*FROM[_keys]"));
+    assert!(
+        all.contains("of-bob") && own.contains("of-ann") && !own.contains("of-bob"),
+        "{own}"
+    );
+    assert_eq!(
+        other
+            .http(node, "POST /v1/services/courier/snapshot", "")
+            .status(),
+        403
+    );
     assert_has(&ann.must(node, "entity history courier ann"), "of-ann");
     for path in ["entity?tag=bob", "entity/history?tag=bob"] {
         let seen = ann
