@@ -59,10 +59,12 @@ use crate::{Error, Reply, Result};
 pub mod prelude {
     pub use super::{App, Entity};
     pub use crate::procedure::{Pending, atomic, consistent, join, join_all};
-    pub use crate::table::{AnyIndex, Index, Page, Record, Table};
+    pub use crate::table::{
+        AnyIndex, AnySharedIndex, Index, Page, Record, SharedIndex, SharedPage, Table,
+    };
     pub use crate::web::{Request, Response};
-    pub use crate::{Error, Result, config, context, effects, identity, log, store, workflow};
-    pub use crate::{app, entity, procedures, record, routes, workflows};
+    pub use crate::{Error, Result, config, context, effects, identity, job, log, store, workflow};
+    pub use crate::{app, entity, indexes, procedures, record, routes, workflows};
 }
 
 /// The HTTP statuses of the error codes that [`Error`] has constructors for.
@@ -85,6 +87,7 @@ pub type Running<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 pub struct App {
     is_declared: bool,
     entities: &'static [Commands],
+    indexes: Option<Commands>,
     pub(crate) procedures: &'static [&'static [Procedure]],
     workflows: &'static [&'static [Workflow]],
     policies: &'static [Policy],
@@ -112,6 +115,7 @@ impl App {
         App {
             is_declared: true,
             entities: &[],
+            indexes: None,
             procedures: &[],
             workflows: &[],
             policies: &[],
@@ -125,6 +129,13 @@ impl App {
     /// Sets the entities, given the `COMMANDS` of each [`entity!`](crate::entity).
     pub const fn entities(self, entities: &'static [Commands]) -> App {
         App { entities, ..self }
+    }
+
+    /// Sets the tables that have indexes, as listed by [`indexes!`](crate::indexes). From 0.1.3 on,
+    /// the host fills those after each deploy.
+    pub const fn indexes(self, tables: Commands) -> App {
+        let indexes = Some(tables);
+        App { indexes, ..self }
     }
 
     /// Sets the procedures, given the constant of each [`procedures!`](crate::procedures).
@@ -181,6 +192,10 @@ impl App {
         declared.map(|(_, status)| status)
     }
 
+    fn all_commands(&self) -> impl Iterator<Item = &Commands> {
+        self.entities.iter().chain(&self.indexes)
+    }
+
     pub(crate) fn all_procedures(&self) -> impl Iterator<Item = &'static Procedure> {
         self.procedures.iter().copied().flatten()
     }
@@ -196,7 +211,7 @@ impl App {
 
     /// The declared access rules of commands, procedures and workflows. Routes have their own.
     pub(crate) fn all_policies(&self) -> impl Iterator<Item = &'static Policy> {
-        let entities = self.entities.iter().flat_map(|entity| entity.policies);
+        let entities = self.all_commands().flat_map(|entity| entity.policies);
         let procedures = self.all_procedures().map(|procedure| &procedure.policy);
         let workflows = self.all_workflows().map(|one| &one.procedure.policy);
         entities

@@ -30,6 +30,8 @@ mod hex;
 pub mod identity;
 #[cfg(target_family = "wasm")]
 mod imports;
+#[cfg(feature = "app")]
+pub mod job;
 #[cfg(any(feature = "json", test))]
 pub mod json;
 pub mod log;

@@ -13,6 +13,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use self::operation::Operation;
@@ -77,6 +78,14 @@ impl<T> Pending<T> {
         Pending::new(call.map(invocation).map(wit::Call::Command), decode)
     }
 
+    /// A call whose reply is JSON in a bulk string.
+    pub(crate) fn json(call: Result<Call>) -> Pending<T>
+    where
+        T: DeserializeOwned,
+    {
+        Pending::command(call, decode_json)
+    }
+
     /// Addresses the command to another service.
     pub fn on(mut self, service: impl Into<String>) -> Pending<T> {
         if let State::New(Ok(wit::Call::Command(invocation))) = &mut self.state {
@@ -129,6 +138,10 @@ impl<T> Future for Pending<T> {
         };
         Poll::Ready(decode_result(&result, self.decode))
     }
+}
+
+pub(crate) fn decode_json<T: DeserializeOwned>(reply: &[u8]) -> Result<T> {
+    crate::json::decode(resp::read(reply)?.as_bytes().unwrap_or_default())
 }
 
 /// Decodes the result of a call or a step, which may be an error.

@@ -34,6 +34,7 @@ mod key;
 mod layout;
 mod maintenance;
 mod query;
+mod shared;
 
 use std::marker::PhantomData;
 
@@ -45,6 +46,9 @@ pub use self::key::SortKey;
 use self::key::encode;
 use self::layout::Layout;
 pub use self::query::{Page, Query};
+#[doc(hidden)]
+pub use self::shared::commands::{Indexed, IndexedTables};
+pub use self::shared::{AnySharedIndex, Found, SharedIndex, SharedPage, SharedQuery};
 use crate::{Error, Result, json, store};
 
 /// The type of a table's rows. They are stored as JSON, so a new field needs `#[serde(default)]`.
@@ -54,6 +58,9 @@ pub trait Record: Serialize + DeserializeOwned + 'static {
 
     /// The secondary indexes.
     const INDEXES: &'static [&'static dyn AnyIndex<Self>] = &[];
+
+    /// The indexes that span entities.
+    const SHARED: &'static [&'static dyn AnySharedIndex<Self>] = &[];
 
     /// The type of the primary key. With `()`, the table holds at most one record.
     type Key: SortKey;
@@ -89,6 +96,8 @@ macro_rules! record {
 #[derive(Debug)]
 pub struct Table<R> {
     layout: Layout,
+    /// The entity's key, if the table has shared indexes.
+    shared_as: Vec<u8>,
     record: PhantomData<R>,
 }
 
@@ -97,6 +106,10 @@ impl<R: Record> Table<R> {
     pub fn of(entity: impl AsRef<[u8]>) -> Result<Table<R>> {
         Ok(Table {
             layout: Layout::new(entity.as_ref(), R::TABLE)?,
+            shared_as: match R::SHARED {
+                [] => Vec::new(),
+                _ => entity.as_ref().to_vec(),
+            },
             record: PhantomData,
         })
     }

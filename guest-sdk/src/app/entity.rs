@@ -5,9 +5,9 @@ use serde::de::DeserializeOwned;
 use super::values::{self, Returns};
 use super::{App, Policy};
 use crate::effects::Call;
-use crate::procedure::Pending;
+use crate::procedure::{Pending, decode_json};
 use crate::store::defer_if_batched;
-use crate::table::{Record, Table};
+use crate::table::{Page, Record, Table};
 use crate::{Command, CommandSpec, Error, Reply, Result};
 
 const COMMANDS_MAX: usize = 256;
@@ -29,6 +29,34 @@ pub trait Entity: Sized {
     fn table<R: Record>(&self) -> Result<Table<R>> {
         Table::of(self.key())
     }
+
+    /// Lists up to 1000 entities of this type, in no useful order. A page may be short although more
+    /// follow. For a procedure that is no live query; needs host 0.1.3.
+    fn list(cursor: Option<String>, limit: u32) -> Pending<Page<Self>> {
+        #[derive(serde::Deserialize)]
+        struct Keys {
+            keys: Vec<String>,
+            next: Option<String>,
+        }
+        let prefix = Self::KEY_EXAMPLE
+            .strip_suffix("ID")
+            .unwrap_or(Self::KEY_EXAMPLE);
+        let call = Call::new("ENTITY.LIST")
+            .arg(prefix)
+            .arg(cursor.unwrap_or_default());
+        Pending::command(Ok(call.arg(limit.to_string())), |reply| {
+            let Keys { keys, next } = decode_json(reply)?;
+            let own = |key: &String| Self::from_key(key).filter(|entity| entity.key() == *key);
+            let rows = keys.iter().filter_map(own).collect();
+            Ok(Page { rows, next })
+        })
+    }
+
+    /// Waits until the entity's writes so far are in all [shared indexes](crate::table::SharedIndex).
+    /// The result is false if that takes over five seconds, as it may during a backup.
+    fn indexed(&self) -> Pending<bool> {
+        Pending::json(Ok(Call::new("INDEX.SYNC").arg(self.key())))
+    }
 }
 
 /// The commands of one type of entity.
@@ -48,6 +76,16 @@ pub struct Commands {
 pub struct SpecTable([CommandSpec; COMMANDS_MAX], usize);
 
 impl SpecTable {
+    const fn append(&mut self, specs: &[CommandSpec]) {
+        assert!(
+            self.1 + specs.len() <= COMMANDS_MAX,
+            "a guest may have at most 256 commands"
+        );
+        let free = self.0.split_at_mut(self.1).1;
+        free.split_at_mut(specs.len()).0.copy_from_slice(specs);
+        self.1 += specs.len();
+    }
+
     /// The commands in the table.
     pub const fn as_slice(&self) -> &[CommandSpec] {
         self.0.split_at(self.1).0
@@ -60,14 +98,12 @@ impl App {
     pub const fn specs(&self) -> SpecTable {
         let (mut table, mut entities) =
             (SpecTable([crate::any(""); COMMANDS_MAX], 0), self.entities);
-        while let [Commands { specs, .. }, rest @ ..] = entities {
-            assert!(
-                table.1 + specs.len() <= COMMANDS_MAX,
-                "a guest may have at most 256 commands"
-            );
-            let free = table.0.split_at_mut(table.1).1;
-            free.split_at_mut(specs.len()).0.copy_from_slice(specs);
-            (table.1, entities) = (table.1 + specs.len(), rest);
+        while let [first, rest @ ..] = entities {
+            table.append(first.specs);
+            entities = rest;
+        }
+        if let Some(indexes) = self.indexes {
+            table.append(indexes.specs);
         }
         table
     }
@@ -76,7 +112,7 @@ impl App {
     #[doc(hidden)]
     pub fn dispatch(&self, command: &Command) -> Result<Reply> {
         defer_if_batched()?;
-        let mut handlers = self.entities.iter().flat_map(|entity| entity.handlers);
+        let mut handlers = self.all_commands().flat_map(|entity| entity.handlers);
         handlers
             .nth(command.index())
             .map_or_else(|| command.unknown(), |run| run(command))

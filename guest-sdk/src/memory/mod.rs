@@ -362,6 +362,12 @@ pub(crate) fn hash(key: &[u8]) -> u64 {
     private_hash(key).unwrap_or_else(|| tag.iter().fold(0xcbf2_9ce4_8422_2325, fnv))
 }
 
+/// The part of a private row's key that the guest has chosen.
+#[cfg(feature = "app")]
+pub(crate) fn private_part(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(range::prefix_of(private_hash(key)?).as_slice())
+}
+
 fn tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let rest = key.get(open + 1..)?;

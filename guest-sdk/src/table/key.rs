@@ -29,6 +29,13 @@ pub(super) fn is_none(encoded: &[u8]) -> bool {
     encoded.first() == Some(&NONE)
 }
 
+/// The first part of an encoded value, and the rest.
+pub(super) fn split_first(encoded: &[u8]) -> (&[u8], &[u8]) {
+    let mut rest = encoded;
+    describe_part(&mut rest);
+    encoded.split_at(encoded.len() - rest.len())
+}
+
 /// An encoded key as text, for a message.
 pub(super) fn describe(mut encoded: &[u8]) -> String {
     let parts = Vec::from_iter(std::iter::from_fn(|| describe_part(&mut encoded)));

@@ -8,6 +8,7 @@
 //! | 2, index id, 0, value, primary key | the primary key |
 //! | 2, index id, 1, value | the number of records with this value, in decimal |
 //! | 2, index id, 2, value | the value, if several records have it although the index is unique |
+//! | 3, primary key | the entries that the record has in shared indexes, as JSON |
 
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +86,10 @@ impl Layout {
 
     pub(super) fn record(&self, key: &[u8]) -> Vec<u8> {
         self.key(1, key)
+    }
+
+    pub(super) fn shared(&self, key: &[u8]) -> Vec<u8> {
+        self.key(3, key)
     }
 
     /// The prefix of all rows of an index.

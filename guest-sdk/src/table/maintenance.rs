@@ -15,8 +15,8 @@ pub(super) const STEP_ROWS: u32 = 200;
 const SCAN_ROWS_MAX: u64 = 20_000;
 
 impl<R: Record> Table<R> {
-    /// Takes one step towards complete indexes, and returns whether nothing is left to do. Call it
-    /// from a write command that sends itself a message until it returns true.
+    /// Takes one step towards complete indexes, and returns whether nothing is left to do. The host
+    /// calls it for the tables in [`App::indexes`](crate::app::App::indexes).
     ///
     /// Every write takes such a step too. If records share a value of a new unique index, the index
     /// is completed all the same, and the next call fails with a `CONFLICT` that names them.
@@ -24,7 +24,9 @@ impl<R: Record> Table<R> {
         let stored = self.layout.read_header()?;
         let mut header = stored.clone();
         self.maintain(&mut header)?;
-        self.layout.write_header(&header)?;
+        if header != stored {
+            self.layout.write_header(&header)?;
+        }
         if !header.dropped.is_empty()
             || header.unchecked_from.is_some()
             || header.indexes.iter().any(|one| one.lacks_from.is_some())
@@ -66,6 +68,9 @@ impl<R: Record> Table<R> {
                     stored.name
                 )));
             }
+        }
+        if const { !R::SHARED.is_empty() } {
+            self.share(key, new)?;
         }
         for (stored, _, [old, new]) in changes.iter().filter(|(stored, ..)| stored.covers(key)) {
             old.iter()
@@ -199,8 +204,7 @@ impl<R: Record> Table<R> {
     ) -> Result<()> {
         if self.count()? > SCAN_ROWS_MAX {
             let (table, name) = (R::TABLE, index.definition().name);
-            let why =
-                format!("the index {name} of {table} is not complete; see `Table::fill_indexes`");
+            let why = format!("the index {name} of {table} is not complete; see `App::indexes`");
             log::warn!("{why}");
             return Err(Error::new("INDEXING", why));
         }

@@ -8,7 +8,7 @@ use sha2::Sha256;
 
 use super::atomic::Reads;
 use super::operations::{Endpoint, Operations, Outside};
-use super::{TestVnode, workflows, wrong_arity};
+use super::{TestVnode, entities, workflows, wrong_arity};
 use crate::app::{Procedure, Visibility};
 use crate::app_bindings::exports::vnode::host::app::{Call, Input, Invocation, Step, Token};
 use crate::bindings::vnode::host::request::User;
@@ -24,6 +24,7 @@ pub type OtherServices = fn(&str, effects::Call) -> Result<Reply>;
 #[derive(Debug, Default)]
 pub(super) struct AppHost {
     pub(super) outside: Outside,
+    pub(super) across: entities::Across,
     /// The tokens that the guest has signed, with their users and the times when they expire.
     pub(super) tokens: BTreeMap<String, (User, u64)>,
     others: Option<OtherServices>,
@@ -111,6 +112,15 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     pub(super) fn carry_out(&mut self, call: &Call) -> Result<Reply> {
+        if let Call::Command(Invocation {
+            service: None,
+            command,
+            args,
+        }) = call
+            && let Some(answer) = entities::answer(self, command, args)
+        {
+            return answer;
+        }
         let hash = |password: &str| {
             Ok::<_, Error>(format!(
                 "$test${}",

@@ -38,6 +38,8 @@ mod app;
 mod atomic;
 mod case;
 mod doors;
+#[cfg(feature = "app")]
+mod entities;
 mod later;
 #[cfg(feature = "app")]
 pub(crate) mod operations;

@@ -21,7 +21,7 @@ const HOST_STATUSES: [(&str, u16); 10] = [
     ("TIMEOUT", 504),
     ("ERR", 500),
     ("GUESTTRAP", 500),
-    ("INDEXING", 500),
+    ("INDEXING", 503),
     ("TOOBIG", 413),
     ("BUSY", 503),
 ];
