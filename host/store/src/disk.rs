@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::bulk::{Stub, is_bulk, row_bytes};
 use super::cache::RowCache;
 use super::catalog::{Catalog, Lease, PartitionKey};
 use super::engine::DiskSettings;
@@ -28,9 +29,9 @@ use super::layers;
 use super::overlay::Overlay;
 use super::purge::Purges;
 use super::space::Space;
-use super::tables::{Io, Tables, Totals};
+use super::tables::{Io, Tables, Totals, flushed_bytes, resolve};
 use super::{
-    Ahead, Batch, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
+    Ahead, Batch, Change, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
 
 /// The number of rows that are loaded for a scan that missed the cache.
@@ -89,7 +90,9 @@ impl Shared {
 
     /// Bytes of the journal and the tables.
     pub(super) fn disk_bytes(&self) -> u64 {
-        self.tables.disk_bytes() + self.journal.file_bytes.load(Ordering::Relaxed)
+        self.tables.disk_bytes()
+            + self.tables.bulk.bytes()
+            + self.journal.file_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn measure_space(&self) {
@@ -117,6 +120,17 @@ impl Shared {
         {
             self.flush.want();
         }
+    }
+
+    /// Counts the change of a bulk row towards the next flush, and returns the row's flushed size.
+    #[cold]
+    fn note_bulk(&self, place: PartitionKey, change: &Change<'_>) -> Option<usize> {
+        let flushed = flushed_bytes(&self.tables, (place, change.row));
+        let bytes = change.object.map(<[u8]>::len).or(flushed);
+        if self.tables.bulk.note_change(bytes.unwrap_or(0)) {
+            self.flush.want();
+        }
+        flushed
     }
 
     fn cache_share(&self) -> u64 {
@@ -154,6 +168,14 @@ impl Slot {
     pub(super) fn is_taken(&self) -> bool {
         self.taken.load(Ordering::Acquire)
     }
+}
+
+/// What a scan does with the stubs of [bulk rows](super::bulk).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stubs {
+    Resolved,
+    Skipped,
+    Visited,
 }
 
 /// One partition on disk.
@@ -202,7 +224,8 @@ impl DiskStore {
 
     /// The size of a row's object; 0 if there is none. It may wait for the disk.
     fn object_bytes(&self, row: RowKey<'_>) -> Result<usize, StoreError> {
-        let len = |object: Option<&[u8]>| object.map_or(0, <[u8]>::len);
+        let len =
+            |object: Option<&[u8]>| object.map_or(0, |one| row_bytes(row, one) - row.key.len());
         let recent = self.slot.lock().get(row).map(len);
         if let Some(bytes) = recent.or_else(|| self.cache.get(row).map(len)) {
             return Ok(bytes);
@@ -265,6 +288,57 @@ impl DiskStore {
         }
     }
 
+    fn scan_with(
+        &mut self,
+        stubs: Stubs,
+        scan: &Scan<'_>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Page, StoreError> {
+        let mut overlay = self.slot.lock();
+        let frozen = overlay.frozen().into_iter();
+        let tables = &self.shared.tables;
+        let (mut limits, mut has_skipped, mut read) = (scan.limits(), false, Ok(()));
+        let (place, mut buffer) = (self.place, Vec::new());
+        let stopped = layers::visit(
+            overlay.active.range(scan.from),
+            frozen.flat_map(|rows| rows.range(scan.from)),
+            overlay
+                .in_tables
+                .then(|| tables.range(self.place, (scan.from, scan.to_hash), self.io())),
+            |one, other| one.cmp(&other),
+            |row, stored| {
+                let object = match stored {
+                    _ if row.hash > scan.to_hash => return ControlFlow::Break(Page::Last),
+                    None => return ControlFlow::Continue(()),
+                    Some(stored)
+                        if Stub::decode(row, stored).is_none() || stubs == Stubs::Visited =>
+                    {
+                        stored
+                    }
+                    Some(_) if stubs == Stubs::Skipped => {
+                        has_skipped = true;
+                        return ControlFlow::Continue(());
+                    }
+                    Some(stub) => {
+                        stub.clone_into(&mut buffer);
+                        read = resolve(tables, (place, row), &mut buffer);
+                        &buffer
+                    }
+                };
+                match read.is_ok() && limits.take(row, object) {
+                    true => visit(row, object).map_break(|()| Page::More),
+                    false => ControlFlow::Break(Page::More),
+                }
+            },
+        );
+        if matches!(stopped, Ok(None)) && limits.first && !has_skipped && scan.is_whole() {
+            self.totals = overlay.found_empty();
+        }
+        drop(overlay);
+        let stopped = stopped.map_err(|error| self.note_scan_error(error, scan.to_hash))?;
+        read.map(|()| stopped.unwrap_or(Page::Last))
+    }
+
     /// If a scan failed because it would have to wait for the disk, schedules a background read of
     /// the first rows with this hash. Returns the error to pass to the caller.
     fn note_scan_error(&mut self, error: StoreError, hash: u64) -> StoreError {
@@ -305,6 +379,7 @@ impl Store for DiskStore {
         };
         self.object.clear();
         self.object.extend_from_slice(object.unwrap_or_default());
+        resolve(&self.shared.tables, (self.place, row), &mut self.object)?;
         Ok(object.map(|_| &*self.object))
     }
 
@@ -352,7 +427,10 @@ impl Store for DiskStore {
         let before = overlay.active.footprint() as u64;
         for change in batch.changes() {
             let cached = self.cache.remove(change.row);
-            overlay.apply(&change, || cached);
+            overlay.apply(&change, || match is_bulk(change.row) {
+                true => self.shared.note_bulk(self.place, &change),
+                false => cached,
+            });
         }
         overlay.totals.commit = commit.0;
         self.totals = overlay.totals;
@@ -370,30 +448,18 @@ impl Store for DiskStore {
     }
 
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
-        let mut overlay = self.slot.lock();
-        let frozen = overlay.frozen().into_iter();
-        let tables = &self.shared.tables;
-        let mut limits = scan.limits();
-        let stopped = layers::visit(
-            overlay.active.range(scan.from),
-            frozen.flat_map(|rows| rows.range(scan.from)),
-            overlay
-                .in_tables
-                .then(|| tables.range(self.place, (scan.from, scan.to_hash), self.io())),
-            |one, other| one.cmp(&other),
-            |row, object| match object {
-                _ if row.hash > scan.to_hash => ControlFlow::Break(Page::Last),
-                Some(object) if !limits.take(row, object) => ControlFlow::Break(Page::More),
-                Some(object) => visit(row, object).map_break(|()| Page::More),
-                None => ControlFlow::Continue(()),
-            },
-        );
-        if matches!(stopped, Ok(None)) && limits.first && scan.is_whole() {
-            self.totals = overlay.found_empty();
-        }
-        drop(overlay);
-        let stopped = stopped.map_err(|error| self.note_scan_error(error, scan.to_hash))?;
-        Ok(stopped.unwrap_or(Page::Last))
+        self.scan_with(Stubs::Resolved, scan, visit)
+    }
+
+    fn skim(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        self.scan_with(Stubs::Skipped, scan, visit)
+    }
+
+    fn takes_bulk(&self) -> bool {
+        let Shared {
+            tables, settings, ..
+        } = &*self.shared;
+        !tables.bulk.is_behind() && self.shared.room() > settings.write_buffer_bytes / 2 * 3
     }
 
     fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
@@ -453,7 +519,7 @@ impl Store for DiskStore {
         let mut batch = Batch::new();
         let mut last = None;
         let mut refused = Ok(());
-        let page = self.scan(&scan, &mut |row, _| {
+        let page = self.scan_with(Stubs::Visited, &scan, &mut |row, _| {
             refused = batch.remove(row, false);
             last = Some((row.hash, row.key.to_vec()));
             if refused.is_ok() {

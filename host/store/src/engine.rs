@@ -25,7 +25,7 @@ use super::overlay::Overlay;
 use super::purge::Purges;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
-use super::tables::Tables;
+use super::tables::{Tables, flushed_bytes};
 use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
 use crate::vital::Vital;
 
@@ -654,7 +654,7 @@ fn replay(
         return Ok(());
     }
     for change in &mut changes {
-        overlay.apply(&change, || None);
+        overlay.apply(&change, || flushed_bytes(tables, (place, change.row)));
     }
     overlay.totals.commit = commit;
     if changes.is_whole() {

@@ -205,6 +205,7 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         Some(sealed) => sealed,
         None => *owed.insert(shared.journal.seal()?),
     };
+    shared.tables.bulk.note_flush();
     let slots = shared.slots();
     let frozen: Vec<_> = slots
         .iter()

@@ -15,6 +15,7 @@
 mod ack;
 mod batch;
 mod budget;
+mod bulk;
 mod cache;
 mod catalog;
 #[doc(hidden)]
@@ -52,6 +53,8 @@ pub use ack::{Acknowledge, Verdict};
 pub use batch::{Batch, Change, Changes, Liveness, Mark};
 pub use budget::MemoryBudget;
 pub use budget::MemoryLimits;
+#[doc(hidden)]
+pub use bulk::{bulk_key, is_bulk};
 pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
 pub use histogram::Histogram;
@@ -240,6 +243,18 @@ pub trait Store: Send {
     /// Visits one page of a range in order. A row written between two pages appears if it sorts
     /// after the point where the scan resumes.
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError>;
+
+    /// Like [`scan`](Store::scan), but may leave out [bulk rows](is_bulk), which are slow to read.
+    #[doc(hidden)]
+    fn skim(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        self.scan(scan, visit)
+    }
+
+    /// Whether another bulk row can be written without holding up other writes.
+    #[doc(hidden)]
+    fn takes_bulk(&self) -> bool {
+        true
+    }
 
     /// Visits the rows that have the same hash as `before` and a lower key, in descending order,
     /// until the visitor stops. The default implementation reads all these rows first.

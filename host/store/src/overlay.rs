@@ -69,6 +69,12 @@ impl Overlay {
             .or_else(|| self.frozen.as_ref()?.rows.get(row))
     }
 
+    /// Whether a change of the row has yet to reach the tables.
+    pub(super) fn has_unflushed(&self, row: RowKey<'_>) -> bool {
+        let frozen = self.frozen.as_ref().filter(|frozen| !frozen.flushed);
+        self.active.get(row).is_some() || frozen.is_some_and(|one| one.rows.get(row).is_some())
+    }
+
     /// Applies a change and updates the partition's totals. If the overlay does not have the row,
     /// calls `elsewhere` to get the row's previous size (key plus object). `elsewhere` returns
     /// `None` if that size is unknown.

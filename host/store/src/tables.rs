@@ -6,6 +6,7 @@
 //! and compaction.
 
 mod blocks;
+mod bulk;
 mod cancel;
 mod fold;
 mod keys;
@@ -33,6 +34,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use self::cancel::Cancellation;
 use self::keys::{decode_totals, encode_key, encode_totals, prefix};
 use self::snapshot::{Snapshot, Span};
+use super::bulk::{BulkFiles, Stub};
 use super::catalog::PartitionKey;
 use super::damage::Alarm;
 use super::engine::DiskSettings;
@@ -41,11 +43,12 @@ use super::rows::Rows;
 use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
+pub(super) use self::bulk::{flushed_bytes, resolve};
 pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::remains::read_remains;
 pub(super) use self::sample::Sample;
 pub(super) use self::thin::Walk;
-pub(super) use self::verify::Defects;
+pub(super) use self::verify::{Defects, evict};
 
 /// The number of flushed tables that are merged at once. Every merge rewrites the next level.
 /// fjall's default of 4 would write about a third more data, and save only one table lookup per
@@ -93,6 +96,7 @@ pub(super) struct Tables {
     bytes: AtomicU64,
     cancellation: Cancellation,
     pub(super) alarm: Alarm,
+    pub(super) bulk: BulkFiles,
     holes: Holes,
 }
 
@@ -223,6 +227,7 @@ impl Tables {
             compacting: AtomicBool::new(false),
             cancellation,
             alarm: Alarm::default(),
+            bulk: BulkFiles::open(path),
             holes: Holes::new(),
         })
     }
@@ -396,13 +401,21 @@ impl Tables {
         runs: impl Iterator<Item = (PartitionKey, Totals, &'a Rows)> + Clone,
     ) -> Result<(), StoreError> {
         self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
+        self.bulk.apply(runs.clone().flat_map(|(place, _, rows)| {
+            rows.range(Bound::Unbounded)
+                .map(move |(row, object)| (place, row, object))
+        }))?;
         let _adding = self.adding_run.lock();
         let entries = runs.flat_map(|(place, totals, rows)| {
             let totals = (prefix(place).into(), Some(encode_totals(totals).into()));
             let mut key = Vec::new();
             let rows = rows.range(Bound::Unbounded).map(move |(row, object)| {
                 encode_key(place, row, &mut key);
-                (key.as_slice().into(), object.map(Slice::from))
+                let stub = object.and_then(|object| Stub::encode(row, object));
+                (
+                    key.as_slice().into(),
+                    stub.as_deref().or(object).map(Slice::from),
+                )
             });
             std::iter::once(totals).chain(rows)
         });

@@ -7,13 +7,14 @@ use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
 use super::{Backend, Disk, DiskSettings, Engine, Parts, Purpose};
+use crate::bulk::{BulkFiles, Stub, row_bytes};
 use crate::catalog::{Catalog, PartitionKey};
 use crate::damage::{Alarm, Damage, Pace, Partitions};
 use crate::holes::Holes;
 use crate::journal::segment_path;
 use crate::recovery::{self, Recovered};
 use crate::rows::Rows;
-use crate::tables::{Io, Tables, Totals, decode_key, read_remains};
+use crate::tables::{Io, Tables, Totals, decode_key, read_remains, resolve};
 use crate::{RowKey, StoreError, manifest};
 
 /// Whether a row, given as its key and object, counts in [`Stats::live`](crate::Stats::live).
@@ -34,7 +35,11 @@ impl Engine {
         let Some(shared) = self.shared() else {
             return Ok(None);
         };
-        match shared.tables.verify(pace) {
+        let is_hidden = |place: PartitionKey, row: RowKey<'_>| {
+            let slot = shared.slots.lock().get(&place).cloned();
+            slot.is_some_and(|slot| slot.lock().has_unflushed(row))
+        };
+        match shared.tables.verify(&is_hidden, pace) {
             Ok(defects) => Ok(Damage::of_defects(defects, &shared.catalog())),
             Err(error) => Damage::of_error(error).map(Some),
         }
@@ -81,7 +86,7 @@ impl Engine {
             let journal = recovery::recover(&path.join("journal"), &mut |_, _, _| Ok(()))?;
             let mut tables = Tables::open(&path.join("tables"), &DiskSettings::default())?;
             tables.set_holes(catalog.holes());
-            let defects = tables.verify(&mut |_| ControlFlow::Continue(()))?;
+            let defects = tables.verify(&|_, _| false, &mut |_| ControlFlow::Continue(()))?;
             Ok(match find_gap(&catalog, &tables, &journal) {
                 Ok(Some(gap)) => Damage::total(format!("{} is damaged: {gap}", path.display())),
                 _ => Damage::of_defects(defects, &catalog).unwrap_or(total),
@@ -128,7 +133,15 @@ impl Engine {
         let catalog = path.join("catalog.toml");
         let names = Catalog::read_names(&catalog)
             .ok_or_else(|| StoreError::corrupt(catalog, "the services of the rows are unknown"))?;
-        let mut visit = |place: PartitionKey, row: RowKey<'_>, object: &[u8]| {
+        let (bulk, mut read) = (BulkFiles::open(&path.join("tables")), Vec::new());
+        let mut visit = |place: PartitionKey, row: RowKey<'_>, stored: &[u8]| {
+            let object = match Stub::decode(row, stored)
+                .map(|stub| bulk.read((place, row), stub, &mut read))
+            {
+                None => stored,
+                Some(Ok(())) => &read,
+                Some(failed) => return unless_damaged(failed),
+            };
             let service = names.get(usize::from(place.service));
             service.map_or(Ok(()), |name| visit((name, place.partition), row, object))
         };
@@ -163,7 +176,11 @@ impl Engine {
             return Ok(recent.map(<[u8]>::to_vec));
         }
         let flushed = (disk.shared.tables).get((place, row), &mut Vec::new(), Io::Blocking)?;
-        Ok(flushed.map(|object| object.to_vec()))
+        let mut object = flushed.map(|stored| stored.to_vec());
+        if let Some(stored) = &mut object {
+            resolve(&disk.shared.tables, (place, row), stored)?;
+        }
+        Ok(object)
     }
 }
 
@@ -203,9 +220,9 @@ fn count(tables: &Tables, place: PartitionKey, is_live: IsLive) -> Result<Totals
     let mut rows = tables.range(place, (Bound::Unbounded, u64::MAX), Io::Blocking);
     let mut totals = Totals::default();
     while let Some((key, object)) = rows.next()? {
-        let key = decode_key(&key).map_or(&[][..], |row| row.key);
-        totals.live += u64::from(is_live(key, &object));
-        totals.bytes += (key.len() + object.len()) as u64;
+        let row = decode_key(&key).unwrap_or(RowKey { hash: 0, key: b"" });
+        totals.live += u64::from(is_live(row.key, &object));
+        totals.bytes += row_bytes(row, &object) as u64;
     }
     Ok(totals)
 }

@@ -12,6 +12,7 @@ use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock, KeyedBlockHandl
 use lsm_tree::{Cache, Checksum, Slice, Table, TableId};
 
 use super::blocks::{Io, read_block};
+use super::bulk::{self, IsHidden};
 use super::snapshot::{Span, is_partitioned, key_after};
 use super::{Tables, catch_panics, keys};
 use crate::catalog::PartitionKey;
@@ -147,14 +148,14 @@ impl TableFile {
 /// Drops a file from the page cache, where intact pages would hide damage on the disk. Reading the
 /// file brings it back.
 #[cfg(target_os = "linux")]
-fn evict(file: &File) {
+pub(crate) fn evict(file: &File) {
     if let Err(error) = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed) {
         tracing::debug!(%error, "verifying a table through the page cache");
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn evict(_: &File) {}
+pub(crate) fn evict(_: &File) {}
 
 /// Verifies the tables in which fjall keeps its settings, and which only a start reads.
 fn verify_settings(directory: &Path) -> Result<(), StoreError> {
@@ -173,7 +174,11 @@ fn verify_settings(directory: &Path) -> Result<(), StoreError> {
 impl Tables {
     /// Finds the damaged blocks of all tables. Damage that would keep the tables from opening is an
     /// error.
-    pub(crate) fn verify(&self, pace: &mut Pace<'_>) -> Result<Defects, StoreError> {
+    pub(crate) fn verify(
+        &self,
+        is_hidden: &IsHidden<'_>,
+        pace: &mut Pace<'_>,
+    ) -> Result<Defects, StoreError> {
         manifest::check_lists(&self.path)?;
         verify_settings(&self.path.join("keyspaces/0/tables"))?;
         let ids = self.call("list", |open| {
@@ -192,11 +197,16 @@ impl Tables {
             let Some(file) = file.transpose()? else {
                 continue;
             };
-            let mut spans = Vec::new();
+            let (mut spans, mut path) = (Vec::new(), file.table.path.to_path_buf());
             file.walk(|block| {
                 let bytes = block.as_ref().map_or(0, |block| block.as_slice().len());
-                if let Err(span) = block {
+                let damaged = match block {
+                    Ok(block) => bulk::verify(self, &block, is_hidden, pace)?,
+                    Err(span) => vec![(file.table.path.to_path_buf(), span)],
+                };
+                for (of_span, span) in damaged {
                     self.alarm.raise();
+                    path = of_span;
                     spans.push(span);
                 }
                 match pace(bytes as u64) {
@@ -205,7 +215,6 @@ impl Tables {
                 }
             })?;
             if !spans.is_empty() || !file.has_intact_filter()? {
-                let path = file.table.path.to_path_buf();
                 defects.insert(id, Defect { path, spans });
             }
         }
