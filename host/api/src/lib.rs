@@ -22,6 +22,8 @@ pub mod effects;
 #[doc(hidden)]
 pub mod entity;
 #[doc(hidden)]
+pub mod files;
+#[doc(hidden)]
 pub mod history;
 #[doc(hidden)]
 pub mod jobs;

@@ -9,6 +9,7 @@ mod declare;
 mod backups;
 mod document;
 mod effects;
+mod files;
 mod history;
 mod jobs;
 pub mod media;
@@ -30,6 +31,7 @@ pub use self::backups::*;
 use self::document::Operation;
 pub use self::document::document;
 pub use self::effects::*;
+pub use self::files::*;
 pub use self::history::*;
 pub use self::jobs::*;
 pub use self::membership::*;
@@ -52,6 +54,7 @@ const ROUTES: &[&[&Route]] = &[
     transfers::ROUTES,
     services::ROUTES,
     effects::ROUTES,
+    files::ROUTES,
     settings::ROUTES,
     workflows::ROUTES,
     history::ROUTES,

@@ -4,6 +4,7 @@
 //! repeated by any node, so an erasure that has deleted a row always finishes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,7 @@ use vnode_ring::map::erasures::Intent;
 use vnode_ring::map::sessions::Subject;
 use vnode_ring::service::Mode;
 use vnode_runtime::Runtime;
+use vnode_runtime::router::files;
 use vnode_runtime::tasks::cleanup::pending_streams;
 use vnode_store::Changes;
 
@@ -32,7 +34,7 @@ const REPLIES_MAX: usize = 4096;
 
 /// Erases the entity with this hash. `call` becomes the only record of its history.
 pub async fn erase(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     service: &Service,
     (hash, call): (u64, Call),
     subjects: Vec<Subject>,
@@ -60,7 +62,7 @@ pub async fn erase(
 }
 
 /// Completes an erasure from wherever it has stopped. One that has deleted nothing is dropped.
-pub async fn finish(runtime: &Runtime, intent: &Intent) -> Result<(), Failure> {
+pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failure> {
     let (view, name) = (runtime.view(), &intent.service);
     let entry = view.map().services().get(name);
     if entry.is_some_and(|one| one.is_hosted() && one.settings.mode == Mode::Strong) {
@@ -74,6 +76,12 @@ pub async fn finish(runtime: &Runtime, intent: &Intent) -> Result<(), Failure> {
         while entity.step(Erase::Continue).await? {}
         entity.erase_records().await?;
         entity.erase_step_replies().await?;
+        if view.map().has_files(name) {
+            let swept = files::of(runtime, service)
+                .sweep(Some(intent.hash), || ())
+                .await;
+            swept.map_err(|why| Failure::NotActive(format!("cannot erase its files: {why}")))?;
+        }
     }
     propose(
         runtime,

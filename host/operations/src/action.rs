@@ -4,6 +4,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use vnode_outbound::{Error, Headers};
 
+use crate::operations::files::FileAction;
+
 /// The limit on an operation's name and options, which include a request's URL and headers.
 const OPTIONS_BYTES_MAX: usize = 128 << 10;
 
@@ -36,6 +38,12 @@ pub(crate) enum Action {
     Sleep {
         ms: u64,
     },
+    #[serde(skip)]
+    File(FileAction),
+    Part {
+        body: u32,
+        content_type: String,
+    },
     Disconnected {},
     Attempt {},
     Abort {
@@ -61,7 +69,10 @@ impl Action {
             )));
         }
         serde_json::from_str(options)
-            .and_then(|options: Value| serde_json::from_value(json!({name: options})))
+            .and_then(|options: Value| match name.strip_prefix("file-") {
+                Some(name) => serde_json::from_value(json!({name: options})).map(Action::File),
+                None => serde_json::from_value(json!({name: options})),
+            })
             .map_err(|why| Error::Invalid(format!("the operation {name:.40} is invalid: {why}")))
     }
 }

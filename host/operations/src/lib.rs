@@ -3,7 +3,8 @@
 //!
 //! [`Operations`] holds what one procedure has open. It spawns nothing, so dropping it aborts
 //! everything. `action` decodes an operation, `bodies` tracks who holds each `body`, and `fetch`
-//! and `exchange` connect bodies to an endpoint and to the procedure's own client.
+//! and `exchange` connect bodies to an endpoint and to the procedure's own client. `form` splits a
+//! body into its parts.
 
 mod action;
 mod batches;
@@ -11,13 +12,16 @@ mod bodies;
 mod body;
 mod exchange;
 mod fetch;
+mod form;
 mod operations;
 
 use futures_util::future::BoxFuture;
+use vnode_files::Files;
 use vnode_outbound::{Error, Policy, Request, Response};
 use vnode_protocol::app::request_options::RequestOptions;
 
 pub use self::exchange::{Exchange, Streamed};
+pub use self::form::Form;
 pub use self::operations::Operations;
 
 /// What operations need from the node.
@@ -34,6 +38,12 @@ pub trait Host: Sync {
 
     /// The number of the attempt, if the procedure is a workflow's step, and otherwise 1.
     fn attempt(&self) -> u32;
+
+    /// The service's files, which the procedure is about to change if it `writes`.
+    fn files(&self, writes: bool) -> Result<Files, Error>;
+
+    /// The unguessable part of the id of an owner's next file. A client's retry gets the same.
+    fn file_token(&self, owner: &str) -> Result<Vec<u8>, Error>;
 
     /// The time in milliseconds since 1970.
     fn now_ms(&self) -> u64;

@@ -1,5 +1,7 @@
 //! Begins, aborts and finishes the operations of one procedure.
 
+pub(crate) mod files;
+
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::task::{Context, Poll};
@@ -10,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use tokio::sync::{oneshot, watch};
 use vnode::memory_budget::Reservation;
-use vnode_outbound::{Error, Headers, Payload, Response};
+use vnode_outbound::{Body, Error, Headers, Payload, Response};
 use vnode_protocol::resp::{Protocol, write};
 use vnode_wasm::app::Operation;
 
@@ -20,7 +22,7 @@ use crate::bodies::Bodies;
 use crate::body::{Reader, Writer, counted, hold};
 use crate::exchange::{self, CLIENT_GONE};
 use crate::fetch::{self, Grant};
-use crate::{Exchange, Host, Streamed};
+use crate::{Exchange, Form, Host, Streamed};
 
 const BODIES_MAX: usize = 256;
 /// The memory that a connection and an opened body are assumed to need.
@@ -38,6 +40,8 @@ pub struct Operations<'a> {
     aborts: BTreeMap<u32, (AbortHandle, Option<Error>)>,
     bodies: Bodies,
     fetches: BTreeMap<u32, Grant>,
+    /// The bodies that are being read as forms, each with the id of its last part.
+    forms: BTreeMap<u32, (Form, u32)>,
     /// Present until the procedure responds, if it has a web client.
     response: Option<oneshot::Sender<Streamed>>,
     is_route: bool,
@@ -56,6 +60,12 @@ enum Done {
     Whole(Vec<u8>),
     Chunk(bytes::Bytes, u32, Reader),
     Written(u32, Writer),
+    /// A file or a part with its description, and the form that a part is from.
+    Opened(
+        Box<(serde_json::Value, Body)>,
+        Reservation,
+        Option<(u32, Form)>,
+    ),
     /// A response, and whether it is read in batches.
     Fetched(Box<Response>, Reservation, bool),
 }
@@ -76,6 +86,7 @@ impl<'a> Operations<'a> {
             aborts: BTreeMap::new(),
             bodies,
             fetches: BTreeMap::new(),
+            forms: BTreeMap::new(),
             response,
             is_route,
             has_responded: false,
@@ -194,6 +205,8 @@ impl<'a> Operations<'a> {
                 let (host, sleep) = (self.host, tokio::time::sleep(Duration::from_millis(ms)));
                 sleep.map(move |()| Ok(Done::Number(host.now_ms()))).boxed()
             }
+            Action::File(action) => self.file(action, &operation.data)?,
+            Action::Part { body, content_type } => self.part(body, &content_type)?,
             Action::Disconnected {} => {
                 let mut is_gone = self.is_client_gone.subscribe();
                 Box::pin(async move {
@@ -205,6 +218,7 @@ impl<'a> Operations<'a> {
             Action::Abort { id } => {
                 self.fail(id, &ABORTED);
                 self.bodies.remove(id);
+                self.forms.remove(&id);
                 nothing()
             }
         })
@@ -274,6 +288,12 @@ impl<'a> Operations<'a> {
                     }
                     false => self.bodies.add(id, response.body, memory),
                 }
+            }
+            Ok(Done::Opened(opened, memory, form)) => {
+                write::bulk(&mut out, opened.0.to_string().as_bytes());
+                self.bodies.add(id, opened.1, memory);
+                self.forms
+                    .extend(form.map(|(body, form)| (body, (form, id))));
             }
             Err(error) => {
                 if error == CLIENT_GONE {

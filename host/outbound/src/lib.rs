@@ -56,6 +56,9 @@ pub enum Error {
     /// The guest has asked for something invalid.
     #[error("{0}")]
     Invalid(String),
+    /// An operation on a file or a form has failed with this code.
+    #[error("{1}")]
+    Refused(&'static str, String),
 }
 
 impl Error {
@@ -69,6 +72,7 @@ impl Error {
             Error::TooBig(_) => "TOOBIG",
             Error::Aborted(_) => "ABORTED",
             Error::Invalid(_) => "ERR",
+            Error::Refused(code, _) => code,
         }
     }
 }

@@ -173,7 +173,7 @@ fn scan_rows(store: &mut RowStore, read: &Read, page_bytes: usize) -> Result<Row
         max_bytes: usize::MAX,
     };
     let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
-    store.scan_current(&scan, &mut |row, object| {
+    store.scan_with_chunks(&scan, &mut |row, object| {
         if bytes >= page_bytes {
             next = Some(cursor::encode(row.hash, row.key));
             return ControlFlow::Break(());

@@ -3,6 +3,8 @@
 use vnode_ring::{HashId, ObjectRef, PartitionId, RingSize, VersionRef, is_private};
 use vnode_store::{Change, Liveness, RowKey};
 
+use crate::files;
+
 /// The key prefix of the host's internal rows. A guest may use the same prefix, so internal rows
 /// are also marked with the schema number `SCHEMA`.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
@@ -33,6 +35,11 @@ pub fn workflow_key(id: &[u8], step: Option<usize>) -> Vec<u8> {
 #[inline]
 pub fn is_workflow_key(key: &[u8]) -> bool {
     key.starts_with(WORKFLOW_PREFIX)
+}
+
+/// Whether a key is that of an internal row which commands write like the guest's own rows.
+pub fn is_command_key(key: &[u8]) -> bool {
+    is_workflow_key(key) || files::is_head_key(key) || files::is_claim_key(key)
 }
 
 /// Whether a key is that of a workflow's head.

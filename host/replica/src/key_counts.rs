@@ -211,11 +211,15 @@ impl Tally {
             max_rows: STEP_ROWS,
             max_bytes: STEP_BYTES,
         };
-        let page = scan_without_history(store, &scan, &mut |row, object| {
-            self.insert(row.key, object);
-            cursor::set(&mut self.reached, row);
-            ControlFlow::Continue(())
-        })?;
+        let page = scan_without_history(
+            |scan, visit| store.skim(scan, visit),
+            &scan,
+            &mut |row, object| {
+                self.insert(row.key, object);
+                cursor::set(&mut self.reached, row);
+                ControlFlow::Continue(())
+            },
+        )?;
         self.is_complete = page == Page::Last;
         Ok(())
     }

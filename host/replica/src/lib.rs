@@ -33,6 +33,8 @@ pub mod entities;
 pub mod erasure;
 mod error;
 mod expiry;
+#[doc(hidden)]
+pub mod files;
 mod gaps;
 #[doc(hidden)]
 pub mod history;
@@ -72,9 +74,9 @@ pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
 pub use self::gaps::{Alias, AliasState, Gaps};
 pub use self::id::{ReplicaId, position};
-pub use self::internal::{is_internal, is_internal_key};
 #[doc(hidden)]
-pub use self::internal::{is_workflow_head, is_workflow_key, workflow_key};
+pub use self::internal::{is_command_key, is_workflow_head, is_workflow_key, workflow_key};
+pub use self::internal::{is_internal, is_internal_key};
 pub use self::key_counts::{KeyCount, KeyCounter};
 #[doc(hidden)]
 pub use self::keyspace_counters::{KeyEvent, KeyspaceCounters};

@@ -19,6 +19,7 @@ use vnode_store::{
 
 use self::past::{History, Recorder};
 use crate::entities::Entities;
+use crate::files::FileRows;
 use crate::history::Timeline;
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
@@ -78,6 +79,16 @@ impl Replica {
         Entities {
             store: &mut self.rows,
             spans: &mut self.indexes.empty_spans,
+        }
+    }
+
+    /// The rows of files at one hash, for a request with this time.
+    #[doc(hidden)]
+    pub fn files(&mut self, hash: u64, now_ms: u64) -> FileRows<'_> {
+        FileRows {
+            store: &mut self.rows,
+            hash,
+            now_ms,
         }
     }
 

@@ -193,7 +193,16 @@ impl RowStore {
         scan: &Scan<'_>,
         visit: &mut Visit<'_>,
     ) -> Result<Page, StoreError> {
-        scan_without_history(self.store.as_mut(), scan, visit)
+        scan_without_history(|scan, visit| self.store.skim(scan, visit), scan, visit)
+    }
+
+    /// Like [`scan_current`](Self::scan_current), but never leaves out the chunks of files.
+    pub(crate) fn scan_with_chunks(
+        &mut self,
+        scan: &Scan<'_>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Page, StoreError> {
+        scan_without_history(|scan, visit| self.store.scan(scan, visit), scan, visit)
     }
 
     /// The object that a row will have after the next commit.

@@ -47,7 +47,7 @@ pub use self::chain::{Chain, Chains};
 pub use self::cleanup::{CleanupStep, Outboxes, Record, Records};
 pub(crate) use self::cleanup::{find_records, is_record, stage_record_removals};
 pub use self::hold::HoldStep;
-pub(crate) use self::hold::{is_hold, keeps_delivered, stage_hold};
+pub(crate) use self::hold::{is_held, is_hold, keeps_delivered, stage_hold};
 pub(crate) use self::inbox::is_receipt;
 pub use self::inbox::{Receipt, Ticket};
 pub use self::index::Listing;

@@ -11,6 +11,8 @@ pub mod coverage;
 pub(crate) mod decision;
 pub(crate) mod deferred;
 #[doc(hidden)]
+pub mod files;
+#[doc(hidden)]
 pub mod host_commands;
 pub mod once;
 pub mod options;
@@ -49,6 +51,7 @@ pub struct Router {
     next_id: AtomicU64,
     draining: AtomicBool,
     calls: AtomicUsize,
+    file_lanes: vnode_files::Lanes,
 }
 
 impl Router {
@@ -59,6 +62,7 @@ impl Router {
             next_id: AtomicU64::new(first_id),
             draining: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
+            file_lanes: vnode_files::Lanes::default(),
         }
     }
 

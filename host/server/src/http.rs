@@ -23,6 +23,7 @@ mod dispatch;
 mod effects;
 mod endpoints;
 mod events;
+mod files;
 mod guard;
 mod history;
 mod jobs;
@@ -163,6 +164,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         differences { list_differences }
         effects { list_effects, pause_effects, resume_effects }
         events { events }
+        files { list_files, put_file, get_file, remove_file, sign_file_url }
         history { show_history, change_history, read_changes, read_past }
         history::snapshot { read_snapshot }
         history::entity { show_entity, show_entity_history, restore_entity, erase_entity }

@@ -9,6 +9,7 @@ mod bench;
 mod cluster;
 mod data;
 mod effects;
+mod file;
 pub(super) mod global;
 mod guest;
 mod help;
@@ -32,8 +33,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 
 pub(super) use self::{
-    access::*, bench::*, cluster::*, data::*, effects::*, global::*, guest::*, history::*, jobs::*,
-    node::*, project::*, run::*, service::*, values::*, web::*,
+    access::*, bench::*, cluster::*, data::*, effects::*, file::*, global::*, guest::*, history::*,
+    jobs::*, node::*, project::*, run::*, service::*, values::*, web::*,
 };
 
 const EXAMPLES: &str = "\
@@ -160,6 +161,9 @@ pub(super) enum Command {
     Secret(Secret),
     /// Print the log lines and traps of a service's guest, from all nodes
     Logs(LogsArgs),
+    /// Store, download, list and delete the files of a service
+    #[command(subcommand)]
+    File(FileCommand),
     /// List, show, signal, cancel and retry workflows
     #[command(subcommand)]
     Workflow(Workflow),

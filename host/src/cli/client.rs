@@ -249,6 +249,33 @@ impl Client {
         }
     }
 
+    /// Like `download`, but the reply is read while it arrives.
+    pub(super) fn open(
+        &self,
+        request: Request<'_, media::Bytes>,
+    ) -> Result<Box<dyn std::io::Read>, ClientError> {
+        match self.transmit(&request) {
+            (_, Ok(response)) if response.status().is_success() => {
+                Ok(Box::new(response.into_body().into_reader()))
+            }
+            (url, failed) => self
+                .answer(&url, failed)
+                .map(|_| Box::new(std::io::empty()) as _),
+        }
+    }
+
+    /// Sends a `PUT` request with a body that is read while it is sent.
+    pub(super) fn upload<R: DeserializeOwned>(
+        &self,
+        request: Request<'_, R>,
+        body: impl ureq::AsSendBody,
+    ) -> Result<R, ClientError> {
+        let url = format!("{}{}", self.endpoint, request.path);
+        // This lets the node refuse the request before its body is sent.
+        let head = self.agent.put(&url).header("expect", "100-continue");
+        self.view(&self.answer(&url, head.query_pairs(request.query).send(body))?)
+    }
+
     /// Returns whether the node is ready for commands, and the body of its `/readyz` response.
     pub(super) fn readiness(&self) -> Result<(bool, String), ClientError> {
         let (url, sent) = self.transmit(&routes::readiness(&ReadinessQuery::default()));

@@ -10,9 +10,9 @@ use super::history::{entity, feed, replay, restore};
 use super::output::Session;
 use super::report::Exit;
 use super::{
-    backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, generate,
-    guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub, secret,
-    services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, workflow,
+    backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, file,
+    generate, guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub,
+    secret, services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, workflow,
 };
 
 pub(super) fn run(
@@ -61,6 +61,7 @@ pub(super) fn run(
         ),
         Command::Secret(command) => secret::run(session, command),
         Command::Logs(args) => observe::logs(session, args),
+        Command::File(command) => file::run(session, command),
         Command::Workflow(command) => workflow::run(session, command),
         Command::Effects(Effects::Status(only)) => effects::status(session, only),
         Command::Effects(Effects::Pause { service }) => {

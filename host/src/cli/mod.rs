@@ -21,6 +21,7 @@ mod dev;
 mod dispatch;
 mod effects;
 mod export;
+mod file;
 mod filter;
 mod generate;
 pub mod guest;

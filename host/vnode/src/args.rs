@@ -37,6 +37,7 @@ pub(crate) enum Kind {
     IdentifiedTasks = 21,
     SensitiveClaim = 22,
     Entities = 30,
+    Files = 40,
 }
 
 impl CommandArgs {

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use vnode_replica::entities::shared::{FILL, Updates};
 use vnode_replica::erasure::Erase;
+use vnode_replica::files::{Head, is_head_key};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
 use vnode_replica::tasks::{Kind, task_in};
-use vnode_replica::{Replica, ReplicaError, is_internal, is_workflow_key};
+use vnode_replica::{Replica, ReplicaError, is_command_key, is_internal};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Batch, RowKey};
 use vnode_wasm::{Refusal, Scope};
@@ -67,14 +68,14 @@ pub struct Rewind {
     pub seen: ChangeId,
 }
 
-/// Whether restoring an entity restores this row: a row of the guest, or one of its timers.
+/// Whether restoring an entity restores this row: a row of the guest, a timer or a file.
 /// Messages, requests and workflows involve others, and go on.
 pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
     match task_in(row, object) {
         Some((id, task)) => {
             id.kind == Kind::Timer && !vnode_workflow::tasks::is_own(id.queue, &task.action)
         }
-        None => !is_internal(row.key, object),
+        None => !is_internal(row.key, object) || is_head_key(row.key),
     }
 }
 
@@ -83,7 +84,7 @@ pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
 pub fn is_erased(row: RowKey<'_>, object: &[u8]) -> bool {
     match task_in(row, object) {
         Some((id, task)) => id.kind == Kind::Timer || task.due_ms.is_none(),
-        None => !is_internal(row.key, object) || is_workflow_key(row.key),
+        None => !is_internal(row.key, object) || is_command_key(row.key),
     }
 }
 
@@ -201,6 +202,12 @@ fn restore(
             earlier.as_deref(),
         );
         let replica = state.replica_mut();
+        let file = |object: Option<&[u8]>| Head::in_row(key, object?);
+        if file(earlier).is_some() || file(replica.get(row)?).is_some() {
+            return Ok(replica
+                .files(row.hash, now_ms)
+                .restore(key, file(earlier))?);
+        }
         updates.note(key, [replica.get(row)?, earlier]);
         let is_timer = |object: &[u8]| task_in(row, object).is_some();
         let is_withheld =

@@ -42,6 +42,7 @@ mod contained;
 mod dry_run;
 pub mod failure;
 mod figures;
+mod files;
 mod frames;
 #[cfg(test)]
 mod golden;

@@ -13,7 +13,7 @@ const ORDER: &str = "
     args trace spans stats failure request seeds order op caller tag strong replica origin
     runaways streaks memory_budget procedure_pool
     guest_version figures guard comparison service procedure
-    dry_run runner transaction tasks backup history stored_reply
+    dry_run runner transaction tasks backup files history stored_reply
     rows serial cold job outcome replay touched shared_instances frames trial replication commit
     typed contained turn batch admission vnode call compat golden";
 

@@ -102,6 +102,8 @@ pub enum Serial<'a> {
     Cleanup(&'a [u8]),
     /// An encoded [`BackupRequest`](crate::backup::BackupRequest).
     Backup(&'a [u8]),
+    /// An encoded [`FileRequest`](vnode_replica::files::FileRequest). It needs feature level 4.
+    Files(&'a [u8]),
     /// An encoded [`HistoryRequest`](crate::history::HistoryRequest).
     History(&'a [u8]),
     /// A hash and an [`EntityRequest`](vnode_replica::entities::EntityRequest), encoded.

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_protocol::descriptor::MergePolicy;
+use vnode_replica::files::is_claim_key;
 use vnode_replica::history::{Call, Record, Source};
-use vnode_replica::{is_internal, is_workflow_head, is_workflow_key};
+use vnode_replica::{is_command_key, is_internal, is_workflow_head};
 use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::Difference;
 use vnode_ring::strong::{decode, encode};
@@ -220,7 +221,7 @@ impl Replay {
             let object = after.or(change.before.as_deref()).unwrap_or_default();
             let (values, lifetime) = match after {
                 _ if !is_internal(key, object) => state.recorded_values(key, after)?,
-                _ if !is_workflow_key(key) => continue,
+                _ if !is_command_key(key) => continue,
                 None => (Vec::new(), Lifetime::Unlimited),
                 Some(after) => {
                     let values = Object::decode(after)?.live().map(<[u8]>::to_vec).collect();
@@ -254,7 +255,7 @@ impl Replay {
         outcome.effects.retain(|key, values| {
             let hash = state.placement().hash_of(key);
             let row = state.replica_mut().get(RowKey { hash, key });
-            !values.is_empty() || is_workflow_key(key) || !matches!(row, Ok(None))
+            !values.is_empty() || is_command_key(key) || !matches!(row, Ok(None))
         });
         self.state = Some(state);
         Ok(outcome)
@@ -318,6 +319,7 @@ impl Replay {
 /// Removes the parts of a workflow that the guest does not decide. Releases differ in when they set
 /// its timer, and a record does not say which rights a start has passed on.
 fn remove_bookkeeping(outcome: &mut Outcome) {
+    outcome.effects.retain(|key, _| !is_claim_key(key));
     outcome.deferred.retain(|effect| !is_workflow_timer(effect));
     let heads = (outcome.effects.iter_mut()).filter(|(key, _)| is_workflow_head(key));
     for value in heads.flat_map(|(_, values)| values) {

@@ -11,7 +11,7 @@ use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;
 use crate::stored_reply::StoredReply;
-use crate::{backup, history, tasks, transaction};
+use crate::{backup, files, history, tasks, transaction};
 
 /// Commits the request's changes, and returns its reply and commit.
 pub(crate) fn serve(
@@ -42,6 +42,7 @@ pub(crate) fn serve(
             runner.commit_staged(|replica| tasks::clean_up(replica, request, step))
         }
         Serial::Backup(encoded) => backup::serve(runner, request, encoded, true),
+        Serial::Files(encoded) => files::serve(runner, request, encoded),
         Serial::History(encoded) => Ok((history::serve(runner, request, encoded)?, None)),
     }
 }

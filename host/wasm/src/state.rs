@@ -17,6 +17,7 @@ mod databases;
 pub(crate) mod deferred;
 mod dry_run;
 mod expiry;
+mod files;
 mod history;
 mod interference;
 mod range;

@@ -24,6 +24,7 @@ use crate::limits::Limit;
 use crate::live::Question;
 use crate::refusal::{Refusal, Shown, json_response};
 use crate::sites::{Found, Lookup};
+use crate::stored::{Answer, FILE_HEADER, Transfer};
 use crate::streaming::{Departure, Remainder};
 use crate::watch::{Client, Watch};
 use crate::{
@@ -69,6 +70,8 @@ pub(crate) enum Sequel {
     Body,
     /// A body that a procedure is still producing.
     Stream(Box<Remainder>),
+    /// The bytes of a stored file, and what counts them against their client.
+    File(Box<(vnode_outbound::Body, Option<Ticket>)>),
     /// A WebSocket.
     Socket(Box<(Client, Option<Place>)>),
     /// The events of a live query.
@@ -81,6 +84,8 @@ enum Target<'a> {
     Public(GuestCommand, Visibility),
     /// The name of a live query.
     Events(String),
+    /// The last segment of a signed URL.
+    Signed(String),
     Description,
 }
 
@@ -110,7 +115,9 @@ pub(crate) async fn handle(
     };
     let responded = handler.respond(body).await;
     let mut response = responded.unwrap_or_else(|refusal| handler.refuse(refusal).0);
-    if request.method == Method::HEAD && !matches!(handler.sequel, Sequel::Stream(_)) {
+    if request.method == Method::HEAD
+        && !matches!(handler.sequel, Sequel::Stream(_) | Sequel::File(_))
+    {
         let length = std::mem::take(response.body_mut()).len();
         response
             .headers_mut()
@@ -152,8 +159,10 @@ impl<'a> Handler<'a> {
             Err(refusal) => Box::pin(self.shape(refusal)).await,
         };
         if !matches!(self.sequel, Sequel::Body) {
-            if let Sequel::Stream(remainder) = &mut self.sequel {
-                remainder.ticket = Some(ticket);
+            match &mut self.sequel {
+                Sequel::Stream(remainder) => remainder.ticket = Some(ticket),
+                Sequel::File(file) => file.1 = Some(ticket),
+                _ => {}
             }
             return Ok(response);
         }
@@ -204,6 +213,10 @@ impl<'a> Handler<'a> {
             Target::Mounted(Found::Route(route, params)) => {
                 self.run_route(site, (route, params), (body, ticket)).await
             }
+            Target::Signed(token) => {
+                let transfer = Transfer::new(self.web, site, request, ticket);
+                Ok(self.send_file(Box::pin(transfer.for_url(&token, body)).await?))
+            }
             Target::Events(_) | Target::Description if request.method != Method::GET => {
                 Err(other_methods("GET"))
             }
@@ -226,6 +239,7 @@ impl<'a> Handler<'a> {
                     ("call", [name]) => public(name)
                         .map(|(_, command, visibility)| Target::Public(command, visibility)),
                     ("watch", [name]) => public(name).map(|_| Target::Events(name.to_string())),
+                    ("file", [token]) => Some(Target::Signed(token.to_string())),
                     ("openapi", []) => Some(Target::Description),
                     _ => None,
                 };
@@ -393,7 +407,18 @@ impl<'a> Handler<'a> {
             None => exchange::read_body(body, settings, ticket).await?,
         };
         self.has_run = true;
-        self.call_route(site, (route, params), body, caller).await
+        let response = self.call_route(site, (route, params), body, caller).await?;
+        if !response.body().is_empty() || !response.headers().contains_key(FILE_HEADER) {
+            return Ok(response);
+        }
+        self.sequel = Sequel::Body;
+        let transfer = Transfer::new(self.web, site, self.request, ticket);
+        Ok(self.send_file(Box::pin(transfer.for_route(response.into_parts().0.headers)).await?))
+    }
+
+    fn send_file(&mut self, (response, bytes): Answer) -> Response {
+        self.sequel = bytes.map_or(Sequel::Body, |bytes| Sequel::File(Box::new((bytes, None))));
+        response
     }
 
     async fn call_route(

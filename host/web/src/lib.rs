@@ -9,7 +9,8 @@
 //! 4. answers with a static file (`files`, `conditional`), or reads the body and runs a procedure
 //!    or a command (`exchange`, `compression`).
 //!
-//! `streaming` connects a procedure that streams its request or its response.
+//! `streaming` connects a procedure that streams its request or its response. `stored` transfers
+//! the files that a service has stored.
 //!
 //! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
 //! one of the node's `live` queries, which may admit it to a `channel`. `openapi` describes a
@@ -44,6 +45,7 @@ mod proxies;
 mod refusal;
 mod sites;
 mod socket;
+mod stored;
 mod streaming;
 mod transport;
 mod watch;

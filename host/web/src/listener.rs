@@ -234,6 +234,16 @@ impl Connection {
                     return response.map(|_| Either::Right(StreamBody::new(frames)));
                 }
             }
+            Sequel::File(_) if is_head => {}
+            Sequel::File(file) => {
+                // Only its chunks keep the connection open, so it closes if they are not read.
+                let ((body, ticket), activity) = (*file, Rc::clone(&busy.0));
+                let frames: Frames = Box::pin(streaming::frames(body).inspect(move |_| {
+                    let _held = &ticket;
+                    activity.expect_to_send(vnode_files::CHUNK_BYTES);
+                }));
+                return response.map(|_| Either::Right(StreamBody::new(frames)));
+            }
             Sequel::Socket(client) => busy.0.upgrade.set(upgrade.map(|upgrade| (client, upgrade))),
             Sequel::Events(watched) => {
                 // Only its events keep the connection open, so it closes if they are not read.

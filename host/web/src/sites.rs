@@ -237,7 +237,7 @@ impl Site {
             .and_then(loaded);
         let previous = versions.and_then(|all| all.past().first()).and_then(loaded);
         let mut guests = std::iter::once(&guest).chain(&rolling);
-        if !guests.any(|guest| guest.manifest().faces_web()) {
+        if !guests.any(|guest| guest.manifest().faces_web()) && !map.has_files(service.name()) {
             return None;
         }
         let settings = map

@@ -16,6 +16,7 @@ pub fn is_instruction(name: &str) -> bool {
                     | "keepalive"
                     | "response-headers"
                     | "redirect"
+                    | "file"
                     | "batched"
             )
         )

@@ -259,14 +259,14 @@ impl Buckets {
 /// Visits one page of rows like [`RowStore::scan`], but seeks past the history, which can be far
 /// larger than the rest.
 pub(crate) fn scan_without_history(
-    store: &mut dyn vnode_store::Store,
+    mut read: impl FnMut(&Scan<'_>, &mut vnode_store::Visit<'_>) -> Result<Page, StoreError>,
     scan: &Scan<'_>,
     visit: &mut vnode_store::Visit<'_>,
 ) -> Result<Page, StoreError> {
     let mut rest = *scan;
     loop {
         let (mut bucket, mut rows, mut bytes) = (None, 0, 0);
-        let page = store.scan(&rest, &mut |row, object| {
+        let page = read(&rest, &mut |row, object| {
             if keys::is_history(row) && internal::is_internal(row.key, object) {
                 bucket = Some(row.hash);
                 return ControlFlow::Break(());

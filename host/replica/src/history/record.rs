@@ -246,6 +246,8 @@ pub enum Source {
     Restore,
     /// An operator erased the entity. The record has no rows.
     Erase,
+    /// A file was stored, or was deleted outside a command.
+    File,
 }
 
 impl Source {
@@ -264,12 +266,13 @@ impl Source {
             Source::Import => "import",
             Source::Restore => "restore",
             Source::Erase => "erase",
+            Source::File => "file",
         }
     }
 
     /// Whether guest code made the change.
     pub fn is_guest(self) -> bool {
-        use Source::{Erase, Expiry, Host, Import, Restore};
-        !matches!(self, Host | Expiry | Import | Restore | Erase)
+        use Source::{Erase, Expiry, File, Host, Import, Restore};
+        !matches!(self, Host | Expiry | Import | Restore | Erase | File)
     }
 }

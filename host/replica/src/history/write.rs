@@ -12,6 +12,7 @@ use super::keys::ChangeId;
 use super::link::{Link, Membership};
 use super::record::{Call, Record, RowChange};
 use crate::backup::is_transient;
+use crate::files::{is_file_row, is_head_key};
 use crate::rows::RowStore;
 use crate::tasks::{NodeState, sensitive};
 
@@ -91,7 +92,10 @@ impl Calls {
                     Some(written) => written,
                     None => store.get(row)?.filter(|object| is_live(object)),
                 };
-                let is_kept = |object| !is_transient(row.key, object);
+                let is_kept = |object| {
+                    !is_transient(row.key, object)
+                        && (!is_file_row(row, object) || is_head_key(row.key))
+                };
                 if before != after && after.or(before).is_some_and(is_kept) {
                     entities.entry(row.hash).or_default().push(RowChange {
                         key: row.key.to_vec(),

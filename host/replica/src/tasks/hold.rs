@@ -77,7 +77,7 @@ pub(crate) fn stage_hold(
 
 /// Whether a backup has paused the delivery of this range's messages. If all pauses have
 /// expired, also stages their removal.
-pub(super) fn is_held(
+pub(crate) fn is_held(
     store: &mut RowStore,
     range: PartitionId,
     now_ms: u64,

@@ -40,6 +40,8 @@ pub struct App {
     /// The services that it once could call, in lower case. Its workflows' calls to them wait while
     /// they are not allowed.
     pub suspended_calls: BTreeSet<String>,
+    /// Whether it has ever begun to store a file.
+    pub has_files: bool,
     /// The limits on its HTTP requests.
     pub http: HttpLimits,
     /// The CPU time that its procedures may use between two waits; 0 for that of a command.
@@ -67,6 +69,8 @@ pub enum AppEvent {
     HttpLimited(HttpLimits),
     /// Sets [`App::compute_ms`].
     ComputeLimited(u64),
+    /// Sets [`App::has_files`].
+    FilesUsed,
 }
 
 /// The states by service name, in lower case.
@@ -96,6 +100,13 @@ impl ClusterMap {
         let mut apps = self.level4.apps.0.iter();
         let found = apps.find(|(name, _)| name.eq_ignore_ascii_case(service));
         found.map(|(_, app)| &**app)
+    }
+
+    /// Whether a service has ever begun to store a file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_files(&self, service: &str) -> bool {
+        self.app(service).is_some_and(|app| app.has_files)
     }
 
     /// The limits on a service's HTTP requests.
@@ -152,6 +163,7 @@ impl ClusterMap {
             }
             AppEvent::HttpLimited(change) => self.change_app(service, |app| app.http.apply(change)),
             AppEvent::ComputeLimited(ms) => self.change_app(service, |app| app.compute_ms = ms),
+            AppEvent::FilesUsed => self.change_app(service, |app| app.has_files = true),
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);
             }

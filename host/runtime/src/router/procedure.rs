@@ -4,7 +4,7 @@
 mod calls;
 mod concurrent;
 mod idempotency;
-mod keys;
+pub(super) mod keys;
 mod query;
 mod step;
 mod stepper;

@@ -106,6 +106,7 @@ impl Reply<routes::dashboard> for Response {}
 impl Reply<routes::dashboard_file> for Response {}
 impl Reply<routes::describe_service> for Response {}
 impl Reply<routes::events> for Response {}
+impl Reply<routes::get_file> for Response {}
 impl Reply<routes::metrics> for Response {}
 impl Reply<routes::openapi> for Response {}
 impl Reply<routes::readiness> for Response {}

@@ -3,11 +3,15 @@
 
 mod timeout;
 
-use axum::body::Body;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, StatusCode, header};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio_stream::StreamExt;
+use tokio_stream::{Stream, StreamExt};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
 pub(super) use self::timeout::with_timeout;
@@ -47,6 +51,31 @@ impl<S: Send + Sync> FromRequest<S> for IgnoredBody {
         read(&parts.headers, body, ADMIN_BYTES_MAX).await?;
         Ok(IgnoredBody)
     }
+}
+
+/// A body as a stream, and a future that discards what is left of it. Most clients read a refusal
+/// only after they have sent everything.
+pub(super) fn shared(
+    body: Body,
+) -> (
+    impl Stream<Item = Result<Bytes, axum::Error>>,
+    impl Future<Output = ()>,
+) {
+    let parts = Arc::new(Mutex::new(body.into_data_stream().fuse()));
+    let [stream, mut rest] = [Arc::clone(&parts), parts].map(|parts| {
+        futures_util::stream::poll_fn(move |context| {
+            Pin::new(&mut *parts.lock()).poll_next(context)
+        })
+    });
+    let discard = async move {
+        let mut bytes = 0;
+        while bytes < vnode_files::FILE_BYTES_MAX
+            && let Some(Ok(part)) = rest.next().await
+        {
+            bytes += part.len() as u64;
+        }
+    };
+    (stream, discard)
 }
 
 /// Reads and parses a JSON body. An empty body is treated as `{}`.

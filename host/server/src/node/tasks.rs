@@ -13,6 +13,7 @@ use vnode_rollout::{adopt, driver, leases, schemas, services};
 use vnode_runtime::observe::slow_log;
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
+use vnode_runtime::router::files;
 use vnode_runtime::scheduler::{idle, restart};
 use vnode_runtime::{expiry, keyspace, pubsub, quotas, secrets, strong, tasks};
 use vnode_store::data_dir::DataDir;
@@ -105,6 +106,7 @@ pub(super) fn start_monitoring(node: &Arc<Shared>) {
         node.runtime(),
         tasks::workflows::stranded::watch,
     );
+    supervisor.spawn("file sweep", node.runtime(), files::sweep);
     supervisor.spawn("erasures", node.runtime(), erasures::resume);
     supervisor.spawn("file purge", node.runtime(), erasures::purge_files);
     supervisor.spawn("access warnings", node, access::warn_of_exposure);

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use vnode_replica::Replica;
+use vnode_replica::files::is_head_key;
 use vnode_ring::ObjectRef;
 use vnode_store::RowKey;
 use vnode_wasm::{Done, Instance, Placement, Prepared, Refusal};
@@ -195,11 +196,17 @@ pub(crate) fn commit<T>(
             }
         };
         let writes = rows.into_iter().map(write).collect();
-        // Messages and timers cannot be undone, so rows that were committed with one are marked as
-        // irreversible too.
-        guard
-            .undo()
-            .record(writes, state.replica().has_committed_tasks());
+        // Messages, timers and deletions of files cannot be undone, so rows that were committed
+        // with one are marked as irreversible too.
+        let deletes_file = state
+            .replica()
+            .committed()
+            .changes()
+            .any(|one| is_head_key(one.row.key));
+        guard.undo().record(
+            writes,
+            deletes_file || state.replica().has_committed_tasks(),
+        );
     }
     done
 }

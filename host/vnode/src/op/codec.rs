@@ -125,11 +125,12 @@ impl<'a> Op<'a> {
 
 impl Kind {
     fn from_wire(tag: u8) -> Option<Kind> {
-        use Kind::{Census, Cleanup, Entities, History, IdentifiedTasks, SensitiveClaim};
+        use Kind::{Census, Cleanup, Entities, Files, History, IdentifiedTasks, SensitiveClaim};
         let all = [
             Census,
             Cleanup,
             Entities,
+            Files,
             History,
             IdentifiedTasks,
             SensitiveClaim,
@@ -141,7 +142,7 @@ impl Kind {
     fn work(self) -> Work {
         match self {
             Kind::Census | Kind::Cleanup | Kind::IdentifiedTasks => Work::Tasks,
-            Kind::Entities | Kind::History => Work::Backup,
+            Kind::Entities | Kind::Files | Kind::History => Work::Backup,
             Kind::SensitiveClaim => Work::Claim,
         }
     }
@@ -196,6 +197,7 @@ impl<'a> Serial<'a> {
             Serial::Census => tagged(Kind::Census, b""),
             Serial::Cleanup(step) => tagged(Kind::Cleanup, step),
             Serial::Backup(request) => plain(Work::Backup, request),
+            Serial::Files(request) => tagged(Kind::Files, request),
             Serial::History(request) => tagged(Kind::History, request),
         }
     }
@@ -211,6 +213,7 @@ impl<'a> Serial<'a> {
             (Some((Kind::Entities, request)), _) => Serial::Entities(request),
             (Some((Kind::Census, _)), _) => Serial::Census,
             (Some((Kind::Cleanup, step)), _) => Serial::Cleanup(step),
+            (Some((Kind::Files, request)), _) => Serial::Files(request),
             (Some((Kind::History, request)), _) => Serial::History(request),
             (Some((Kind::IdentifiedTasks, request)), _) => Serial::IdentifiedTasks(request),
             (Some((Kind::SensitiveClaim, reply)), _) => claim(reply, true),

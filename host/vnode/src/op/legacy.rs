@@ -26,8 +26,8 @@ const SENSITIVE: &[u8] = b"\xffsensitive";
 
 pub(super) fn encode_kind(kind: Kind, argument: &[u8]) -> CommandArgs {
     match kind {
-        // No released host has this request, so it is never sent to one.
-        Kind::Entities => CommandArgs::copy([HISTORY]),
+        // No released host has these requests, so they are never sent to one.
+        Kind::Entities | Kind::Files => CommandArgs::copy([HISTORY]),
         Kind::Census => CommandArgs::copy([CENSUS]),
         Kind::Cleanup => CommandArgs::copy([CLEANUP, argument]),
         Kind::History => CommandArgs::copy([HISTORY, argument]),

@@ -15,7 +15,7 @@ use vnode_ring::strong::encode;
 use vnode_store::{Commit, StoreError};
 use vnode_workflow::Ancestor;
 
-use super::Transaction;
+use super::{Transaction, files};
 use crate::Refusal;
 
 /// The maximum number of effects per command.
@@ -211,6 +211,9 @@ impl Effects<'_> {
     }
 
     pub(crate) fn send(&mut self, service: Option<String>, run: Invocation) -> Result<(), Refusal> {
+        if service.as_deref() == Some(files::RECEIVER) {
+            return self.delete_file(&run);
+        }
         let own = &*self.txn.placement.service;
         let service = service.as_deref().unwrap_or(own).to_ascii_lowercase();
         vnode_protocol::descriptor::check_service_name(&service)

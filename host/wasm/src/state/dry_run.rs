@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use vnode_replica::{cursor, is_internal_key, is_workflow_key};
+use vnode_replica::{cursor, is_command_key, is_internal_key};
 use vnode_ring::{Object, ObjectRef};
 use vnode_store::{Engine, RowKey, StoreError};
 
@@ -69,11 +69,11 @@ impl VnodeState {
     }
 
     /// The keys that the last typed-interface command has written but not committed, without the
-    /// rows of workflows.
+    /// rows of workflows and files.
     pub fn pending_keys(&self) -> Vec<Vec<u8>> {
         let rows = self.txn.writes.rows().keys();
         let keys = rows.map(|at| cursor::row(at).key.to_vec());
-        keys.filter(|key| !is_workflow_key(key)).collect()
+        keys.filter(|key| !is_command_key(key)).collect()
     }
 
     /// The bytes that would be stored if the guest wrote `value` to `key`; `None` for a delete.
@@ -98,7 +98,7 @@ impl VnodeState {
     pub fn left(&self) -> Result<Written, Refusal> {
         let changes = self.txn.replica.committed().changes();
         let changes =
-            changes.filter(|one| !is_internal_key(one.row.key) || is_workflow_key(one.row.key));
+            changes.filter(|one| !is_internal_key(one.row.key) || is_command_key(one.row.key));
         let written = changes.map(|one| {
             Ok((
                 one.row.key.to_vec(),

@@ -115,8 +115,16 @@ impl Transaction {
         value: Option<&[u8]>,
     ) -> Result<(), Refusal> {
         let (hash, key) = (self.row(id)?.hash, &workflow_key(id, step));
-        let (row, now_ms) = (RowKey { hash, key }, self.scope.now_ms);
-        let pending = self.writes.get(row);
+        self.put_internal(RowKey { hash, key }, value)
+    }
+
+    /// Buffers the write or the deletion of an internal row.
+    pub(super) fn put_internal(
+        &mut self,
+        row: RowKey<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<(), Refusal> {
+        let (pending, now_ms) = (self.writes.get(row), self.scope.now_ms);
         match self
             .replica
             .internal_successor((row, pending), value, now_ms)?

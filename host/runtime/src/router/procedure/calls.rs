@@ -17,6 +17,7 @@ use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
 use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
 use vnode_cluster::features::FeatureLevel;
+use vnode_files::Files;
 use vnode_outbound::{Error, Limits, Policy, Request, Response};
 use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::app::request_options::RequestOptions;
@@ -31,7 +32,7 @@ use crate::outbound::Sender;
 use crate::router::host_commands::{HostCall, HostCommand};
 use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
-use crate::router::{call, permissions, reply, retry};
+use crate::router::{call, files, permissions, reply, retry};
 use crate::{Runtime, join_all, secrets};
 
 /// How long a call is retried, which covers the failover of a strong range.
@@ -497,6 +498,21 @@ impl vnode_operations::Host for Calls<'_> {
             Liveness::Step(step) => step.attempt,
             _ => 1,
         }
+    }
+
+    fn files(&self, writes: bool) -> Result<Files, Error> {
+        self.has_written.fetch_or(writes, Relaxed);
+        let service = self.runtime.service_at(self.service.index.into());
+        Ok(files::of(
+            self.runtime,
+            service.ok_or(Error::Aborted("the service was removed"))?,
+        ))
+    }
+
+    fn file_token(&self, owner: &str) -> Result<Vec<u8>, Error> {
+        let token = self.token_for([b"", b"file", owner.as_bytes()]);
+        let token = token.map_err(|failure| Error::Invalid(failure.to_string()))?;
+        Ok(token.bytes().iter().take(16).copied().collect())
     }
 
     fn now_ms(&self) -> u64 {

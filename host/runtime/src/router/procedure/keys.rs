@@ -12,7 +12,7 @@ use crate::Runtime;
 use crate::secrets::{self, Unusable};
 
 /// The service's key. If several nodes offer one, the first offer in the Raft log wins.
-pub(super) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Secret, Failure> {
+pub(crate) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Secret, Failure> {
     let (name, mut views) = (service.name(), runtime.router.views());
     let read = || secrets::read(runtime, runtime.view().map(), name, TOKEN_KEY);
     let unusable = |why: Unusable| Failure::NotActive(why.describe(name, TOKEN_KEY));

@@ -21,6 +21,8 @@ use crate::http::problem::Problem;
 /// enough for a slow component upload, but stops a client from holding a connection forever by
 /// sending very slowly.
 const BODY_TIMEOUT_FACTOR: u32 = 20;
+/// Each byte extends that deadline by this much, so a large file needs 100 kB/s.
+const MICROS_PER_BYTE: u64 = 10;
 
 /// Runs `next`, and responds with 408 instead if the request body does not arrive in time.
 pub(in crate::http) async fn with_timeout<B, F>(
@@ -75,6 +77,9 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Time
             Poll::Ready(Some(_)) if Instant::now() >= this.until => {}
             Poll::Ready(frame) => {
                 this.timer = None;
+                let data = frame.iter().flatten().find_map(Frame::data_ref);
+                this.until +=
+                    Duration::from_micros(data.map_or(0, Bytes::len) as u64 * MICROS_PER_BYTE);
                 return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
             }
             Poll::Pending => {

@@ -20,7 +20,7 @@ use vnode_history::{History, erasure, past};
 use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, RowChange, Source};
 use vnode_replica::tasks::{Kind, Task, task_in};
-use vnode_replica::{Replica, is_internal, is_workflow_head};
+use vnode_replica::{Replica, files, is_internal, is_workflow_head};
 use vnode_ring::strong::{decode, encode};
 use vnode_ring::{HashId, Life, ObjectRef};
 use vnode_rollout::deploy::DeployError;
@@ -266,14 +266,22 @@ fn restored_row(viewer: &Viewer<'_>, hash: u64, change: &RowChange) -> ChangedRo
         )?;
         Some(viewer.action(&task.action))
     };
-    match (timer(&change.before), timer(&change.after)) {
+    let file =
+        |object: &Option<Vec<u8>>| Some(files::Head::in_row(&change.key, object.as_ref()?)?.id);
+    let kind = if files::is_head_key(&change.key) {
+        "file"
+    } else {
+        "timer"
+    };
+    let describe = |object: &Option<Vec<u8>>| timer(object).or_else(|| file(object));
+    match (describe(&change.before), describe(&change.after)) {
         (None, None) => changed_row(change),
         (before, after) => ChangedRow {
             row: RowName {
                 key: rows::json(&change.key),
-                kind: Some("timer".into()),
+                kind: Some(kind.into()),
                 table: None,
-                label: Some("timer".into()),
+                label: Some(kind.into()),
             },
             before: before.map_or(Value::Null, Value::String),
             after: after.map_or(Value::Null, Value::String),

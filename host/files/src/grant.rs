@@ -1,0 +1,96 @@
+//! Signed URLs. Each carries a [`Grant`], its expiry and their MAC, so any node can verify it.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bincode::{Decode, Encode};
+use vnode_access::app::{derive, hmac, verify_hmac};
+use vnode_protocol::app::pattern::RESERVED;
+use vnode_replica::files::Content;
+use vnode_ring::strong::{decode, encode};
+
+use crate::{Error, Files, NewFile, failed, refused};
+
+const LIFETIME_DEFAULT_MS: u64 = 3_600_000;
+const LIFETIME_MAX_MS: u64 = 7 * 24 * 3_600_000;
+
+/// What the holder of a URL may do. The order of the variants is part of the format.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Grant {
+    /// Read the file with this id, and no later one that reuses the id.
+    Download(String, Content),
+    /// Store a file.
+    Upload(NewFile),
+}
+
+impl Grant {
+    /// The last segment of its URL.
+    pub fn sign(&self, key: &[u8], expires_ms: u64) -> String {
+        let mut bytes = encode(&(expires_ms, self));
+        bytes.extend(hmac(key, &bytes));
+        URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    /// The inverse of [`sign`](Self::sign), if the token is genuine and has not expired.
+    pub fn verify(token: &str, key: &[u8], now_ms: u64) -> Option<Grant> {
+        let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
+        let (signed, mac) = bytes.split_last_chunk::<32>()?;
+        let (expires_ms, grant): (u64, Grant) =
+            decode(verify_hmac(key, signed, mac).then_some(signed)?)?;
+        (now_ms < expires_ms).then_some(grant)
+    }
+}
+
+impl Files {
+    /// The path on the web listener at which anybody can download a file.
+    pub async fn download_url(&self, id: &str, lifetime_ms: Option<u64>) -> Result<String, Error> {
+        let file = self.get(id).await?;
+        self.url(Grant::Download(file.id, file.content), lifetime_ms)
+            .await
+    }
+
+    /// The path on the web listener to which anybody can upload a file.
+    pub async fn upload_url(
+        &self,
+        new: NewFile,
+        lifetime_ms: Option<u64>,
+    ) -> Result<String, Error> {
+        new.check(self)?;
+        if new.max_bytes.is_none() {
+            return Err(refused(
+                "INVALID",
+                "a URL for an upload needs a limit on its size",
+            ));
+        }
+        self.node.enable().await.map_err(failed)?;
+        self.url(Grant::Upload(NewFile { owner: None, ..new }), lifetime_ms)
+            .await
+    }
+
+    /// What the last segment of a URL allows, if it is valid.
+    pub async fn grant_of(&self, token: &str) -> Result<Option<Grant>, Error> {
+        Ok(Grant::verify(
+            token,
+            &self.url_key().await?,
+            self.node.now_ms(),
+        ))
+    }
+
+    async fn url(&self, grant: Grant, lifetime_ms: Option<u64>) -> Result<String, Error> {
+        let lifetime_ms @ 1..=LIFETIME_MAX_MS = lifetime_ms.unwrap_or(LIFETIME_DEFAULT_MS) else {
+            return Err(refused("INVALID", "a URL must expire after 1 ms to 7 days"));
+        };
+        let token = grant.sign(&self.url_key().await?, self.node.now_ms() + lifetime_ms);
+        Ok(format!(
+            "/{RESERVED}/file/{}/{token}",
+            self.node.service().name()
+        ))
+    }
+
+    async fn url_key(&self) -> Result<[u8; 32], Error> {
+        let key = self.node.signing_key().await.map_err(failed)?;
+        Ok(derive(
+            &key,
+            [&b"file url"[..], self.node.service().name().as_bytes()],
+        ))
+    }
+}

@@ -1,0 +1,200 @@
+//! Stores, reads and removes the files of a service; see docs/internals/files.md. Any node can do
+//! so, because all state is in [rows](vnode_replica::files).
+//!
+//! `new_file` checks what an upload asks for, `upload` and `download` move its bytes within the
+//! node's `lanes`, `catalog` lists files and collects garbage, and [`grant`] signs URLs.
+
+mod catalog;
+mod download;
+pub mod grant;
+mod lanes;
+mod new_file;
+mod upload;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::Decode;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use vnode::failure::Failure;
+use vnode::replica::DONE;
+use vnode::service::Service;
+pub use vnode_outbound::{Body, Error};
+pub use vnode_replica::files::Head;
+use vnode_replica::files::{FileKey, FileRequest};
+use vnode_ring::strong::{decode, encode};
+
+pub use self::lanes::Lanes;
+pub use self::new_file::NewFile;
+
+/// The size of every chunk but a file's last. It is part of the stored format.
+pub const CHUNK_BYTES: usize = 256 << 10;
+/// The size of the largest file.
+pub const FILE_BYTES_MAX: u64 = 5 << 30;
+
+/// How long a request is retried, which covers a failover.
+const RETRY_FOR: Duration = Duration::from_secs(20);
+const BACKOFF_FIRST: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
+const TRANSIENT: [&str; 6] = [
+    "BUSY",
+    "CLUSTERDOWN",
+    "LOADING",
+    "NOREPLICAS",
+    "TIMEOUT",
+    "TRYAGAIN",
+];
+
+/// What the files of one service need from a node.
+pub trait Node: Send + Sync {
+    /// The service.
+    fn service(&self) -> &Service;
+
+    /// Whether the service may have files. If not, no request must be sent.
+    fn may_have_files(&self) -> bool;
+
+    /// Records in the cluster map that the service has files, or says why it cannot have any.
+    fn enable(&self) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Sends an encoded request to the primary of a hash, and returns its reply.
+    fn send<'a>(&'a self, hash: u64, request: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, Failure>>;
+
+    /// The key that signs the service's URLs.
+    fn signing_key(&self) -> BoxFuture<'_, Result<Vec<u8>, Failure>>;
+
+    /// The limits that all transfers through this node share.
+    fn lanes(&self) -> &Lanes;
+
+    /// How many commands of any service the node has run.
+    fn commands(&self) -> u64;
+
+    /// How long an upload may be silent before it counts as abandoned.
+    fn lease_ms(&self) -> u64;
+
+    /// A number that no other call on any node returns in the same millisecond.
+    fn next_id(&self) -> u64;
+
+    /// The time in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+}
+
+/// The files of one service.
+#[derive(Clone)]
+pub struct Files {
+    node: Arc<dyn Node>,
+}
+
+impl Files {
+    /// The files that `node` reaches.
+    pub fn new(node: impl Node + 'static) -> Files {
+        Files {
+            node: Arc::new(node),
+        }
+    }
+
+    /// The file with this id, if it exists.
+    pub async fn find(&self, id: &str) -> Result<Option<Head>, Error> {
+        match self.node.may_have_files() {
+            true => self.call(FileRequest::Get(self.key_of(id))).await,
+            false => Ok(None),
+        }
+    }
+
+    /// Like [`find`](Self::find), but fails with `NOTFOUND`.
+    pub async fn get(&self, id: &str) -> Result<Head, Error> {
+        let missing = || refused("NOTFOUND", format!("there is no file {id:.256}"));
+        self.find(id).await?.ok_or_else(missing)
+    }
+
+    /// Deletes a file. The next [sweep](Self::sweep) after a grace period frees its bytes.
+    pub async fn delete(&self, file: &Head) -> Result<(), Error> {
+        self.call(FileRequest::Delete(self.key_of(&file.id), file.content))
+            .await
+    }
+
+    /// The tag of the entity that owns a file, or that has a key.
+    pub fn owner_of(&self, id: &str) -> String {
+        String::from_utf8_lossy(self.node.service().placement.hash.tag(id.as_bytes())).into()
+    }
+
+    /// A file as guests and web clients see it.
+    pub fn describe(&self, file: &Head) -> Value {
+        json!({
+            "id": file.id,
+            "owner": self.owner_of(&file.id),
+            "name": file.name,
+            "type": file.media_type,
+            "size": file.size,
+            "sha256": hex(&file.sha256),
+            "created_ms": file.created_ms,
+        })
+    }
+
+    fn key_of(&self, id: &str) -> FileKey {
+        FileKey::new(self.node.service().hash_of(id.as_bytes()), id.as_bytes())
+    }
+
+    async fn call<T: Decode<()>>(&self, request: FileRequest) -> Result<T, Error> {
+        let answer = self.exchange(request).await?;
+        decode(&answer).ok_or_else(|| refused("ERR", "cannot decode the reply of a replica"))
+    }
+
+    /// Sends a request until it is served, and returns its answer.
+    async fn exchange(&self, request: FileRequest) -> Result<Bytes, Error> {
+        let (hash, encoded) = (request.hash(), encode(&request));
+        let awaited = match request {
+            FileRequest::Write(..) => Some("the disk is behind"),
+            FileRequest::Remove(_) => Some("a backup is finishing"),
+            _ => None,
+        };
+        let is_write = matches!(request, FileRequest::Write(..));
+        drop(request);
+        let (begun, mut backoff) = (Instant::now(), BACKOFF_FIRST);
+        loop {
+            let sending = self.node.send(hash, &encoded);
+            let reply = match is_write {
+                true => {
+                    self.node
+                        .lanes()
+                        .write(|| self.node.commands(), sending)
+                        .await
+                }
+                false => sending.await,
+            };
+            let error = match reply {
+                Ok(reply) if reply.starts_with(DONE) => {
+                    let answer = Bytes::from(reply).slice(DONE.len()..);
+                    match awaited.filter(|_| decode(&answer) == Some(false)) {
+                        Some(why) => refused("BUSY", why),
+                        None => return Ok(answer),
+                    }
+                }
+                Ok(reply) => failed(Failure::of_answer(&reply)),
+                Err(failure) => failed(failure),
+            };
+            if !TRANSIENT.contains(&error.code()) || begun.elapsed() > RETRY_FOR {
+                return Err(error);
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+}
+
+/// Bytes as hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn refused(code: &'static str, message: impl Into<String>) -> Error {
+    Error::Refused(code, message.into())
+}
+
+fn failed(failure: Failure) -> Error {
+    let mut known = TRANSIENT.into_iter().chain(["OOM", "NOTACTIVE"]);
+    let code = known.find(|code| *code == failure.code());
+    refused(code.unwrap_or("ERR"), failure.to_string())
+}

@@ -1,0 +1,208 @@
+//! Stores a body as a file.
+//!
+//! An upload registers in the catalog, claims its content, writes its chunks, and publishes its
+//! head. Wherever it stops, the catalog leads to all that it has written.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+use sha2::{Digest, Sha256};
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use vnode_replica::files::{Chunk, Content, Entry, FileRequest, Lapsed};
+
+use crate::{Body, CHUNK_BYTES, Error, Files, Head, NewFile, failed, refused};
+
+/// An upload registers as many further chunks as it has written, up to this number.
+const RESERVED_CHUNKS_MAX: u64 = 256;
+const RENEWALS_PER_LEASE: u64 = 6;
+/// How long a failed upload cleans up before it leaves the rest to the sweep.
+const CLEAN_UP_WITHIN: Duration = Duration::from_secs(2);
+
+impl Files {
+    /// Stores a file, which is durable and visible when this returns. If its id is taken by a file
+    /// with the same bytes, that is returned, so that an upload can be repeated.
+    pub async fn put(&self, new: &NewFile, body: Body) -> Result<Head, Error> {
+        let id = new.check(self)?;
+        self.node.enable().await.map_err(failed)?;
+        let mut source = Source {
+            body,
+            rest: Bytes::new(),
+            size: 0,
+            size_max: new.bytes_max(),
+            digest: Sha256::new(),
+        };
+        let head = match self.find(id).await? {
+            None => Box::pin(Upload::new(self, id).run(new, &mut source)).await?,
+            Some(head) => {
+                while source.size <= head.size && source.next_chunk().await?.is_some() {}
+                head
+            }
+        };
+        match head.sha256 == source.sha256() {
+            true => Ok(head),
+            false => Err(refused(
+                "CONFLICT",
+                format!("the file {id} exists with other content; delete it, or use another id"),
+            )),
+        }
+    }
+}
+
+/// Cuts a body into chunks, and measures it.
+struct Source {
+    body: Body,
+    rest: Bytes,
+    size: u64,
+    size_max: u64,
+    digest: Sha256,
+}
+
+impl Source {
+    async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let mut chunk = Vec::new();
+        while chunk.len() < CHUNK_BYTES {
+            if self.rest.is_empty() {
+                let Some(piece) = self.body.try_next().await? else {
+                    self.body = Box::pin(stream::empty());
+                    break;
+                };
+                self.rest = piece;
+            }
+            let piece = self
+                .rest
+                .split_to(self.rest.len().min(CHUNK_BYTES - chunk.len()));
+            self.size += piece.len() as u64;
+            if self.size > self.size_max {
+                return Err(Error::TooBig(format!(
+                    "the file is longer than {} bytes",
+                    self.size_max
+                )));
+            }
+            self.digest.update(&piece);
+            chunk.reserve_exact(CHUNK_BYTES - chunk.len());
+            chunk.extend_from_slice(&piece);
+        }
+        Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    fn sha256(&self) -> [u8; 32] {
+        self.digest.clone().finalize().into()
+    }
+}
+
+struct Upload<'a> {
+    files: &'a Files,
+    /// What the catalog has acknowledged.
+    entry: Mutex<Entry>,
+}
+
+impl<'a> Upload<'a> {
+    fn new(files: &'a Files, id: &str) -> Upload<'a> {
+        let content =
+            Content(u128::from(files.node.now_ms()) << 64 | u128::from(files.node.next_id()));
+        let entry = Entry {
+            file: files.key_of(id),
+            content,
+            chunks: 0,
+            lease_ms: 0,
+        };
+        Upload {
+            files,
+            entry: Mutex::new(entry),
+        }
+    }
+
+    /// Returns the file's head, which is another upload's if that was faster.
+    async fn run(self, new: &NewFile, source: &mut Source) -> Result<Head, Error> {
+        let stored = tokio::select! {
+            biased;
+            stored = self.store(new, source) => stored,
+            error = self.keep_lease() => Err(error),
+        };
+        let entry = self.entry.into_inner();
+        if !stored
+            .as_ref()
+            .is_ok_and(|head| head.content == entry.content)
+        {
+            let lapsed = Lapsed {
+                upload: true,
+                deleted_before_ms: 0,
+            };
+            drop(timeout(CLEAN_UP_WITHIN, self.files.collect(entry, lapsed)).await);
+        }
+        stored
+    }
+
+    async fn store(&self, new: &NewFile, source: &mut Source) -> Result<Head, Error> {
+        let Entry { file, content, .. } = self.renew().await?;
+        self.files
+            .call::<()>(FileRequest::Claim(file, content))
+            .await?;
+        self.write_chunks(content, source).await?;
+        let head = Head {
+            id: new.id.clone().unwrap_or_default(),
+            name: new.name.clone().unwrap_or_default(),
+            media_type: new.media_type().into(),
+            size: source.size,
+            sha256: source.sha256(),
+            created_ms: self.files.node.now_ms(),
+            content,
+        };
+        let published: Option<Head> = self.files.call(FileRequest::Publish(file, head)).await?;
+        published.ok_or(Error::Aborted(
+            "the upload was interrupted for too long, or the file's owner was erased",
+        ))
+    }
+
+    async fn write_chunks(&self, content: Content, source: &mut Source) -> Result<(), Error> {
+        let window = self.files.node.lanes().window();
+        let chunks = stream::try_unfold((source, 0), |(source, index)| async move {
+            let bytes = source.next_chunk().await?;
+            Ok::<_, Error>(bytes.map(|bytes| ((index, bytes), (source, index + 1))))
+        });
+        let write = |(index, bytes): (u64, Vec<u8>)| async move {
+            self.reserve(index).await?;
+            self.files
+                .exchange(FileRequest::Write(Chunk(content, index), bytes))
+                .await
+                .map(drop)
+        };
+        chunks.try_for_each_concurrent(window.chunks(), write).await
+    }
+
+    async fn keep_lease(&self) -> Error {
+        loop {
+            sleep(Duration::from_millis(
+                self.files.node.lease_ms() / RENEWALS_PER_LEASE,
+            ))
+            .await;
+            if let Err(error) = self.renew().await {
+                return error;
+            }
+        }
+    }
+
+    async fn renew(&self) -> Result<Entry, Error> {
+        let mut entry = self.entry.lock().await;
+        *entry = self.register(*entry).await?;
+        Ok(*entry)
+    }
+
+    /// Makes sure that the catalog covers the chunk with this index.
+    async fn reserve(&self, index: u64) -> Result<(), Error> {
+        let mut entry = self.entry.lock().await;
+        if index >= entry.chunks {
+            let chunks = index + 1 + index.min(RESERVED_CHUNKS_MAX);
+            *entry = self.register(Entry { chunks, ..*entry }).await?;
+        }
+        Ok(())
+    }
+
+    async fn register(&self, mut entry: Entry) -> Result<Entry, Error> {
+        entry.lease_ms = self.files.node.now_ms() + self.files.node.lease_ms();
+        self.files.call::<()>(FileRequest::Register(entry)).await?;
+        Ok(entry)
+    }
+}

@@ -1,0 +1,185 @@
+//! Answers with a stored file, and serves signed URLs.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use http::header::{self, HeaderMap};
+use http::request::Parts;
+use http::{Method, StatusCode};
+use hyper::body::Incoming;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
+use vnode_files::grant::Grant;
+use vnode_files::{Body, CHUNK_BYTES, Error, Files, Head, NewFile, hex};
+use vnode_protocol::app::Manifest;
+use vnode_runtime::router::files;
+
+use crate::clients::Ticket;
+use crate::headers::{set, text};
+use crate::refusal::{Refusal, json_response};
+use crate::{Response, Site, Web, conditional, streaming};
+
+/// The header with which a route answers with a file. Its value is the percent-encoded id.
+pub(crate) const FILE_HEADER: &str = "vnode-file";
+
+/// The types that browsers show without running anything in the site's origin.
+#[rustfmt::skip]
+const PASSIVE_TYPES: [&str; 19] = [
+    "application/json", "application/pdf", "text/plain",
+    "audio/aac", "audio/flac", "audio/mp4", "audio/mpeg", "audio/ogg", "audio/wav", "audio/webm",
+    "image/avif", "image/gif", "image/jpeg", "image/png", "image/webp",
+    "video/mp4", "video/ogg", "video/quicktime", "video/webm",
+];
+const NAME_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+
+/// A response, and the bytes of a file that follow it.
+pub(crate) type Answer = (Response, Option<Body>);
+
+/// One request for a service's files.
+pub(crate) struct Transfer<'a> {
+    web: &'a Web,
+    files: Files,
+    request: &'a Parts,
+    ticket: &'a mut Ticket,
+}
+
+impl<'a> Transfer<'a> {
+    pub(crate) fn new(
+        web: &'a Web,
+        site: &Site,
+        request: &'a Parts,
+        ticket: &'a mut Ticket,
+    ) -> Self {
+        Transfer {
+            web,
+            files: files::of(&web.runtime, &site.service),
+            request,
+            ticket,
+        }
+    }
+
+    /// Replaces a route's response that has [`FILE_HEADER`], and keeps its other headers.
+    pub(crate) async fn for_route(self, mut headers: HeaderMap) -> Result<Answer, Refusal> {
+        let id = headers.remove(FILE_HEADER).ok_or_else(Refusal::not_found)?;
+        let id = percent_decode(id.as_bytes()).decode_utf8_lossy();
+        let file = self.files.get(&id).await.map_err(refusal)?;
+        self.download(&file, headers)
+    }
+
+    /// Serves the signed URL that ends with `token`.
+    pub(crate) async fn for_url(self, token: &str, body: Incoming) -> Result<Answer, Refusal> {
+        let grant = self.files.grant_of(token).await.map_err(refusal)?;
+        let why = match (grant, &self.request.method) {
+            (Some(Grant::Download(id, content)), &Method::GET | &Method::HEAD) => {
+                let file = self.files.find(&id).await.map_err(refusal)?;
+                let file = file.filter(|file| file.content == content);
+                return self.download(&file.ok_or_else(Refusal::not_found)?, HeaderMap::new());
+            }
+            (Some(Grant::Upload(new)), &Method::PUT) => return self.upload(new, body).await,
+            (Some(Grant::Download(..)), _) => "this URL allows only GET",
+            (Some(Grant::Upload(_)), _) => "this URL allows only PUT",
+            (None, _) => "this URL is invalid, or has expired",
+        };
+        Err(Refusal::new(StatusCode::FORBIDDEN, "FORBIDDEN", why))
+    }
+
+    async fn upload(self, mut new: NewFile, body: Incoming) -> Result<Answer, Refusal> {
+        let sent = text(&self.request.headers, header::CONTENT_TYPE).unwrap_or_default();
+        let signed = new.media_type.get_or_insert_with(|| sent.into());
+        if essence(signed) != essence(sent) {
+            let why = format!("this URL needs the Content-Type {signed}");
+            return Err(Refusal::new(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                "INVALID",
+                why,
+            ));
+        }
+        self.ticket.hold(buffered(new.bytes_max()))?;
+        let body = streaming::upload(
+            body,
+            new.bytes_max(),
+            self.web.settings.read_timeout,
+            self.ticket,
+        )?;
+        let file = self.files.put(&new, body).await.map_err(refusal)?;
+        Ok((
+            json_response(StatusCode::CREATED, self.files.describe(&file).to_string()),
+            None,
+        ))
+    }
+
+    fn download(self, file: &Head, mut headers: HeaderMap) -> Result<Answer, Refusal> {
+        let etag = format!("\"{}\"", hex(&file.sha256));
+        let (mut head, part) =
+            conditional::respond(&self.request.headers, &etag, file.size).into_parts();
+        if !headers.contains_key(header::CACHE_CONTROL) {
+            set(&mut headers, header::CACHE_CONTROL, "private, no-cache");
+        }
+        present(&file.media_type, &file.name, &mut headers);
+        headers.extend(head.headers);
+        if let Some(part) = &part {
+            self.ticket.hold(buffered(file.size))?;
+            headers.insert(header::CONTENT_LENGTH, (part.end - part.start).into());
+        }
+        head.headers = headers;
+        Ok((
+            Response::from_parts(head, Bytes::new()),
+            part.map(|part| self.files.read(file, part)),
+        ))
+    }
+}
+
+/// The memory that the transfer of a file counts against its client.
+fn buffered(size: u64) -> usize {
+    usize::try_from(size).map_or(CHUNK_BYTES, |size| size.min(CHUNK_BYTES))
+}
+
+fn essence(media_type: &str) -> String {
+    media_type
+        .split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase()
+}
+
+/// Sets the headers that keep a file from acting as a page, a script or a style of the site.
+pub(crate) fn present(media_type: &str, name: &str, headers: &mut HeaderMap) {
+    let essence = essence(media_type);
+    // Browsers use the last type of a list.
+    let is_single = !media_type.contains(',');
+    let is_passive = is_single && PASSIVE_TYPES.contains(&&*essence);
+    let is_code = ["script", "css", "html", "wasm", "xsl"]
+        .iter()
+        .any(|one| essence.contains(one));
+    let served = if is_single && !is_code {
+        media_type
+    } else {
+        "application/octet-stream"
+    };
+    set(headers, header::CONTENT_TYPE, served);
+    // Browsers' viewers for documents and media do not work in a sandbox.
+    if !is_passive {
+        set(
+            headers,
+            header::CONTENT_SECURITY_POLICY,
+            "default-src 'none'; sandbox",
+        );
+    }
+    if !text(headers, header::CONTENT_DISPOSITION).is_some_and(|own| own.starts_with("attachment"))
+    {
+        let mut disposition = Cow::from(if is_passive { "inline" } else { "attachment" });
+        if !name.is_empty() {
+            let name = utf8_percent_encode(name, NAME_ESCAPES);
+            disposition = format!("{disposition}; filename*=UTF-8''{name}").into();
+        }
+        set(headers, header::CONTENT_DISPOSITION, &disposition);
+    }
+}
+
+fn refusal(error: Error) -> Refusal {
+    match error.code() {
+        "NOTFOUND" => Refusal::not_found(),
+        "CONFLICT" => Refusal::new(StatusCode::CONFLICT, "CONFLICT", "this URL has been used"),
+        code => Refusal::of_reply(format!("-{code} {error}").as_bytes(), &Manifest::default()),
+    }
+}
