@@ -224,6 +224,15 @@ pub fn send_to(service: impl Into<String>, call: Call) -> Result<()> {
     apply(Effect::Send(Some(service.into()), call))
 }
 
+/// Deletes a stored file of the running command's entity, in the command's own commit. Does nothing
+/// if there is no such file. Needs host 0.1.3.
+pub fn delete_file(id: &str) -> Result<()> {
+    send_to(FILES, Call::new("DELETE").arg(id))
+}
+
+/// The receiver that stands for the service's files.
+pub(crate) const FILES: &str = "vnode:files";
+
 /// Sends an HTTP request, at least once, after the running command commits.
 pub fn call_http(request: Http) -> Result<()> {
     apply(Effect::Http(request))

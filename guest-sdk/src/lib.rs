@@ -23,6 +23,8 @@ mod details;
 pub mod door;
 pub mod effects;
 mod error;
+#[cfg(feature = "app")]
+pub mod files;
 mod frame;
 #[cfg(feature = "app")]
 mod hex;

@@ -3,7 +3,7 @@
 mod body;
 mod fetch;
 mod form;
-mod multipart;
+pub(crate) mod multipart;
 mod request;
 mod response;
 

@@ -39,6 +39,11 @@ def send(run: Call, *, service: str | None = None) -> None:
     _runtime.transaction.extended().send(service or run.service, run)
 
 
+def delete_file(id: str) -> None:
+    """Deletes a stored file of this entity, if it exists, in the command's own commit."""
+    send(Call("DELETE", id), service="vnode:files")
+
+
 def call_http(
     method: str,
     url: str,

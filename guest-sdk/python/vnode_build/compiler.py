@@ -17,6 +17,8 @@ FEATURES = {"app", "fetch", "identity", "migration", "outbound"}
 def features_of(modules: Set[str]) -> set[str]:
     """The features of a guest that imports these modules."""
     features = {feature for feature in FEATURES if f"vnode.{feature}" in modules}
+    if "vnode.files" in modules:
+        features.add("fetch")
     return features | {"identity", "outbound"} if "app" in features else features
 
 

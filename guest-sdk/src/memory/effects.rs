@@ -2,7 +2,7 @@
 //! records it.
 
 use super::{Limits, ROWS, at_most, hash};
-use crate::effects::{Call, Effect, Http};
+use crate::effects::{Call, Effect, FILES, Http};
 use crate::spec::{CommandSpec, Kind};
 use crate::{Error, Result};
 
@@ -161,6 +161,10 @@ impl Owner {
                 .on_response
                 .iter()
                 .try_for_each(|call| own(call, 2 + usize::from(request.reports_headers()))),
+            Effect::Send(Some(name), call) if name == FILES => match &*call.args {
+                [id] if hash(id) == self.tag => Ok(()),
+                _ => Err("the file belongs to another entity".into()),
+            },
             Effect::Send(Some(name), _) if !is_service(name) => {
                 Err(format!("{name:?} is not a valid name for a service").into())
             }

@@ -368,7 +368,7 @@ pub(crate) fn private_part(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(range::prefix_of(private_hash(key)?).as_slice())
 }
 
-fn tag(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let rest = key.get(open + 1..)?;
     let close = rest.iter().position(|byte| *byte == b'}')?;

@@ -118,10 +118,16 @@ impl<T: Vnode> TestVnode<T> {
             self.memory.clone(),
             self.later.clone(),
             self.workflows.clone(),
+            self.app.outside.files.clone(),
         );
         let replies = Result::from_iter(commands.iter().map(|words| self.call_command(words)));
         if replies.is_err() {
-            (self.memory, self.later, self.workflows) = before;
+            (
+                self.memory,
+                self.later,
+                self.workflows,
+                self.app.outside.files,
+            ) = before;
         }
         replies.map(Reply::Array)
     }

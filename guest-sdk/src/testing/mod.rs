@@ -40,6 +40,8 @@ mod case;
 mod doors;
 #[cfg(feature = "app")]
 mod entities;
+#[cfg(feature = "app")]
+mod files;
 mod later;
 #[cfg(feature = "app")]
 pub(crate) mod operations;
@@ -244,6 +246,10 @@ impl<T: Vnode> TestVnode<T> {
         }
         let of = (self.identity.service.as_str(), tag.unwrap_or(0));
         for effect in effects {
+            #[cfg(feature = "app")]
+            if self.app.outside.files.apply(&effect) {
+                continue;
+            }
             self.later.commit(of, self.memory.now_ms, effect);
         }
         Ok(reply)

@@ -4,12 +4,13 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::files::{FileOptions, FileStore};
 use crate::app_bindings::exports::vnode::host::app::HttpResponse;
 use crate::effects::Http;
 use crate::memory::at_most;
-use crate::web::Response;
+use crate::web::{Response, multipart};
 use crate::{Error, Reply, Result, json, resp};
 
 const CHUNK_BYTES_MAX: usize = 64 << 10;
@@ -29,6 +30,7 @@ pub(super) struct Begun {
     id: u32,
     name: String,
     options: Options,
+    of_file: FileOptions,
     data: Vec<u8>,
 }
 
@@ -45,16 +47,19 @@ struct Options {
     to: Option<u32>,
     all: bool,
     ms: u64,
+    content_type: String,
     id: u32,
 }
 
 pub(crate) fn begin(id: u32, name: &str, options: &str, data: &[u8]) {
+    let of_file = json::decode(options.as_bytes()).unwrap_or_default();
     let options = json::decode(options.as_bytes()).unwrap_or_default();
     BEGUN.with_borrow_mut(|all| {
         all.push(Begun {
             id,
             name: name.into(),
             options,
+            of_file,
             data: data.into(),
         })
     });
@@ -65,6 +70,7 @@ pub(crate) fn begin(id: u32, name: &str, options: &str, data: &[u8]) {
 pub(super) struct Outside {
     pub(super) endpoint: Option<Endpoint>,
     pub(super) fetches: Vec<Http>,
+    pub(super) files: FileStore,
     pub(super) secrets: BTreeMap<String, Vec<u8>>,
     /// The client leaves once it has this many bytes of a streamed response.
     pub(super) client_bytes_max: Option<usize>,
@@ -77,6 +83,9 @@ pub(super) struct Operations {
     open: Vec<(Begun, u64)>,
     aborted: Vec<u32>,
     bodies: BTreeMap<u32, Body>,
+    /// The remaining parts of the request's form, and the body of the last one.
+    form: Option<VecDeque<(Value, Vec<u8>)>>,
+    part: u32,
     /// Counts the chunks that have moved, which may let other operations go on.
     moves: u64,
     pub(super) is_route: bool,
@@ -176,14 +185,24 @@ impl Operations {
             id,
             name,
             options,
+            of_file,
             data,
         } = operation;
         if self.aborted.contains(id) {
             return Err(aborted());
         }
         let has_ended = match name.as_str() {
-            "fetch" if options.body.is_some() && !self.drain(options.body, data)? => false,
+            "fetch" | "file-put"
+                if options.body.is_some() && !self.drain(options.body, data)? =>
+            {
+                false
+            }
             "fetch" => return self.fetch(operation, outside).map(Some),
+            name if name.starts_with("file-") => {
+                let (result, bytes) = outside.files.perform((name, of_file), data, now_ms)?;
+                return self.opened(*id, &result, bytes).map(Some);
+            }
+            "part" => return self.next_part(*id, options).map(Some),
             "read" if options.all => {
                 let has_ended = self.drain(options.body, data)?;
                 at_most("the size of a whole body", data.len(), WHOLE_BYTES_MAX)?;
@@ -269,6 +288,38 @@ impl Operations {
         let head =
             json!({"status": response.status, "url": options.url, "headers": response.headers});
         Ok(head.to_string().into())
+    }
+
+    fn next_part(&mut self, id: u32, options: &Options) -> Result<Reply> {
+        if self.form.is_none() {
+            let mut bytes = Vec::new();
+            self.drain(options.body, &mut bytes)?;
+            let parts = multipart::parts(&options.content_type, &bytes);
+            let parts = parts.ok_or_else(|| Error::invalid("the multipart form is invalid"))?;
+            let describe = |part: &multipart::Part<'_>| {
+                json!({
+                    "name": part.disposition("name").unwrap_or_default(),
+                    "filename": part.disposition("filename"),
+                    "type": part.header("content-type").unwrap_or("text/plain"),
+                })
+            };
+            self.form = Some(
+                parts
+                    .iter()
+                    .map(|one| (describe(one), one.content.into()))
+                    .collect(),
+            );
+        }
+        self.bodies.remove(&std::mem::replace(&mut self.part, id));
+        let (head, bytes) = self.form.as_mut().and_then(VecDeque::pop_front).unzip();
+        self.opened(id, &head.into(), bytes)
+    }
+
+    fn opened(&mut self, id: u32, result: &Value, bytes: Option<Vec<u8>>) -> Result<Reply> {
+        if let Some(bytes) = bytes {
+            self.insert(id, Body::of(&bytes, u64::MAX, "TOOBIG"))?;
+        }
+        Ok(result.to_string().into())
     }
 
     fn respond(&mut self, Begun { id, options, .. }: &Begun, outside: &Outside) -> Result<bool> {

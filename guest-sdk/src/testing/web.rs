@@ -4,6 +4,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::TestVnode;
+use super::files::URL_PREFIX;
 use crate::app::values::to_json;
 use crate::app::{Route, Visibility};
 use crate::app_bindings::exports::vnode::host::app::{Input, Step};
@@ -61,6 +62,9 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     fn answer(&mut self, request: Request) -> Result<Response> {
+        if request.path().starts_with(URL_PREFIX) {
+            return self.app.outside.files.serve(&request, self.memory.now_ms);
+        }
         let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().into_owned();
         let path = Vec::from_iter(request.path().split_terminator('/').skip(1).map(decode));
         if let [ours, call, service, name] = &path[..]
@@ -128,7 +132,7 @@ impl<T: Vnode> TestVnode<T> {
                 .find(|(_, value)| value.contains(['\r', '\n']))
             {
                 Some((name, _)) => Err(format!("the route's header {name} is invalid").into()),
-                None => Ok(Response(response)),
+                None => self.app.outside.files.fill(Response(response)),
             },
             Step::Replied(error) => Err(resp::read_error(&error)),
             Step::Waiting(_) => Err("the route did not finish".into()),

@@ -70,7 +70,7 @@ impl Body {
         json::decode(&self.bytes().await?)
     }
 
-    pub(super) fn with_id(id: u32) -> Body {
+    pub(crate) fn with_id(id: u32) -> Body {
         Body {
             handle: Some(Handle(id)),
             reading: None,
@@ -78,7 +78,7 @@ impl Body {
     }
 
     /// The id, for an operation that takes the body.
-    pub(super) fn into_id(self) -> Result<u32> {
+    pub(crate) fn into_id(self) -> Result<u32> {
         let handle = self.handle.filter(|_| self.reading.is_none());
         Ok(handle
             .ok_or("a body cannot be passed on after its end or during a read")?

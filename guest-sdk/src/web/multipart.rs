@@ -1,4 +1,6 @@
-//! Reads the text fields of a `multipart/form-data` body (RFC 7578).
+//! Reads the parts of a `multipart/form-data` body (RFC 7578).
+
+use std::borrow::Cow;
 
 use super::form::Fields;
 
@@ -7,29 +9,67 @@ pub(super) fn is_multipart(content_type: &str) -> bool {
     essence.trim().eq_ignore_ascii_case("multipart/form-data")
 }
 
-/// Leaves files out. Returns `None` if the body is malformed or cut short.
-pub(super) fn fields(content_type: &str, body: &[u8]) -> Option<Fields> {
-    let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
-    let (text, mut fields) = (
-        format!("\r\n{}", String::from_utf8_lossy(body)),
-        Fields::new(),
-    );
-    for part in text.split(&delimiter).skip(1) {
-        if part.starts_with("--") {
-            return Some(fields);
-        }
-        let (head, value) = part.split_once("\r\n\r\n")?;
-        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-        let (_, disposition) =
-            headers.find(|(name, _)| name.eq_ignore_ascii_case("content-disposition"))?;
-        if parameter(disposition, "filename").is_none() {
-            fields.push((
-                parameter(disposition, "name")?.replace("%22", "\""),
-                value.to_owned(),
-            ));
-        }
+/// One part of a body.
+pub(crate) struct Part<'a> {
+    head: Cow<'a, str>,
+    pub(crate) content: &'a [u8],
+}
+
+impl Part<'_> {
+    pub(crate) fn header(&self, wanted: &str) -> Option<&str> {
+        let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
+        Some(
+            headers
+                .find(|(name, _)| name.eq_ignore_ascii_case(wanted))?
+                .1
+                .trim(),
+        )
     }
-    None
+
+    /// Its `name` or `filename`.
+    pub(crate) fn disposition(&self, wanted: &str) -> Option<String> {
+        Some(parameter(self.header("content-disposition")?, wanted)?.replace("%22", "\""))
+    }
+}
+
+/// Returns `None` if the body is malformed or cut short.
+pub(crate) fn parts<'a>(content_type: &str, body: &'a [u8]) -> Option<Vec<Part<'a>>> {
+    let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
+    let first = body.strip_prefix(delimiter.trim_start().as_bytes());
+    let (mut rest, mut parts) = (
+        first.or_else(|| Some(split(body, &delimiter)?.1))?,
+        Vec::new(),
+    );
+    while !rest.starts_with(b"--") {
+        let (part, next) = split(rest, &delimiter)?;
+        let (head, content) = split(part, "\r\n\r\n")?;
+        parts.push(Part {
+            head: String::from_utf8_lossy(head),
+            content,
+        });
+        rest = next;
+    }
+    Some(parts)
+}
+
+/// Like [`parts`], but leaves files out.
+pub(super) fn fields(content_type: &str, body: &[u8]) -> Option<Fields> {
+    let parts = parts(content_type, body)?.into_iter();
+    parts
+        .filter(|part| part.disposition("filename").is_none())
+        .map(|part| {
+            Some((
+                part.disposition("name")?,
+                String::from_utf8_lossy(part.content).into(),
+            ))
+        })
+        .collect()
+}
+
+fn split<'a>(bytes: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let is_separator = |one: &[u8]| one.starts_with(b"\r") && one == separator.as_bytes();
+    let at = bytes.windows(separator.len()).position(is_separator)?;
+    bytes.get(..at).zip(bytes.get(at + separator.len()..))
 }
 
 /// A parameter of a header like `form-data; name="a;b"`.

@@ -33,6 +33,11 @@ export function send(call: Call, service?: string): void {
   running.transaction.host().send(target, invocation(call));
 }
 
+/** Deletes a stored file of this entity, if it exists, in the command's own commit. */
+export function deleteFile(id: string): void {
+  send(['DELETE', id], 'vnode:files');
+}
+
 /**
  * Makes a request after the commit, at least once. `onResponse` is a write command of this service
  * and tag, which gets the status and the body as two more arguments.

@@ -6,6 +6,7 @@ export { read, write, type Command, type Options } from './command.ts';
 export * as config from './config.ts';
 export * as effects from './effects.ts';
 export { CommandError } from './error.ts';
+export * as files from './files.ts';
 export * as log from './log.ts';
 export { migration } from './migration.ts';
 export * as outbound from './outbound.ts';

@@ -14,6 +14,7 @@ from .._command import Command
 from .._runtime import Call, HttpRequest
 from .._service import Service
 from .._values import Data, Error, Reply, Status, Verbatim, encode, not_a_reply
+from ._files import FileStore
 from ._limits import Limits
 from ._memory import (
     MemoryContext,
@@ -101,6 +102,7 @@ class CommandNode:
         self._first = services[0].name
         self._services = {one.name: one for one in services}
         self._states = {name: State() for name in self._services}
+        self._files = {name: FileStore() for name in self._services}
         self._waiting: list[Pending] = []
         self._work: deque[Work] = deque()
         self._alarms: dict[int, tuple[int, Work]] = {}
@@ -247,6 +249,8 @@ class CommandNode:
         self._states[service] = transaction.state
         self.published += transaction.published
         self._work += (partial(self._send, *message) for message in transaction.messages)
+        for id in transaction.deleted_files:
+            self._files[service].stored.pop(id, None)
         for outgoing in transaction.requests:
             self._request(service, transaction.tag, outgoing)
         for one in list(self._waiting):

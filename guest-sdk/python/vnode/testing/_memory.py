@@ -120,6 +120,7 @@ class MemoryTransaction:
         self.calls = 0
         self.wait_ms: int | None = None
         self.messages: list[tuple[str, Call]] = []
+        self.deleted_files: list[str] = []
         self.requests: list[Outgoing] = []
         self.published: list[tuple[bytes, bytes]] = []
         self._timers_before = state.timers
@@ -134,7 +135,7 @@ class MemoryTransaction:
     @property
     def has_effects(self) -> bool:
         """Whether the command has written or has any effect."""
-        sent = self.messages or self.requests or self.published
+        sent = self.messages or self.requests or self.published or self.deleted_files
         return bool(self.changed or sent or self.state.timers != self._timers_before)
 
     def context(self) -> MemoryContext:
@@ -209,6 +210,12 @@ class MemoryTransaction:
         self.state.timers.pop((self._owner(), name), None)
 
     def send(self, service: str | None, run: Call) -> None:
+        if service == "vnode:files":
+            if tag_of(run.args[0]) != self.tag:
+                raise Error("the file belongs to another entity")
+            self._add_effect(run.args[0], 0)
+            self.deleted_files.append(run.args[0].decode())
+            return
         own = self._service.name
         service = own if service is None or service.lower() == own.lower() else service
         if not re.fullmatch(r"[A-Za-z][\w-]{0,31}", service, re.ASCII):

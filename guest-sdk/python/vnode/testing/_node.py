@@ -18,6 +18,7 @@ from ..web import Request, Response
 from . import _routing
 from ._case import Case
 from ._commands import Pending
+from ._files import URL_PREFIX
 from ._functions import own_user
 from ._limits import Limits, at_most
 from ._memory import User
@@ -184,6 +185,8 @@ class TestNode(ProcedureNode):
         return self._tokens.verify(token, self.now_ms) if is_token else self._user
 
     def _answer(self, app: App, request: Request, client: Client) -> Response:
+        if request.path.startswith(URL_PREFIX):
+            return self._files[app.name].serve(request, self.now_ms)
         name = request.path.removeprefix(f"/_vnode/call/{app.name}/")
         if name != request.path:
             return self._call_public(app, name.upper(), request, self._user_of(request))
@@ -233,7 +236,7 @@ class TestNode(ProcedureNode):
         for header, value in response.headers:
             if "\r" in value or "\n" in value:
                 raise Error(f"the route's header {header} is invalid")
-        return response
+        return self._files[app.name].fill(response)
 
     def _call_public(self, app: App, name: str, request: Request, user: User | None) -> Response:
         if name not in app.policies or not app.policies[name].is_public:

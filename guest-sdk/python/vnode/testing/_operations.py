@@ -11,12 +11,13 @@ from datetime import timedelta
 from math import inf
 from typing import TypeAlias, TypeVar
 
-from .. import _json
+from .. import _json, _multipart
 from .._operations import UPLOAD_ID, WHOLE_BYTES_MAX, Begun
 from .._resp import resp, resp_error
 from .._runtime import HttpRequest
 from .._values import Error, Reply, encode, milliseconds
 from ..web import Response
+from ._files import FileStore
 from ._limits import at_most
 
 T = TypeVar("T")
@@ -82,13 +83,18 @@ def _aborted() -> Error:
 class OpenList:
     """The open operations and calls of one procedure."""
 
-    def __init__(self, endpoint: Endpoint, now_ms: Callable[[], int], client: Client) -> None:
+    def __init__(
+        self, endpoint: Endpoint, now_ms: Callable[[], int], client: Client, files: FileStore
+    ) -> None:
         self.due_ms = inf
         """When an entry can go on, as of the last `poll`."""
         self._endpoint, self._now_ms, self._client = endpoint, now_ms, client
         self._entries: list[Waiting[Reply]] = []
         self._aborted: set[int] = set()
         self._bodies: dict[int, _Body] = {}
+        self._files = files
+        self._forms: dict[int, tuple[list[tuple[dict[str, str], str]], int]] = {}
+        """By body, the remaining parts of a form and the id of its last one."""
         self._moves = 0
         if client.upload is not None:
             self._bodies[UPLOAD_ID] = _Body(iter([client.upload]))
@@ -170,6 +176,12 @@ class OpenList:
             case "abort":
                 self._aborted.add(options["id"])
                 self._bodies.pop(options["id"], None)
+            case "part":
+                return (yield from self._next_part(id, **options))
+            case _ if name.startswith("file-"):
+                if "body" in options:
+                    data = yield from self._read_all(options["body"], inf)
+                return self._opened(id, *self._files.perform(name, options, data, self._now_ms()))
             case _:
                 raise Error(f"the operation {name} is unknown")
         return None
@@ -192,6 +204,23 @@ class OpenList:
         pairs = answer.headers.items() if isinstance(answer, Chunked) else answer.headers
         lowered = [(name.lower(), value) for name, value in pairs]
         return _json.dumps({"status": answer.status, "url": url, "headers": lowered})
+
+    def _next_part(self, id: int, body: int, content_type: str) -> Waiting[str]:
+        if body not in self._forms:
+            text = (yield from self._read_all(body, inf)).decode(errors="surrogateescape")
+            self._forms[body] = _multipart.parts(content_type, text), id
+        parts, last = self._forms[body]
+        self._bodies.pop(last, None)
+        self._forms[body] = parts[1:], id
+        if not parts:
+            return "null"
+        head = {key: parts[0][0].get(key) for key in ("name", "filename", "type")}
+        return self._opened(id, head, parts[0][1].encode(errors="surrogateescape"))
+
+    def _opened(self, id: int, result: object, content: bytes | None) -> str:
+        if content is not None:
+            self._insert(id, _Body(iter([content])))
+        return _json.dumps(result)
 
     def _respond(self, id: int) -> Waiting[None]:
         while not self._client.has_left:

@@ -121,7 +121,7 @@ class ProcedureNode(AtomicNode):
         client: Client,
     ) -> None:
         """Resumes a procedure whenever anything has ended. The clock moves while nothing can."""
-        entries = OpenList(self._fetch, lambda: self.now_ms, client)
+        entries = OpenList(self._fetch, lambda: self.now_ms, client, self._files[service])
         deadline = self.now_ms + _LIFETIME_MS
         while requested:
             calls = [self._await_call(service, call, user) for call in requested.calls]

@@ -3,6 +3,7 @@
 
 import { fromBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Invocation } from '../host.ts';
+import type { FileAction } from './file-actions.ts';
 import type { Decode } from './results.ts';
 import { activeTask, expectResult, Task, type Outcome } from './task.ts';
 
@@ -28,6 +29,8 @@ export type Action =
   | { name: 'write' | 'close'; body: number }
   | { name: 'open' | 'disconnected' }
   | { name: 'sleep'; ms: number }
+  | { name: 'part'; body: number; content_type: string }
+  | FileAction
   | { name: 'abort'; id: number };
 
 export interface Begun {

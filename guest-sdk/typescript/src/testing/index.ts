@@ -99,6 +99,7 @@ export class TestNode extends CommandNode {
     const backend: Backend = {
       service: name,
       app,
+      files: this.main.files,
       authenticate: (token) => (token === undefined ? this.user : this.credentials.verify(token)),
       call: (user, command, args) => this.startAs({ user }, command, args).reply(),
       run: (user, handle, client) => this.runProcedure(this.main, { user }, handle, true, client),
@@ -199,7 +200,7 @@ export class TestNode extends CommandNode {
       this.advance(Math.max(0, Math.min(due, this.nextDue()) - this.now));
       return this.now;
     };
-    const operations = new Operations(this.outside, client);
+    const operations = new Operations(this.outside, service.files, client);
     const { now, surroundings } = this;
     const scope = { ...surroundings, now: () => now, user: () => sender.user, carryOut, replay };
     const [reads, seed] = [new Reads(service), `${this.procedures++}`];

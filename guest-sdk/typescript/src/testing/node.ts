@@ -10,6 +10,7 @@ import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
 import { keyIndexes, type Spec } from '../spec.ts';
 import { checkAtomic, commandsOf } from './atomic.ts';
+import { FileStore } from './files.ts';
 import { asGuest } from './globals.ts';
 import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
@@ -29,6 +30,7 @@ export interface Deployed {
   guest: Service;
   rows: Map<Binary, Stored>;
   workflows: Workflows;
+  files: FileStore;
 }
 
 interface Timer {
@@ -185,7 +187,8 @@ export abstract class CommandNode {
       limits: this.limits,
       httpCalls: this.httpCalls,
     });
-    const service: Deployed = { guest, rows: new Map(), workflows };
+    const files = new FileStore(() => this.clock);
+    const service: Deployed = { guest, rows: new Map(), workflows, files };
     this.initialize(service);
     return service;
   }
@@ -332,6 +335,9 @@ export abstract class CommandNode {
       case 'send':
         this.sent.push({ service: effect.service, words: wordsOf(effect.run) });
         if (this.find(effect.service)) this.outbox.push(effect);
+        break;
+      case 'delete-file':
+        this.find(service)?.files.stored.delete(show(effect.id));
         break;
       case 'publish':
         this.published.push({ channel: show(effect.channel), message: show(effect.message) });

@@ -1,10 +1,12 @@
 // Simulates the fetches, bodies and sleeps of one procedure; see `wit/operations.wit`.
 
+import { partsOf } from '../app/multipart.ts';
 import type { Action, Begun } from '../app/procedure-run.ts';
 import { Response } from '../app/response.ts';
 import { fromBytes, fromData, toBytes, type Binary, type Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Reply } from '../reply.ts';
+import type { FileStore } from './files.ts';
 import { headerPairs, show, type HttpCall } from './http.ts';
 import { atMost, sizeOf } from './limits.ts';
 
@@ -58,11 +60,14 @@ export class Operations {
   /** Counts the chunks that were passed on, each of which may let other work go on. */
   moves = 0;
   private readonly bodies = new Map<number, Body>();
+  /** By body, the remaining parts of a form and the id of its last one. */
+  private readonly forms = new Map<number, { parts: ReturnType<typeof partsOf>; last: number }>();
   private readonly abortedIds = new Set<number>();
   private isClientGone = false;
 
   constructor(
     private readonly outside: Outside,
+    private readonly files: FileStore,
     private readonly client: Client = {},
   ) {
     if (client.upload) this.add(0, { chunks: chunksOf(client.upload), isClosed: true });
@@ -99,8 +104,32 @@ export class Operations {
       case 'abort':
         this.abortedIds.add(action.id);
         this.bodies.delete(action.id);
+        break;
+      case 'part':
+        return yield* this.nextPart(id, action);
+      default: {
+        const body = action.name === 'file-put' ? action.body : undefined;
+        const bytes = body === undefined ? data : toBytes(yield* this.readAll(body));
+        return this.opened(id, ...this.files.perform(action, bytes));
+      }
     }
     return null;
+  }
+
+  private *nextPart(id: number, { body, content_type }: Action & { name: 'part' }): Work {
+    const form = this.forms.get(body);
+    const parts = form?.parts ?? partsOf(content_type, yield* this.readAll(body));
+    if (!parts) throw new CommandError('the multipart form is invalid', 'INVALID');
+    if (form) this.bodies.delete(form.last);
+    this.forms.set(body, { parts: parts.slice(1), last: id });
+    if (!parts[0]) return 'null';
+    const { content, ...head } = parts[0];
+    return this.opened(id, head, toBytes(content));
+  }
+
+  private opened(id: number, result: unknown, bytes?: Uint8Array): string {
+    if (bytes) this.add(id, { chunks: chunksOf(bytes), isClosed: true });
+    return JSON.stringify(result);
   }
 
   private *sleep(id: number, ms: number): Work<void> {

@@ -26,6 +26,7 @@ export type Effect =
   | { type: 'timer'; name: Binary; due: number; every: number | undefined; run: Invocation }
   | { type: 'cancel'; name: Binary }
   | { type: 'send'; service: string; run: Invocation }
+  | { type: 'delete-file'; id: Binary }
   | { type: 'http'; request: HttpRequest; onResponse: Invocation | undefined }
   | { type: 'start-http'; name: Binary; request: HttpRequest; onEnd: Invocation }
   | { type: 'cancel-http'; name: Binary }
@@ -145,6 +146,10 @@ export class MemoryTransaction implements Host {
   send(to: string | undefined, run: Invocation): void {
     const [own, key] = [this.scope.service.name, run.args[0]];
     const service = to ?? own;
+    if (service === 'vnode:files' && key !== undefined) {
+      if (tagOf(key) === this.scope.tag) return this.add({ type: 'delete-file', id: key }, 0);
+      throw new CommandError('the file belongs to another entity');
+    }
     if (!/^[a-z][\w-]{0,31}$/i.test(service)) {
       throw new CommandError(`'${service}' is not a valid name for a service`);
     }

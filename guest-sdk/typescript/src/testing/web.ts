@@ -10,6 +10,7 @@ import { stringify } from '../json.ts';
 import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
+import { URL_PREFIX, type FileStore } from './files.ts';
 import { atMost } from './limits.ts';
 import type { Client } from './operations.ts';
 
@@ -28,6 +29,7 @@ export interface RequestOptions {
 export interface Backend {
   service: string;
   app: Application;
+  files: FileStore;
   authenticate(token: string | undefined): VerifiedUser | undefined;
   call(user: VerifiedUser | undefined, command: string, args: string[]): Reply;
   run(user: VerifiedUser | undefined, handle: () => Promise<Response>, client: Client): Response;
@@ -94,6 +96,7 @@ function admit(backend: Backend, request: RawRequest, isAnonymous: boolean) {
 }
 
 function answer(backend: Backend, request: Incoming): Response {
+  if (request.path.startsWith(URL_PREFIX)) return backend.files.serve(request);
   const calls = `/_vnode/call/${backend.service}/`;
   if (request.path.startsWith(calls)) {
     const name = request.path.slice(calls.length).toUpperCase();
@@ -174,7 +177,7 @@ function run(backend: Backend, user: VerifiedUser | undefined, route: Route, req
   if (!response) throw new Error('the streamed response broke off', { cause });
   const [invalid] = response.headers.find(([, value]) => /[\r\n]/.test(value)) ?? [];
   if (invalid) throw new CommandError(`the route's header ${invalid} is invalid`);
-  return response;
+  return backend.files.fill(response);
 }
 
 function argsOf({ body }: RawRequest): string[] {

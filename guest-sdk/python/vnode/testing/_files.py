@@ -1,0 +1,135 @@
+"""Simulates a service's stored files and their signed URLs, without ranges and validators."""
+
+import re
+from hashlib import sha256
+from typing import Any, NamedTuple, TypeAlias
+from urllib.parse import unquote
+
+from .._values import Conflict, Error, Forbidden, Invalid, NotFound
+from ..files import NewFile
+from ..web import Request, Response
+from ._limits import at_most
+from ._memory import tag_of
+
+Options: TypeAlias = dict[str, Any]
+
+URL_PREFIX = "/_vnode/file/"
+_TEXT_BYTES_MAX = 512
+_LIFETIME_MAX_MS = 7 * 24 * 3_600_000
+
+
+class _File(NamedTuple):
+    info: Options
+    content: bytes
+
+    def response(self) -> Response:
+        return Response(self.content, headers={"content-type": self.info["type"]})
+
+
+class FileStore:
+    def __init__(self) -> None:
+        self.stored: dict[str, _File] = {}
+        self._grants: dict[str, tuple[_File | Options, int]] = {}
+        self._ids = 0
+
+    def perform(
+        self, name: str, options: Options, data: bytes, now_ms: int
+    ) -> tuple[object, bytes | None]:
+        """An operation's result, and the body that it opens."""
+        id, new = options.get("id", ""), options.get("file", {})
+        match name:
+            case "file-put":
+                return self._put(new, data, now_ms), None
+            case "file-info":
+                return self.stored[id].info if id in self.stored else None, None
+            case "file-delete":
+                return self.stored.pop(id, None) is not None, None
+            case "file-open":
+                info, content = self._get(id)
+                return info, content[options["start"] : options["end"]]
+            case "file-url":
+                return self._sign(self._get(id), now_ms, options["expires_in_ms"]), None
+        if new.get("max_bytes") is None:
+            raise Invalid("a URL for an upload needs max_bytes")
+        new = new | {"id": self._identify(new)}
+        return {"id": new["id"], "url": self._sign(new, now_ms, options["expires_in_ms"])}, None
+
+    def fill(self, response: Response) -> Response:
+        """Replaces a route's response if that names a file."""
+        if (id := response.header("vnode-file")) is None:
+            return response
+        filled = self._get(unquote(id)).response()
+        filled.headers += (one for one in response.headers if one[0] != "vnode-file")
+        return filled
+
+    def serve(self, request: Request, now_ms: int) -> Response:
+        """Answers a request for a signed URL."""
+        file, expires_ms = self._grants.get(request.path, ({}, 0))
+        if now_ms >= expires_ms or request.method != ("GET" if isinstance(file, _File) else "PUT"):
+            raise Forbidden("this URL is invalid, or has expired")
+        if isinstance(file, _File):
+            if self._get(file.info["id"]) is not file:
+                raise NotFound("not found")
+            return file.response()
+        sent = request.header("content-type") or ""
+        signed = file.get("type") or sent
+        if _essence(signed) != _essence(sent):
+            return Response(status=415)
+        return Response.json(self._put(file | {"type": signed}, request.body, now_ms), 201)
+
+    def _get(self, id: str) -> _File:
+        if id not in self.stored:
+            raise NotFound(f"there is no file {id}")
+        return self.stored[id]
+
+    def _put(self, new: Options, content: bytes, now_ms: int) -> Options:
+        id = self._identify(new)
+        if new.get("max_bytes") is not None:
+            at_most("the size of the file", len(content), new["max_bytes"])
+        info = {
+            "id": id,
+            "owner": _owner_of(id),
+            "name": new.get("name") or "",
+            "type": new.get("type") or "application/octet-stream",
+            "size": len(content),
+            "sha256": sha256(content).hexdigest(),
+            "created_ms": now_ms,
+        }
+        file = self.stored.setdefault(id, _File(info, content))
+        if file.content != content:
+            raise Conflict(f"the file {id} exists with other content")
+        return file.info
+
+    def _identify(self, new: Options) -> str:
+        """Checks a new file, and returns its id."""
+        if unknown := new.keys() - NewFile.__optional_keys__:
+            raise Error(f"a file has no option {min(unknown)}")
+        self._ids += 1
+        owner, kind = new.get("owner"), new.get("type") or "*/*"
+        tag = "" if owner is None else f"{{{_owner_of(owner)}}}"
+        id: str = f"{tag}{self._ids:032x}" if new.get("id") is None else new["id"]
+        are_text = all(map(_is_text, [id, new.get("name") or "", kind]))
+        if not (id and are_text and kind.isascii() and "/" in kind):
+            raise Invalid("the id, the name or the type of a file is invalid")
+        if owner is not None and _owner_of(owner) != _owner_of(id):
+            raise Invalid("a file's id must have the {tag} of its owner")
+        return id
+
+    def _sign(self, file: _File | Options, now_ms: int, lifetime_ms: int) -> str:
+        if not 1 <= lifetime_ms <= _LIFETIME_MAX_MS:
+            raise Invalid("a URL must expire after 1 ms to 7 days")
+        url = f"{URL_PREFIX}test/{len(self._grants)}"
+        self._grants[url] = file, now_ms + lifetime_ms
+        return url
+
+
+def _owner_of(key: str) -> str:
+    return tag_of(key.encode()).decode()
+
+
+def _is_text(text: str) -> bool:
+    return len(text.encode()) <= _TEXT_BYTES_MAX and not re.search(r"[\0-\x1f\x7f-\x9f]", text)
+
+
+def _essence(media_type: str) -> str:
+    return media_type.partition(";")[0].strip().lower()

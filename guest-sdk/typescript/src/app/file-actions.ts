@@ -1,0 +1,26 @@
+// The operations on files as the host sees them; see `wit/operations.wit`.
+
+export interface NewFileOptions {
+  id?: string;
+  owner?: string;
+  name?: string;
+  type?: string;
+  max_bytes?: number;
+}
+
+export interface FileDescription {
+  id: string;
+  owner: string;
+  name: string;
+  type: string;
+  size: number;
+  sha256: string;
+  created_ms: number;
+}
+
+export type FileAction =
+  | { name: 'file-put'; file: NewFileOptions; body?: number }
+  | { name: 'file-info' | 'file-delete'; id: string }
+  | { name: 'file-open'; id: string; start?: number; end?: number }
+  | { name: 'file-url'; id: string; expires_in_ms?: number }
+  | { name: 'file-upload-url'; file: NewFileOptions; expires_in_ms?: number };
