@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use vnode_api::backup::{ReadQuery, ServiceDefinition};
 use vnode_replica::Memo;
+use vnode_replica::files::{is_file_row, is_head_key};
+use vnode_store::RowKey;
 
 use crate::changes::Tracker;
 use crate::error::random_id;
@@ -21,6 +23,9 @@ const ATTEMPTS_MAX: usize = 5;
 /// How often the drafts are brought up to date before the pause. Each time leaves fewer changes.
 const CATCH_UPS: usize = 3;
 pub(crate) const AGAIN: &str = "start the backup again";
+
+/// Selects rows by their key and object.
+type Filter = fn(RowKey<'_>, &[u8]) -> bool;
 
 /// A copy of a service that may lack its latest changes.
 pub(crate) struct Draft<'a> {
@@ -106,20 +111,45 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
     /// reserves its key before it writes, but in another range. Without the reservation, its retry
     /// after a restore would repeat the writes that the backup has.
     pub(crate) fn add_reservations(&mut self, draft: &mut Draft<'a>) -> Result<(), Error> {
+        self.add_newer(draft, |_, _| false, |_, _| false)
+    }
+
+    /// Adds the files that a completed draft's rows may name, and then all their chunks. Each was
+    /// written earlier, but in a range that may have been read earlier too. No chunk is removed
+    /// during the pause.
+    pub(crate) fn add_files(&mut self, draft: &mut Draft<'a>) -> Result<(), Error> {
+        let is_head: Filter = |row, object| is_file_row(row, object) && is_head_key(row.key);
+        let is_content: Filter = |row, object| is_file_row(row, object) && !is_head_key(row.key);
+        self.add_newer(draft, is_file_row, is_head)?;
+        self.add_newer(draft, is_content, is_content)
+    }
+
+    /// Adds newer reservations, and the changed rows that pass `of_changes`. If the changes are not
+    /// known, it adds all rows that pass `of_all` instead.
+    fn add_newer(
+        &mut self,
+        draft: &mut Draft<'a>,
+        of_changes: Filter,
+        of_all: Filter,
+    ) -> Result<(), Error> {
         let (name, Some(writer)) = (&draft.definition.name, &mut draft.rows) else {
             return Ok(());
         };
-        let mut add = |rows: &[u8]| {
+        let mut add = |rows: &[u8], is_wanted: Filter| {
             let mut rows = format::decode_rows(rows)?;
-            rows.retain(|one| Memo::is_reservation(one.row.key, one.object.unwrap_or_default()));
+            rows.retain(|one| {
+                let object = one.object.unwrap_or_default();
+                Memo::is_reservation(one.row.key, object) || is_wanted(one.row, object)
+            });
             rows.into_iter().try_for_each(|one| writer.correct(one))
         };
         if let Some(tracker) = &mut draft.tracker
-            && tracker.catch_up(&mut add)?
+            && tracker.catch_up(|rows| add(rows, of_changes))?
         {
             return Ok(());
         }
-        until_whole(name, || self.scan(name, |page| add(page.rows)))
+        draft.tracker = None;
+        until_whole(name, || self.scan(name, |page| add(page.rows, of_all)))
     }
 
     /// Stores the rest of a draft, after reading its rows if it has none.

@@ -66,7 +66,12 @@ pub fn create(
         copier.draft_all(&held)?
     };
     while_held(cluster, &paused, || {
-        drafts.iter_mut().try_for_each(|one| copier.complete(one))
+        drafts.iter_mut().try_for_each(|one| copier.complete(one))?;
+        let settings = cluster.settings()?.unwrap_or_default().services;
+        let has_files = |name: &String| settings.get(name).is_some_and(|one| one.app.has_files);
+        let all = drafts.iter_mut().zip(&held);
+        all.filter(|(_, definition)| has_files(&definition.name))
+            .try_for_each(|(draft, _)| copier.add_files(draft))
     })?;
     let keyed = with_token_key(cluster)?;
     for (draft, definition) in drafts.iter_mut().zip(&held) {

@@ -7,6 +7,8 @@ use std::time::SystemTime;
 
 use anyhow::Context;
 use vnode_api::backup::{Catalog, CatalogEntry, ReadQuery};
+use vnode_api::files::FilesQuery;
+use vnode_api::routes;
 use vnode_backup::format::{Page, decode_rows};
 use vnode_backup::lines::{self, Header};
 use vnode_ring::Object;
@@ -36,6 +38,12 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
             "the export omits the service's pending effects ({pending}); use `host backup create` \
              to include them"
         ));
+    }
+    let files = session
+        .client()?
+        .fetch(routes::list_files(name, &FilesQuery::default()));
+    if files.is_ok_and(|page| !page.files.is_empty() || page.next.is_some()) {
+        warn("the export omits the service's files; use `host backup create` to include them");
     }
     let mut out = BufWriter::new(&mut *session.out);
     writeln!(out, "{}", serde_json::to_string(&header(&catalog, entry))?)?;
