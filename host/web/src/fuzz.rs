@@ -11,8 +11,13 @@ mod seeds;
 
 use std::net::IpAddr;
 
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use vnode_access::app::tokens::{self, Expected};
+use vnode_files::NewFile;
+use vnode_files::grant::Grant;
+use vnode_operations::Form;
 use vnode_protocol::app::files::{Files, append};
 use vnode_protocol::app::pattern::Pattern;
 use vnode_protocol::app::sections;
@@ -20,7 +25,7 @@ use vnode_protocol::app::sections;
 use crate::socket::frames::{Decoder, Received, Violation};
 use crate::{
     Mount, compression, conditional, cookies, cors, events, exchange, identity, parse_origin, path,
-    proxies, socket,
+    proxies, socket, stored,
 };
 
 /// Gives the input to every parser, and panics if an invariant is violated.
@@ -28,9 +33,11 @@ pub fn check(input: &[u8]) {
     drop(exchange::arguments(input, None));
     drop(socket::message::parse(input));
     assert_eq!(decode_frames(input, 1), decode_frames(input, usize::MAX));
+    check_form(input);
     assert!(input.starts_with(sections::code_of(input)));
     drop(Files::default().insert_appended(input));
     if let Ok(text) = str::from_utf8(input) {
+        check_file(text);
         check_text(text);
     }
     if let Ok(value) = HeaderValue::from_bytes(input) {
@@ -53,6 +60,44 @@ fn decode_frames(input: &[u8], piece_bytes: usize) -> (Vec<Received>, Option<Vio
         assert!(decoder.buffered() < 2 * BYTES_MAX);
     }
     (all, None)
+}
+
+/// A form whose input is all there ends without waiting, and invents no bytes.
+fn check_form(input: &[u8]) {
+    let pieces = Vec::from_iter(
+        input
+            .chunks(7)
+            .map(|piece| Ok(Bytes::copy_from_slice(piece))),
+    );
+    let form = Form::new(
+        stream::iter(pieces).boxed(),
+        "multipart/form-data; boundary=b",
+    );
+    let (mut form, mut bytes) = (form.unwrap(), 0);
+    while let Ok(Some((_, mut body))) = form.next_part().now_or_never().unwrap() {
+        let first = body.try_next().now_or_never().unwrap();
+        bytes += first.ok().flatten().map_or(0, |chunk| chunk.len());
+    }
+    assert!(bytes <= input.len());
+}
+
+fn check_file(text: &str) {
+    assert_eq!(Grant::verify(text, b"a key that no input knows", 0), None);
+    let grant = Grant::Upload(NewFile {
+        id: Some(text.into()),
+        ..NewFile::default()
+    });
+    let token = grant.sign(b"key", 5);
+    assert_eq!(
+        [4, 5].map(|now_ms| Grant::verify(&token, b"key", now_ms)),
+        [Some(grant), None]
+    );
+    let mut headers = HeaderMap::new();
+    stored::present(text, text, &mut headers);
+    let is_inline = headers["content-disposition"]
+        .as_bytes()
+        .starts_with(b"inline");
+    assert_ne!(is_inline, headers.contains_key("content-security-policy"));
 }
 
 fn check_text(text: &str) {
@@ -130,6 +175,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "192.0.2.7, [2001:db8::1]:80, 10.0.0.2",
         "bytes=10-199",
         "bytes=-5",
+        "image/png; a=b",
+        "--b\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\nsome text\r\n--b--\r\n",
         "http://localhost:5173",
         "br, gzip;q=0.5",
         "Bearer e30.e30.e30",
