@@ -7,6 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 use tests::Starter;
 use tests::resp::{Client, Reply};
+use tests::site::Site;
 
 use crate::load::Target;
 use crate::postgres::Postgres;
@@ -159,6 +160,37 @@ impl Peer {
         Peer {
             protocol: Protocol::Iproto,
             address: addresses[0],
+            processes,
+        }
+    }
+
+    /// One SeaweedFS server, addressed through its filer.
+    pub(crate) fn seaweedfs() -> Peer {
+        output(&mut Command::new(
+            tests::root().join("tests/install-seaweedfs.sh"),
+        ));
+        let mut weed = Command::new(tests::root().join("target/seaweedfs/bin/weed"));
+        let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
+                     -master.volumeSizeLimitMB=1024 -filer -filer.localSocket=filer.sock";
+        weed.env_clear().args(flags.split(' '));
+        let [_, _, filer] = ["master", "volume", "filer"].map(|part| {
+            let (http, grpc) = (address(), address());
+            weed.arg(format!("-{part}.port={}", http.port()));
+            weed.arg(format!("-{part}.port.grpc={}", grpc.port()));
+            http
+        });
+        let (processes, site) = (
+            vec![Process::start(&mut weed)],
+            Site::at(&format!("http://{filer}")),
+        );
+        // The first upload creates the volumes.
+        tests::eventually("SeaweedFS to store a file", || {
+            site.try_send("PUT /first", "x")
+                .filter(|answer| answer.status == 201)
+        });
+        Peer {
+            protocol: Protocol::Http,
+            address: filer,
             processes,
         }
     }

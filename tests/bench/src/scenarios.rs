@@ -3,6 +3,7 @@
 mod apps;
 mod data;
 mod failures;
+mod files;
 mod operations;
 mod overload;
 mod platforms;
@@ -50,6 +51,8 @@ pub(crate) enum Scenario {
     Redis,
     /// Performance of the same counter guest in Rust, Python and TypeScript
     Languages,
+    /// Uploads and downloads compared with SeaweedFS, and commands during an upload
+    Files,
     /// Startup time, memory use and the KEYS command
     Start,
     /// A data set larger than the cache
@@ -89,6 +92,7 @@ impl Scenario {
             Scenario::Workflows => apps::workflows(bench),
             Scenario::Redis => throughput::redis(bench),
             Scenario::Languages => throughput::languages(bench),
+            Scenario::Files => files::run(bench),
             Scenario::Start => data::start(bench),
             Scenario::Large => data::large(bench),
             Scenario::Ranges => data::ranges(bench),
