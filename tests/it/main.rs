@@ -32,6 +32,7 @@ mod durability;
 mod effects;
 mod examples;
 mod expiry;
+mod files;
 mod harness;
 mod history;
 mod hostile;

@@ -32,6 +32,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         ("PATCH", "services", _) if path.contains("/quota") => "admin",
         ("GET", "services", "dead-letters" | "secrets") => "deploy",
         ("GET", "services", "{id}") if path.contains("/workflows/") => "deploy",
+        ("GET", "services", _) if path.contains("/files") => "deploy",
         ("GET", ..) => "read",
         ("POST", "services", "{command}") => "write",
         (_, "services", _) => "deploy",
