@@ -26,6 +26,8 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+#[doc(hidden)]
+pub mod atomic;
 pub mod claim;
 pub mod coverage;
 pub mod etf;
