@@ -1,5 +1,7 @@
 //! What a web application declares in addition to its descriptor; see wit/app.wit.
 
+#[doc(hidden)]
+pub mod atomic;
 pub mod end_user;
 pub mod files;
 pub mod pattern;

@@ -17,7 +17,7 @@ use self::watch::Watch;
 use crate::internal::is_internal;
 use crate::rows::RowStore;
 use crate::tasks::NodeState;
-use crate::{cursor, erasure, memo, tasks};
+use crate::{cursor, erasure, ledger, memo, tasks};
 
 /// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
 const PAGE_BYTES: usize = 64 * 1024;
@@ -121,10 +121,13 @@ impl Watches {
 }
 
 /// Whether the history leaves a row out: a stored reply for an idempotency token, a backup's
-/// pause of message delivery, or the marker of an unfinished erasure.
+/// pause of message delivery, the marker of an unfinished erasure, or a row of the ledger.
 pub fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object)
-        && (memo::is_memo(key) || tasks::is_hold(key) || key == erasure::UNFINISHED)
+        && (memo::is_memo(key)
+            || tasks::is_hold(key)
+            || key == erasure::UNFINISHED
+            || key.starts_with(ledger::rows::PREFIX))
 }
 
 /// Appends a row in the form that a backup stores, if it stores the row at all.

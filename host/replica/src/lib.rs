@@ -19,6 +19,7 @@
 //!
 //! Beside the parts:
 //!
+//! - `ledger` has the rows and locks of transactions across entities.
 //! - `read` answers other replicas' queries, and `range_counters` feeds the metrics.
 //! - `id` identifies replicas, and `gaps` lists those that are incomplete or are aliases.
 //! - `entities` lists the entities, and stores a service's jobs.
@@ -43,6 +44,8 @@ mod indexes;
 mod internal;
 mod key_counts;
 mod keyspace_counters;
+#[doc(hidden)]
+pub mod ledger;
 mod log;
 mod memo;
 mod overwrite;

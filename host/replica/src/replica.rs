@@ -5,6 +5,7 @@
 //! Many of them are released, and only forward. New operations belong to a part that callers
 //! borrow, such as [`Replica::tasks`] or [`Replica::history`].
 
+mod atomic;
 mod exchange;
 mod past;
 mod strong;
@@ -22,6 +23,7 @@ use crate::entities::Entities;
 use crate::files::FileRows;
 use crate::history::Timeline;
 use crate::indexes::Indexes;
+use crate::ledger::Ledger;
 use crate::log::StrongLog;
 use crate::rows::RowStore;
 use crate::tasks::{Agenda, Lineage, Publication, Tasks};
@@ -41,6 +43,7 @@ pub struct Replica {
     /// The pub/sub messages that the last command published.
     published: Vec<Publication>,
     lineage: Lineage,
+    ledger: Option<Box<Ledger>>,
 }
 
 impl Replica {
@@ -59,6 +62,7 @@ impl Replica {
             range_counters: None,
             published: Vec::new(),
             lineage: Lineage::default(),
+            ledger: None,
         })
     }
 
@@ -258,6 +262,12 @@ impl Replica {
         self.indexes
             .stamps
             .stamp(self.rows.first_dot(), row, whole_tag)
+    }
+
+    /// The version of all that a command on this entity can read.
+    #[doc(hidden)]
+    pub fn entity_stamp(&mut self, entity: u64) -> Stamp {
+        self.indexes.stamps.of_entity(self.rows.first_dot(), entity)
     }
 
     /// Allocates the dot for a version that the caller builds itself.

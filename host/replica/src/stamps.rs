@@ -7,15 +7,18 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use vnode_ring::atomic::bucket_of;
 use vnode_ring::is_private;
 use vnode_store::{Batch, Change, Dot, RowKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::is_internal_key;
+use crate::{is_internal_key, is_workflow_key};
 
 /// The maximum number of key versions that a replica tracks for `WATCH`. When the limit is reached,
 /// the replica discards all of them.
 const STAMPS_MAX: usize = 16 * 1024;
+/// Stands in for the digest of a key in the version of an entity, which covers its private rows.
+const ENTITY: Option<u64> = Some(0);
 
 /// The version of a key that `WATCH` records, so that a later change of the key can be detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -40,11 +43,19 @@ impl Stamps {
     /// count as a change to their tag.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
-        if self.numbers.is_empty() {
-            return;
+        if !self.numbers.is_empty() {
+            self.forget_changed(batch);
         }
+    }
+
+    #[inline(never)]
+    fn forget_changed(&mut self, batch: &Batch) {
         for Change { row, .. } in batch.changes() {
             self.numbers.remove(&(row.hash, Some(xxh3_64(row.key))));
+            if !is_internal_key(row.key) || is_workflow_key(row.key) {
+                self.numbers.remove(&(row.hash, ENTITY));
+                self.numbers.remove(&(bucket_of(row.hash), ENTITY));
+            }
             if !is_internal_key(row.key) && !is_private(row.key) {
                 self.numbers.remove(&(row.hash, None));
             }
@@ -58,9 +69,18 @@ impl Stamps {
     /// Returns the version that `WATCH` compares for a row, or for its whole tag if `whole_tag` is
     /// set. `dot` must be different each time the replica is opened.
     pub(crate) fn stamp(&mut self, dot: Dot, row: RowKey<'_>, whole_tag: bool) -> Stamp {
-        let Stamps { numbers, issued } = self;
         let whole_tag = whole_tag && !is_internal_key(row.key);
         let subject = (row.hash, (!whole_tag).then(|| xxh3_64(row.key)));
+        self.issue(dot, subject)
+    }
+
+    /// The version of an entity, or of the bucket that starts at this hash.
+    pub(crate) fn of_entity(&mut self, dot: Dot, entity: u64) -> Stamp {
+        self.issue(dot, (entity, ENTITY))
+    }
+
+    fn issue(&mut self, dot: Dot, subject: (u64, Option<u64>)) -> Stamp {
+        let Stamps { numbers, issued } = self;
         if numbers.len() >= STAMPS_MAX && !numbers.contains_key(&subject) {
             numbers.clear();
         }

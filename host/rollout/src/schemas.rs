@@ -11,6 +11,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode::atomic::intent_times;
 use vnode::failure::Failure;
 use vnode::guard::Assignment;
 use vnode::guest_version::GuestVersion;
@@ -32,6 +33,9 @@ use crate::obstacle::Obstacle;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Throttle: after each migrated page, sleep this many times as long as the page took.
 const THROTTLE_FACTOR: u32 = 3;
+
+/// A migration waits for the intents of transactions that are older than this.
+const INTENT_AGE_MS: u64 = 500;
 
 /// What to do with migrated rows.
 #[derive(Clone, Copy)]
@@ -163,6 +167,10 @@ async fn migrate(
     let (mut pages, mut count) = (RowPages::new(runtime, service, partition), 0);
     let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
     while let Some(rows) = pages.next().await.map_err(transient)? {
+        // An intent precedes its entity, and may bring it values in the old schema later.
+        if intent_times(&rows).any(|at_ms| at_ms + INTENT_AGE_MS < runtime.clock.now_ms()) {
+            return Err(Obstacle::Transient("a transaction is unresolved".into()));
+        }
         // Migrate on a blocking thread, because guest code must not block a control thread.
         let migrated = run_blocking(move || {
             let migrated = values.bring_up(&rows);

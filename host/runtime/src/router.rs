@@ -6,6 +6,7 @@
 //! and aggregates their replies ([`call`], [`coverage`]).
 
 mod aggregation;
+pub(crate) mod atomic;
 pub mod call;
 pub mod coverage;
 pub(crate) mod decision;

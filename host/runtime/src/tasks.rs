@@ -15,9 +15,11 @@
 //! - `workflows` reads and controls workflows for an operator.
 //! - `entities` carries the requests of listings, and delivers the commands of jobs.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
+//! - `atomic_step` makes a workflow's transaction, and `recovery` finishes abandoned ones.
 //! - `census` counts tasks, and finds those whose command no longer exists.
 //! - `cleanup` removes old receipts, and `node_state` connects the replicas to the node.
 
+mod atomic_step;
 mod attempt;
 #[doc(hidden)]
 pub mod census;
@@ -33,6 +35,7 @@ mod fair_queue;
 mod http;
 mod node_state;
 mod procedure;
+mod recovery;
 mod rights;
 mod slots;
 mod step;
@@ -102,6 +105,7 @@ impl Worker for Starter {
             node_state::connect(runtime, service, &self.watch_memory);
             if self.announced.insert(service.index) {
                 self.loops.spawn(announce_changes(of()));
+                self.loops.spawn(recovery::run(of()));
             }
             // A service without tasks of its own can still receive messages.
             if has_senders && self.cleaned.insert(service.index) {

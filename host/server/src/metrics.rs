@@ -15,6 +15,7 @@ mod overload;
 mod process;
 mod ranges;
 mod strong;
+mod transactions;
 mod vnodes;
 mod web;
 
@@ -198,6 +199,7 @@ impl Collector for NodeCollector {
         web::encode(&self.coordinator.health, out)?;
         outbound::encode(&self.coordinator.runtime, out)?;
         effects::encode(&self.coordinator.runtime, out)?;
+        transactions::encode(&self.coordinator.runtime, out)?;
         overload::encode(&self.coordinator.runtime, out)?;
         ranges::encode(&self.coordinator.runtime, out)?;
         cluster::encode(&self.coordinator, out)?;

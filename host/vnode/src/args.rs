@@ -36,6 +36,7 @@ pub(crate) enum Kind {
     History = 20,
     IdentifiedTasks = 21,
     SensitiveClaim = 22,
+    Atomic = 23,
     Entities = 30,
     Files = 40,
 }

@@ -8,7 +8,8 @@ use vnode_wasm::{CommandRef, CoveragePage, TypedCommand, thread_cpu_time};
 
 use crate::failure::Failure;
 use crate::job::Job;
-use crate::op::{Invocation, codec};
+use crate::op::{Body, Invocation, codec};
+use crate::participant;
 use crate::request::Request;
 use crate::runaways::{self, Ending, Permit, Verdict};
 use crate::runner::GuestRunner;
@@ -27,10 +28,23 @@ pub(crate) fn invoke(
     let is_harmless = budget < runner.budget() && !runner.version().runaways.has_breakers();
     // A comparison of two versions must see their timeouts.
     match is_harmless || trial.is_active() {
-        true => typed::invoke((runner, trial), request, invocation, budget),
+        true => run((runner, trial), request, invocation, budget),
         false => supervise(runner, request, budget, |runner, budget| {
-            typed::invoke((runner, trial), request, invocation, budget)
+            run((runner, trial), request, invocation, budget)
         }),
+    }
+}
+
+#[inline]
+fn run(
+    guest: (&mut GuestRunner, &mut Trial),
+    request: &Request,
+    invocation: Invocation<'_>,
+    budget: Duration,
+) -> Invoked {
+    match invocation.body {
+        Body::Visit(encoded) => participant::invoke(guest, request, encoded, budget),
+        _ => typed::invoke(guest, request, invocation, budget),
     }
 }
 

@@ -129,7 +129,7 @@ pub(crate) fn serve(
         HistoryRequest::Prune(before_ms, bytes) => {
             history.prune((before_ms, bytes), at).map(encoded_answer)
         }
-        HistoryRequest::Intents => history.intents().map(encoded_answer),
+        HistoryRequest::Intents => Ok(encoded_answer(runner.try_replica()?.intents())),
         HistoryRequest::Starts => history.starts(at).map(encoded_answer),
         HistoryRequest::Sweep => history.sweep(era).map(encoded_answer),
         HistoryRequest::Restore(rewind, call) => {

@@ -7,7 +7,9 @@ use smallvec::SmallVec;
 use vnode_replica::history::{Call, Source};
 use vnode_replica::tasks::Invocation;
 use vnode_ring::Role;
-use vnode_wasm::{CommandRef, CoveragePage, GuestError, Instance, Prepared, Scope};
+use vnode_wasm::{
+    CommandRef, CoveragePage, Done, GuestError, Instance, Prepared, Scope, VnodeState,
+};
 
 use crate::guest_version::GuestVersion;
 use crate::op::codec::EncodedTransaction;
@@ -44,6 +46,8 @@ pub(crate) fn command_of<'a>(
     })
 }
 
+type TakeChanges<'a> = dyn Fn(&mut VnodeState, &[u8]) + 'a;
+
 /// A unit of work for a guest: a command, a transaction or one page of a coverage command. So that
 /// all three have the same result type, a command's reply is treated as a page with one item.
 pub(crate) struct Job<'a> {
@@ -65,6 +69,8 @@ pub(crate) struct Job<'a> {
     pub(crate) steps: Option<&'a [Step]>,
     /// The transaction from which `steps` were made, for the history.
     pub(crate) transaction: Option<EncodedTransaction<'a>>,
+    /// Takes the job's changes in place of a commit, and gets its reply.
+    pub(crate) take_changes: Option<&'a TakeChanges<'a>>,
 }
 
 impl<'a> Job<'a> {
@@ -83,6 +89,7 @@ impl<'a> Job<'a> {
             origin: None,
             steps: None,
             transaction: None,
+            take_changes: None,
         }
     }
 
@@ -94,6 +101,18 @@ impl<'a> Job<'a> {
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         instance.state().interference.clear();
         instance.with_caller(self.caller, |instance| self.run(instance, budget))
+    }
+
+    /// Commits what [`prepare`](Self::prepare) has left in the instance that serves the job.
+    pub(crate) fn commit(
+        &self,
+        instance: &mut Instance,
+        prepared: Prepared<CoveragePage>,
+    ) -> Done<CoveragePage> {
+        if let (Some(take), Ok(page)) = (self.take_changes, &prepared) {
+            take(instance.state(), &page.items);
+        }
+        instance.commit(prepared)
     }
 
     fn run(

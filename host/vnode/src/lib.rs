@@ -30,6 +30,8 @@
 
 mod admission;
 pub mod args;
+#[doc(hidden)]
+pub mod atomic;
 pub mod backup;
 mod batch;
 pub mod call;
@@ -60,6 +62,7 @@ mod op;
 pub mod order;
 pub mod origin;
 mod outcome;
+mod participant;
 #[doc(hidden)]
 pub mod procedure;
 #[doc(hidden)]

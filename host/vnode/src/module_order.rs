@@ -10,12 +10,12 @@ use self::checker::{backward_imports, imports, rank, sources};
 /// The crate's modules in dependency order. A module and its submodules may import only from the
 /// modules listed before it.
 const ORDER: &str = "
-    args trace spans stats failure request seeds order op caller tag strong replica origin
+    args trace spans stats failure request seeds order op caller tag strong replica origin atomic
     runaways streaks memory_budget procedure_pool
     guest_version figures guard comparison service procedure
     dry_run runner transaction tasks backup files history stored_reply
     rows serial cold job outcome replay touched shared_instances frames trial replication commit
-    typed contained turn batch admission vnode call compat golden";
+    typed participant contained turn batch admission vnode call compat golden";
 
 #[test]
 fn modules_import_only_from_modules_listed_earlier_in_the_dependency_order() {

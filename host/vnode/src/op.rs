@@ -42,6 +42,8 @@ pub(crate) enum Body<'a> {
     /// The command that the request names, with the request's arguments.
     Command,
     Transaction(EncodedTransaction<'a>),
+    /// An encoded claim and [`Visit`](crate::atomic::Visit).
+    Visit(&'a [u8]),
 }
 
 /// A read request from another replica. An empty cursor requests the first page.
@@ -106,6 +108,8 @@ pub enum Serial<'a> {
     Files(&'a [u8]),
     /// An encoded [`HistoryRequest`](crate::history::HistoryRequest).
     History(&'a [u8]),
+    /// An encoded claim and [`Control`](crate::atomic::Control).
+    Atomic(&'a [u8]),
     /// A hash and an [`EntityRequest`](vnode_replica::entities::EntityRequest), encoded.
     Entities(&'a [u8]),
 }
@@ -115,7 +119,10 @@ impl Op<'_> {
     pub(crate) fn scans(&self) -> bool {
         match self {
             Op::Read(read) => !matches!(read, ReplicaRead::Fetch(_)),
-            Op::Serial(serial) => !matches!(serial, Serial::Claim { .. } | Serial::Watch { .. }),
+            Op::Serial(serial) => !matches!(
+                serial,
+                Serial::Claim { .. } | Serial::Watch { .. } | Serial::Atomic(_)
+            ),
             _ => false,
         }
     }

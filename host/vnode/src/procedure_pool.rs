@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -38,6 +39,8 @@ pub struct ProcedurePool {
     /// What is known about each procedure, by number.
     habits: Mutex<BTreeMap<u16, Habits>>,
     memory: MemoryBudget,
+    /// A bit for each procedure whose transactions have covered reads. Procedures may share one.
+    tracked: AtomicU64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -70,6 +73,7 @@ impl ProcedurePool {
             computing_clients: Lanes::default(),
             instances: MemoryBudget::new(INSTANCE_BYTES_MAX),
             habits: Mutex::default(),
+            tracked: AtomicU64::new(0),
             memory: MemoryBudget::new(BYTES_MAX),
         }
     }
@@ -147,6 +151,17 @@ impl ProcedurePool {
     pub fn isolate(&self, number: u16) {
         self.habits.lock().entry(number).or_default().isolated_until =
             Some(Instant::now() + ISOLATED_FOR);
+    }
+
+    /// Records that a procedure needs the versions of what it reads.
+    pub fn note_tracked(&self, number: u16) {
+        self.tracked.fetch_or(1 << (number % 64), Relaxed);
+    }
+
+    /// Whether a procedure probably needs the versions of what it reads.
+    #[inline]
+    pub fn is_tracked(&self, number: u16) -> bool {
+        self.tracked.load(Relaxed) & 1 << (number % 64) != 0
     }
 
     /// Records that a procedure has begun an operation.

@@ -37,6 +37,7 @@ pub(crate) fn serve(
             runner.commit_staged(|replica| tasks::serve(replica, request, encoded, 0, true))
         }
         Serial::Entities(encoded) => serve_entities(runner, request, encoded),
+        Serial::Atomic(_) => Err(Failure::Usage("the request needs a participant".into())),
         Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
         Serial::Cleanup(step) => {
             runner.commit_staged(|replica| tasks::clean_up(replica, request, step))

@@ -34,6 +34,7 @@ pub(crate) use self::guest_stats::CallSampler;
 pub use self::guest_stats::GuestStats;
 use self::quota::QuotaMeter;
 use self::traffic::Traffic;
+use crate::atomic::Tally;
 use crate::guard::Guard;
 use crate::guest_version::{Counters, GuestVersion, consistency};
 use crate::request::Consistency;
@@ -88,6 +89,9 @@ pub struct Service {
     /// What its HTTP requests wait for.
     #[doc(hidden)]
     pub blocked: blocked::Blocked,
+    /// Its transactions across entities on this node.
+    #[doc(hidden)]
+    pub transactions: Tally,
     keyring: OnceLock<Arc<Keyring>>,
     tracer: OnceLock<Arc<Tracer>>,
     quota: QuotaMeter,
@@ -206,6 +210,7 @@ impl Service {
             timeline: Arc::default(),
             snapshot_turn: tokio::sync::Mutex::default(),
             blocked: blocked::Blocked::default(),
+            transactions: Tally::default(),
             keyring: OnceLock::new(),
             tracer: OnceLock::new(),
             quota: QuotaMeter::new(spec.executors),

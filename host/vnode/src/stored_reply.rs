@@ -84,6 +84,14 @@ impl StoredReply {
         })
     }
 
+    /// Overrides what the request's command says about the reply.
+    pub(crate) fn sensitive_if(self, is_sensitive: bool) -> StoredReply {
+        StoredReply {
+            is_sensitive,
+            ..self
+        }
+    }
+
     /// The reply, if the request has run before.
     pub(crate) fn recall(&self, runner: &mut GuestRunner) -> Result<Option<Vec<u8>>, Failure> {
         let partition = runner.partition();

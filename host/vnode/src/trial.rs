@@ -138,5 +138,5 @@ fn serve(
     let prepared = runner.call(job.number, may_block, |instance| {
         job.prepare(instance, budget)
     })?;
-    Ok(runner.instance()?.commit(prepared))
+    Ok(job.commit(runner.instance()?, prepared))
 }

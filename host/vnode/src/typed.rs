@@ -75,7 +75,7 @@ pub(crate) fn invoke(
             runner.try_replica()?.watch_for(watched, watcher);
         }
         let (steps, transaction) = match invocation.body {
-            Body::Command => (None, None),
+            Body::Command | Body::Visit(_) => (None, None),
             Body::Transaction(encoded) => {
                 match transaction::steps(runner, encoded.decode()?, request)? {
                     None => return Ok(Ok((transaction::aborted(), None))),

@@ -30,6 +30,7 @@ use crate::figures::Figures;
 use crate::guard::{Assignment, GuardState};
 use crate::guest_version::GuestVersion;
 use crate::order::Order;
+use crate::participant::Waiting;
 use crate::replication::Replication;
 use crate::runner::GuestRunner;
 use crate::service::Service;
@@ -46,6 +47,7 @@ pub struct Vnode {
     replication: Replication,
     cold: Cold,
     order: Order,
+    waiting: Waiting,
     /// When the service's CPU quota allows the vnode to run commands again.
     cpu_free_at: Option<Instant>,
 }
@@ -75,6 +77,7 @@ impl Vnode {
             replication: Replication::Causal { has_log: false },
             cold: Cold::default(),
             order: Order::default(),
+            waiting: Waiting::default(),
             cpu_free_at: None,
         }
     }

@@ -321,6 +321,9 @@ impl VnodeState {
         if self.txn.replica.is_dry_run() {
             return Ok(None);
         }
+        if self.txn.replica.ledger().is_some() {
+            self.respect_intents()?;
+        }
         let writes = self.txn.writes.rows().iter();
         let staged = self.txn.replica.stage_objects(
             writes.map(|(at, write)| (cursor::row(at), write.object.as_slice(), write.live)),

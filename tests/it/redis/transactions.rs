@@ -27,7 +27,21 @@ fn a_command_on_keys_with_different_hash_tags_is_split_up_or_refused_with_crosss
             .text()
             .contains("placement = \"single\"")
     );
-    assert_eq!(run(client, "WATCH a; MULTI; SET b 1; EXEC"), "CROSSSLOT");
+    assert_eq!(run(client, "WATCH a; MULTI; SET b 1; EXEC"), "[OK]");
+    for (script, expected) in [
+        ("WATCH a; SET a 0; MULTI; SET b 2; EXEC", "nil"),
+        (
+            "MULTI; MSET a x b 2 c 3 d 4 e 5; INCR a; INCR b; MGET a b e; EXEC",
+            "[OK ERR 3 [x 3 5]]",
+        ),
+        ("MULTI; DEL a b c z; EXEC; DBSIZE", "2"),
+        ("MULTI; SET a 1; RENAME d e; EXEC", "CROSSSLOT"),
+    ] {
+        assert_eq!(run(client, script), expected, "{script}");
+    }
+    let keys = String::from_iter((0..100).map(|nth| format!(" k{nth}")));
+    assert_eq!(run(client, &format!("MULTI; DEL{keys}; EXEC")), "[0]");
+    assert_eq!(run(client, &format!("MULTI; DEL d{keys}; EXEC")), "TOOBIG");
     assert_eq!(
         run(client, "MULTI; MSET {u}a 1 {u}b 2; MGET {u}a {u}b; EXEC"),
         "[OK [1 2]]"

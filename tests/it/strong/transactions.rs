@@ -22,8 +22,11 @@ fn a_failed_command_in_a_transaction_writes_nothing_and_the_others_commit() {
     assert_eq!(run(client, "BALANCE ann"), "[6 4]");
 
     assert_eq!(
-        run(client, "MULTI; DEPOSIT ann 1; DEPOSIT bob 1; EXEC"),
-        "CROSSSLOT"
+        run(
+            client,
+            "MULTI; SAVE ann 7; DEPOSIT bob 1; DEPOSIT cy 2; EXEC"
+        ),
+        "[INSUFFICIENT 1 2]"
     );
     assert_eq!(
         run(client, "MULTI; DEPOSIT ann 1; DEPOSIT ann; EXEC"),

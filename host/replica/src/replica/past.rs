@@ -188,11 +188,6 @@ impl History<'_> {
         self.with_buckets((era, time_ms), |_, _| Ok(()))
     }
 
-    /// The transactions that have an intent in the range.
-    pub fn intents(&mut self) -> Result<Vec<u128>, StoreError> {
-        Ok(Vec::new())
-    }
-
     /// What the range's history holds.
     pub fn summary(&mut self, at: (u64, u64)) -> Result<Summary, StoreError> {
         self.with_buckets(at, Buckets::summary)

@@ -48,6 +48,9 @@ pub struct Agenda {
     /// The chains of the tasks that other tasks have caused.
     #[doc(hidden)]
     pub chains: Chains,
+    /// The ranges that have begun to hold locks or decisions of transactions.
+    #[doc(hidden)]
+    pub surveys: Schedule,
     timers: Schedule,
     messages: Schedule,
     calls: Schedule,

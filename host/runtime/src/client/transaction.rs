@@ -295,8 +295,8 @@ impl Task {
         let mut all = commands.iter();
         let write = all.find(|(target, _)| table.spec(*target).is_some_and(CommandSpec::writes));
         if let Some((target, words)) = write {
-            // Record the write for `WAIT`. One command suffices, since all keys of a transaction
-            // are in one range.
+            // Record the write for `WAIT`. One command suffices, since every copy of a strong
+            // range has an acknowledged write.
             self.note_writes(&WithOptions::plain(*target, words.clone()));
         }
         let executed = transaction::execute(&self.runtime, &commands, &queue.watches);

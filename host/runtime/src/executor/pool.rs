@@ -246,6 +246,7 @@ fn run(loan: PoolJob) {
                     continue;
                 }
                 vnode.run_one(request, &mut replies, &loan.stats, budget);
+                vnode.wake(&mut rest);
                 if begun.elapsed() > LOAN_FOR {
                     break;
                 }

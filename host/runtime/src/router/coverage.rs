@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
+use vnode::atomic::HAS_INTENTS;
 use vnode::failure::Failure;
 use vnode::seed;
 use vnode::service::Ended;
@@ -25,6 +26,7 @@ use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 use crate::peer::rpc::to_bytes;
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
+use crate::router::atomic::{Ranges, Reservation};
 use crate::router::call::{self, Call};
 use crate::router::remote_coverage::{self, PageRpc};
 use crate::router::reply::Reply;
@@ -589,9 +591,14 @@ impl Reader<'_> {
     /// Reads the page at a cursor. If the range has moved or its node is unreachable, retries on
     /// the range's current vnode, where the cursor is equally valid.
     async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
-        let begun = Instant::now();
+        let (begun, mut reserved) = (Instant::now(), None);
         loop {
             match self.try_page(place.map(<[u8]>::to_vec)).await {
+                Err(failure)
+                    if reserved.is_none() && failure.to_string().ends_with(HAS_INTENTS) =>
+                {
+                    reserved = Some(Box::pin(self.reserve()).await);
+                }
                 Err(failure)
                     if is_retryable(&failure, self.command.scope.writes)
                         && begun.elapsed() < MOVES_WITHIN =>
@@ -612,6 +619,12 @@ impl Reader<'_> {
                 page => return page,
             }
         }
+    }
+
+    /// Waits until the range has no intents, and keeps new ones out.
+    async fn reserve(&self) -> Option<Reservation> {
+        let ranges = Ranges::of(self.runtime, self.target.service, None).ok()?;
+        Reservation::take(&ranges, vec![ranges.whole(self.covered.range)?], false).await
     }
 
     /// Reads one page from the vnode that was last chosen for the range.

@@ -30,7 +30,7 @@ use vnode_wasm::GuestError;
 use vnode_wasm::app::{Call, Context, Invocation, Progress, Step};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
-use self::calls::Calls;
+use self::calls::{Calls, Sequel};
 pub use self::query::QueryRun;
 pub use self::step::StepRun;
 pub(crate) use self::step::StepWriter;
@@ -245,6 +245,9 @@ async fn begin(
         let (code, message) = ("BUSY".into(), runaways::refusal(&spec.name));
         return Err(Failure::Refused { code, message });
     }
+    if version.procedures.is_tracked(number) {
+        calls.track_reads();
+    }
     let mut procedure = Procedure {
         runtime,
         service,
@@ -261,6 +264,7 @@ async fn begin(
         }
         Ok(Next::Round(round)) => {
             is_concurrent.store(true, Relaxed);
+            calls.release_entities();
             version.procedures.note_concurrent(number);
             spans::note_long_wait();
             // Other calls must not wait for the end of a stream.
@@ -352,7 +356,8 @@ impl Procedure<'_> {
     /// Runs the procedure until it finishes or begins an operation.
     async fn run_rounds(&mut self, host: &Calls<'_>) -> Result<Next, Failure> {
         self.hold(BASE_BYTES + size_of_input(&self.log.input))?;
-        let mut calls_made = 0;
+        // The next transaction covers the rounds from `covered` on.
+        let (mut calls_made, mut covered) = (0, 0);
         loop {
             let mut round = match self.step(host).await? {
                 Next::Round(round) if round.operations.is_empty() => round,
@@ -364,6 +369,11 @@ impl Procedure<'_> {
                 return Err(self.too_big(&format!("{CALLS_MAX} calls or {ROUNDS_MAX} rounds")));
             }
             self.hold(calls.iter().map(size_of_call).sum())?;
+            if host.must_cover(calls) {
+                covered = Box::pin(self.transact(host, round, covered)).await?;
+                calls_made = self.log.rounds.iter().map(|one| one.calls.len()).sum();
+                continue;
+            }
             results.reserve_exact(calls.len());
             for some in calls.chunks(CALLS_AT_ONCE) {
                 let replies = self.wait_for(pin!(host.run(some))).await;
@@ -371,6 +381,48 @@ impl Procedure<'_> {
                 results.extend(replies);
             }
             Arc::make_mut(&mut self.log).rounds.push(round);
+        }
+    }
+
+    /// Makes the transaction of `round`, which covers the rounds from `covered` on. After a conflict
+    /// the log ends before their first read. Returns where the next transaction's rounds begin.
+    async fn transact(
+        &mut self,
+        host: &Calls<'_>,
+        mut round: Round,
+        covered: usize,
+    ) -> Result<usize, Failure> {
+        self.serving.version().procedures.note_tracked(self.number);
+        let sequel = {
+            let log = Arc::clone(&self.log);
+            let rounds = log.rounds.get(covered..).unwrap_or_default();
+            self.wait_for(pin!(host.run_covering(&round.calls, rounds)))
+                .await
+        };
+        match sequel {
+            Sequel::Resume(result) => {
+                self.hold(result.len())?;
+                round.results.push(result);
+                Arc::make_mut(&mut self.log).rounds.push(round);
+                Ok(self.log.rounds.len())
+            }
+            Sequel::Rewind(first) => {
+                let dropped = Arc::make_mut(&mut self.log)
+                    .rounds
+                    .split_off(covered + first);
+                let sizes = dropped.iter().chain([&round]).flat_map(|one| {
+                    one.calls
+                        .iter()
+                        .map(size_of_call)
+                        .chain(one.results.iter().map(Vec::len))
+                });
+                let _ = self
+                    .memory
+                    .resize(self.memory.bytes().saturating_sub(sizes.sum()));
+                self.serving.rewind();
+                self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
+                Ok(covered)
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::Trigger;
+use vnode::service::Service;
 use vnode_cluster::features::FeatureLevel;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::Watcher;
@@ -13,6 +14,20 @@ use super::route::{self, Route};
 use super::submit::{Place, Submission};
 use crate::Runtime;
 use crate::pubsub::Dependencies;
+
+/// Notes that a query will read a tag, and returns the words that ask for its next change.
+pub(super) fn watching(
+    (runtime, service): (&Runtime, &Service),
+    dependencies: &Dependencies,
+    hash: u64,
+    words: &CommandArgs,
+) -> CommandArgs {
+    dependencies.will_read(service.placement.watched(hash));
+    let trigger = Trigger::Query(Watcher::of(runtime.view().me()));
+    trigger
+        .words(FeatureLevel::V3, None, words.args())
+        .sent_by(words.caller())
+}
 
 /// Returns the command's reply, which may be an error. With `dependencies`, the next change of the
 /// tag requests a run of their query, and the reply may be marked as shared.
@@ -36,11 +51,7 @@ pub(crate) async fn once(
         };
         route::admit(runtime, service, 1)?;
         if let Some(dependencies) = dependencies {
-            dependencies.will_read(service.placement.watched(hash));
-            let trigger = Trigger::Query(Watcher::of(runtime.view().me()));
-            words = trigger
-                .words(FeatureLevel::V3, None, words.args())
-                .sent_by(words.caller());
+            words = watching((runtime, service), dependencies, hash, &words);
         }
         let place = Place {
             partition,

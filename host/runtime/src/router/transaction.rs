@@ -1,4 +1,7 @@
-//! Sends the commands of a transaction to the one vnode that has all their keys.
+//! Sends the commands of a transaction to the one vnode that has all their keys, or else
+//! `across` the ranges.
+
+mod across;
 
 use std::sync::Arc;
 
@@ -15,6 +18,7 @@ use vnode_ring::service::Mode;
 use vnode_ring::{HashId, PartitionId, database_row};
 
 use super::aggregation::Aggregation;
+use super::atomic::Ranges;
 use super::reply::{self, Reply};
 use super::retry;
 use super::route;
@@ -150,7 +154,7 @@ pub(super) fn plan(
 
 /// The arguments that determine a command's route if it is rerouted after a resize. For a per-key
 /// command, these are the arguments for its first key.
-fn first_call(spec: &CommandSpec, words: &CommandArgs) -> CommandArgs {
+pub(super) fn first_call(spec: &CommandSpec, words: &CommandArgs) -> CommandArgs {
     match spec
         .calls(words.len())
         .next()
@@ -176,42 +180,50 @@ pub(crate) async fn execute(
         return Ok(watches.iter().zip(&now).all(is_same).then(Vec::new));
     }
     let table = runtime.registry.command_table();
-    let plan = plan(runtime, &table, commands, watches)?;
+    let (lead, plan) = match (plan(runtime, &table, commands, watches), commands) {
+        (Ok(plan), _) => (plan.lead, Some(plan)),
+        (Err(failure), [(first, _), others @ ..])
+            if failure.code() == "CROSSSLOT"
+                && runtime.is_at_level_4()
+                && others
+                    .iter()
+                    .all(|(other, _)| other.service == first.service) =>
+        {
+            (*first, None)
+        }
+        (Err(failure), _) => return Err(failure),
+    };
     for (target, words) in commands {
         hot_keys::offer_call(runtime, &table, (*target, words));
     }
-    if let Some(service) = runtime.service_at(plan.lead.service) {
+    if let Some(service) = runtime.service_at(lead.service) {
         route::admit(runtime, service, commands.len())?;
     }
     // If the service was deployed after the `WATCH`, no version was recorded for the watched key.
     // Treat such a key as changed.
     let is_stamped = |watch: &Watch| {
         watches.iter().any(|own| {
-            own.service == plan.lead.service
-                && (own.database, &own.key) == (watch.database, &watch.key)
+            own.service == lead.service && (own.database, &own.key) == (watch.database, &watch.key)
         })
     };
     if !watches
         .iter()
-        .all(|watch| watch.service == plan.lead.service || is_stamped(watch))
+        .all(|watch| watch.service == lead.service || is_stamped(watch))
     {
         return Ok(None);
     }
-    let lead = table.spec(plan.lead).ok_or_else(route::no_such_command)?;
-    let place = Place {
-        partition: plan.place.0,
-        hash: plan.place.1,
-        consistency: runtime.registry.consistency(&table, plan.lead),
+    let reply = match plan {
+        Some(plan) => send(runtime, &table, plan).await?,
+        None => {
+            let ranges = Ranges::of(runtime, lead.service, None)?;
+            Box::pin(across::execute(ranges, commands, watches)).await?
+        }
     };
-    let submission = Submission::command(runtime.router.next_id(), plan.lead, place, plan.words);
-    let reply = submission.send(runtime, lead.writes()).await;
-    let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
-    let reply = retry::correct(lead.kind, &reply).unwrap_or(reply);
     match reply.first() {
         Some(b'*') => {}
         Some(b'_') => return Ok(None),
         _ => {
-            runtime.registry.count_answer(plan.lead, outcome_of(&reply));
+            runtime.registry.count_answer(lead, outcome_of(&reply));
             return Err(Failure::of_answer(&reply));
         }
     }
@@ -227,6 +239,19 @@ pub(crate) async fn execute(
             .filter_map(joined)
             .collect(),
     ))
+}
+
+async fn send(runtime: &Runtime, table: &CommandTable, plan: Plan) -> Result<Vec<u8>, Failure> {
+    let lead = table.spec(plan.lead).ok_or_else(route::no_such_command)?;
+    let place = Place {
+        partition: plan.place.0,
+        hash: plan.place.1,
+        consistency: runtime.registry.consistency(table, plan.lead),
+    };
+    let submission = Submission::command(runtime.router.next_id(), plan.lead, place, plan.words);
+    let reply = submission.send(runtime, lead.writes()).await;
+    let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
+    Ok(retry::correct(lead.kind, &reply).unwrap_or(reply))
 }
 
 /// Builds the reply to one command of a transaction. `calls` is either an error, or an array with

@@ -7,6 +7,7 @@ use vnode::failure::Failure;
 use vnode::origin::{Trigger, result_of};
 use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
+use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
@@ -19,7 +20,7 @@ use vnode_workflow::{Call, Entry, SENSITIVE, error};
 use super::attempt::{Failed, Taken, args_of, find, invoke, receiver};
 use super::clearance::{self, Unanswered};
 use super::rights::Verdict;
-use super::{http, procedure, rights, stream_of, trouble, watchdog, workflows};
+use super::{atomic_step, http, procedure, rights, stream_of, trouble, watchdog, workflows};
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
@@ -86,7 +87,7 @@ pub(super) async fn run(
 }
 
 async fn call(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     own: &Service,
     (taken, attempt): (&Taken, Attempt<'_>),
     is_repeat: bool,
@@ -100,6 +101,17 @@ async fn call(
     let Call { service, run } = call;
     let receiver = service.map_or(Ok(own), |name| receiver(runtime, own, &name))?;
     let (table, caller) = (runtime.registry.command_table(), caller.map(Arc::from));
+    if run.command == ATOMIC {
+        let withdraws = is_withdrawing(runtime, own, (taken, attempt), is_repeat).await?;
+        let step = atomic_step::run(
+            runtime,
+            (own, receiver),
+            (taken, attempt),
+            (&run, caller),
+            withdraws,
+        );
+        return Box::pin(step).await;
+    }
     let plain = CommandArgs::copy(std::iter::once(run.command.as_bytes()).chain(args_of(&run)));
     let plain = plain.sent_by(caller.as_ref());
     let target = table.find(receiver.index.into(), &run.command);
@@ -146,7 +158,7 @@ async fn call(
 
 /// Whether the host has refused a call for lack of storage. A guest may use the code `OOM` for its
 /// own errors, and a receipt does not record who has refused, so the message decides.
-fn lacks_room(result: &[u8]) -> bool {
+pub(super) fn lacks_room(result: &[u8]) -> bool {
     let refusals = [
         "the service has reached its storage quota",
         vnode_workflow::NO_ROOM,

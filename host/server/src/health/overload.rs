@@ -45,10 +45,20 @@ pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
     });
     let mut problems = Vec::from_iter(problems);
     for service in runtime.served(&runtime.view()) {
+        problems.extend(stuck_transactions(service));
         problems.extend(failing_command(runtime, service));
         problems.extend(failing_tasks(&runtime.view(), service));
     }
     problems
+}
+
+fn stuck_transactions(service: &Service) -> Option<Problem> {
+    let (name, (ranges, why)) = (service.name(), service.transactions.stuck()?);
+    let text =
+        format!("{name} has an unresolved transaction in {ranges} of this node's ranges: {why}");
+    let hint = "its entities are locked meanwhile; bring back the nodes that are down, and it \
+                resolves by itself";
+    Some(Problem::new("transactions_stuck", text, hint).about(name))
 }
 
 fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {

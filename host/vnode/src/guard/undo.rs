@@ -12,7 +12,7 @@ use vnode_replica::Replica;
 use vnode_replica::files::is_head_key;
 use vnode_ring::ObjectRef;
 use vnode_store::RowKey;
-use vnode_wasm::{Done, Instance, Placement, Prepared, Refusal};
+use vnode_wasm::{Done, Instance, Placement, Prepared, Refusal, VnodeState};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Guard;
@@ -211,6 +211,23 @@ pub(crate) fn commit<T>(
     done
 }
 
+/// Lists the uncommitted writes of a transaction across entities. They are never undone, because its
+/// other parts may be on other nodes.
+pub(crate) fn list_as_final(guard: &Guard, state: &VnodeState) {
+    let placement = state.placement();
+    let write = |key: Vec<u8>| Write {
+        group: placement.atomic_group(placement.hash_of(&key)),
+        key,
+        before: None,
+        replaced: 0,
+        after: 0,
+        private_deletions: 0,
+    };
+    guard
+        .undo()
+        .record(state.pending_keys().into_iter().map(write).collect(), true);
+}
+
 /// Stages writes that restore the earlier values of these keys. A group of rows that must be
 /// restored atomically is skipped if one of its keys has been written again since, or if the
 /// replica has deleted private rows since.
@@ -233,6 +250,7 @@ pub(crate) fn stage_restore(
     let mut changed = BTreeSet::new();
     for (row, undo) in rows.clone() {
         if replica.digest(row)? != undo.after
+            || replica.has_intent(row.hash)
             || replica.private_deletions() != undo.private_deletions
         {
             changed.insert(group_of(placement, is_strong, row));

@@ -6,6 +6,7 @@
 //! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
 //! | a command's name | `0xfd`, then bincode | a [`Trigger`] |
 //! | a command's name | `0xfc`, then bincode | a [`Chain`] and a [`Trigger`] |
+//! | a command's name | `0xfb`, then bincode | a claim and a [`Visit`](crate::atomic::Visit) |
 //! | a coverage command's name | a space, then text | the user who sent the command |
 //! | a command's name in a transaction | a space, then a number | its database |
 //! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
@@ -36,6 +37,7 @@ use crate::request::{Held, Request, Work};
 const TRANSACTION: u8 = 0xfe;
 const TRIGGER: u8 = 0xfd;
 const CHAINED: u8 = 0xfc;
+pub(crate) const VISIT: u8 = 0xfb;
 const CALLER: char = ' ';
 const WAITS: &[u8] = b"+\r";
 const SHARED: &[u8] = b"+\n";
@@ -127,6 +129,7 @@ impl Kind {
     fn from_wire(tag: u8) -> Option<Kind> {
         use Kind::{Census, Cleanup, Entities, Files, History, IdentifiedTasks, SensitiveClaim};
         let all = [
+            Kind::Atomic,
             Census,
             Cleanup,
             Entities,
@@ -144,6 +147,7 @@ impl Kind {
             Kind::Census | Kind::Cleanup | Kind::IdentifiedTasks => Work::Tasks,
             Kind::Entities | Kind::Files | Kind::History => Work::Backup,
             Kind::SensitiveClaim => Work::Claim,
+            Kind::Atomic => Work::Watch,
         }
     }
 }
@@ -194,6 +198,7 @@ impl<'a> Serial<'a> {
             ),
             Serial::IdentifiedTasks(request) => tagged(Kind::IdentifiedTasks, request),
             Serial::Entities(request) => tagged(Kind::Entities, request),
+            Serial::Atomic(request) => tagged(Kind::Atomic, request),
             Serial::Census => tagged(Kind::Census, b""),
             Serial::Cleanup(step) => tagged(Kind::Cleanup, step),
             Serial::Backup(request) => plain(Work::Backup, request),
@@ -211,6 +216,7 @@ impl<'a> Serial<'a> {
         let tagged = words.kind().map(|kind| (kind, first));
         match (tagged.or_else(|| legacy::decode_kind(work, words)), work) {
             (Some((Kind::Entities, request)), _) => Serial::Entities(request),
+            (Some((Kind::Atomic, request)), _) => Serial::Atomic(request),
             (Some((Kind::Census, _)), _) => Serial::Census,
             (Some((Kind::Cleanup, step)), _) => Serial::Cleanup(step),
             (Some((Kind::Files, request)), _) => Serial::Files(request),
@@ -226,10 +232,11 @@ impl<'a> Serial<'a> {
 }
 
 #[inline]
-fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
+pub(crate) fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     let (body, origin) = match name {
         [legacy::ORIGIN | TRIGGER | CHAINED, ..] => (Body::Command, Some(EncodedOrigin(name))),
         [TRANSACTION, rest @ ..] => (Body::Transaction(EncodedTransaction(rest)), None),
+        [VISIT, rest @ ..] => (Body::Visit(rest), None),
         _ => (Body::Command, None),
     };
     Invocation {
@@ -239,7 +246,7 @@ fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
     }
 }
 
-pub(super) fn marked<'a>(
+pub(crate) fn marked<'a>(
     marker: u8,
     encoded: &[u8],
     args: impl Iterator<Item = &'a [u8]>,

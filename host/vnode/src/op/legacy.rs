@@ -27,7 +27,7 @@ const SENSITIVE: &[u8] = b"\xffsensitive";
 pub(super) fn encode_kind(kind: Kind, argument: &[u8]) -> CommandArgs {
     match kind {
         // No released host has these requests, so they are never sent to one.
-        Kind::Entities | Kind::Files => CommandArgs::copy([HISTORY]),
+        Kind::Atomic | Kind::Entities | Kind::Files => CommandArgs::copy([HISTORY]),
         Kind::Census => CommandArgs::copy([CENSUS]),
         Kind::Cleanup => CommandArgs::copy([CLEANUP, argument]),
         Kind::History => CommandArgs::copy([HISTORY, argument]),

@@ -205,6 +205,10 @@ impl Strong {
         replica.set_term(term);
         let is_new_primary = term.is_some() && !std::mem::replace(&mut self.has_led, true);
 
+        if is_new_primary {
+            replica.load_ledger();
+        }
+
         let (proposal, coordination) = (self.machine.proposal(), &site.service.coordination);
         if std::mem::replace(&mut self.proposes, proposal.is_some()) || proposal.is_some() {
             coordination.propose(range, proposal);

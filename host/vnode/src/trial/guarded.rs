@@ -32,14 +32,21 @@ pub(super) fn execute(
     let roles = || job.numbers().map(|number| guard.role(number));
     let role = roles().fold(Role::Compared, Role::max);
     let is_strong = runner.service().is_strong();
+    let commit_uncompared = |instance: &mut Instance, prepared| match job.take_changes {
+        None => undo::commit((guard, is_strong), instance, prepared),
+        Some(_) => {
+            undo::list_as_final(guard, instance.peek());
+            job.commit(instance, prepared)
+        }
+    };
     if !runner.has_candidate() {
         // The two versions are not compared at this stage, but a rollback is still possible. If the
         // command's writes were never compared, record them so that they can be undone.
         let instance = runner.instance()?;
         let prepared = job.prepare(instance, budget)?;
         return Ok(match role {
-            Role::Compared => instance.commit(prepared),
-            _ => undo::commit((guard, is_strong), instance, prepared),
+            Role::Compared => job.commit(instance, prepared),
+            _ => commit_uncompared(instance, prepared),
         });
     }
     // Run the new version alone if the old version fails to start, since there is no result to
@@ -61,7 +68,7 @@ pub(super) fn execute(
         VnodeState::trade_replicas,
         |instance| {
             let prepared = job.prepare(instance, budget)?;
-            Ok(undo::commit((guard, is_strong), instance, prepared))
+            Ok(commit_uncompared(instance, prepared))
         },
     );
     match served {
@@ -134,7 +141,7 @@ fn compare_job(
         }
         Ok(new) => compare_attempts(runner, guard, (job, key), (old, new), (limit, budget))?,
     }
-    let done = runner.instance()?.commit(prepared);
+    let done = job.commit(runner.instance()?, prepared);
     if failed {
         runner.stop();
     }

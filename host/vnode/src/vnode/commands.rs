@@ -12,7 +12,7 @@ use super::Vnode;
 use crate::admission::{Next, Status, covers_tag, head_of, next_step};
 use crate::batch::Call;
 use crate::commit::Outbox;
-use crate::op::Op;
+use crate::op::{Op, Serial};
 use crate::replication::Upkeep;
 use crate::request::{Looked, Replies, Request, Work};
 use crate::runner::GuestRunner;
@@ -21,7 +21,7 @@ use crate::strong::Event;
 use crate::trial::Trial;
 use crate::turn::Unfinished;
 use crate::typed::Retry;
-use crate::{contained, rows, serial};
+use crate::{contained, participant, rows, serial};
 
 /// The commands that are still unfinished after a vnode has run its queued commands.
 pub enum Ran {
@@ -147,7 +147,11 @@ impl Vnode {
                 }
                 Ran::All
             }
-            step => self.run_alone(request, step, replies, stats, budget),
+            step => {
+                let ran = self.run_alone(request, step, replies, stats, budget);
+                self.wake(mailbox);
+                ran
+            }
         })
     }
 
@@ -196,6 +200,7 @@ impl Vnode {
                     Err(retry) => return self.retry(request, retry),
                 }
             }
+            Op::Serial(Serial::Atomic(_)) => participant::serve(runner, request, &mut out),
             Op::Serial(op) => {
                 let done = serial::serve(runner, &request, op);
                 out.conclude_one(runner, request, done, None);

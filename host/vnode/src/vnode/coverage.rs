@@ -12,6 +12,7 @@ use vnode_wasm::TypedCommand;
 
 use super::Vnode;
 use crate::args::CommandArgs;
+use crate::atomic::HAS_INTENTS;
 use crate::contained;
 use crate::failure::Failure;
 use crate::request::{Consistency, Given, Replies, ReplyTo, Request, Work};
@@ -28,6 +29,13 @@ impl Vnode {
         if !self.admit(&mut VecDeque::new(), replies) {
             let partition = self.runner.partition();
             return Err(Failure::Moving { partition });
+        }
+        if self
+            .runner
+            .replica()
+            .is_some_and(|one| !one.intents().is_empty())
+        {
+            return Err(Failure::Incomplete(HAS_INTENTS.into()));
         }
         let (page, commit, number) =
             contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;

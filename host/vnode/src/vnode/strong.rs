@@ -32,6 +32,8 @@ impl Vnode {
         mailbox: &mut VecDeque<Box<Request>>,
         replies: &mut Replies,
     ) -> bool {
+        // A caller that only asks for admission passes an empty mailbox, and drops it.
+        let keeps_mailbox = !mailbox.is_empty();
         let has_changed = self
             .replication
             .follow_layout(&mut self.runner, mode, replies);
@@ -63,12 +65,32 @@ impl Vnode {
                 for request in mailbox.iter_mut().filter(|one| one.consistency.n > 1) {
                     request.consistency = Consistency::single(request.consistency.within());
                 }
+                if self
+                    .runner
+                    .replica()
+                    .is_some_and(|one| one.ledger().is_some())
+                {
+                    self.waiting.sift(&mut self.runner, mailbox, replies);
+                }
                 return true;
             }
+            Admission::Wait if keeps_mailbox => self.waiting.resume(mailbox),
             Admission::Wait => {}
-            Admission::Redirect => replies.redirected.extend(mailbox.drain(..)),
+            Admission::Redirect => self.redirect(mailbox, replies),
         }
         false
+    }
+
+    fn redirect(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
+        self.waiting.resume(mailbox);
+        replies.redirected.extend(mailbox.drain(..));
+    }
+
+    /// Returns the requests that wait for locks to the mailbox, if the last one has released any.
+    #[doc(hidden)]
+    #[inline]
+    pub fn wake(&mut self, mailbox: &mut VecDeque<Box<Request>>) {
+        self.waiting.wake(&mut self.runner, mailbox);
     }
 
     /// Applies strong replication events from the local node. [`admit`](Self::admit) does the same
@@ -98,6 +120,7 @@ impl Vnode {
     /// confirmation.
     pub fn retire_copy(&mut self, replies: &mut Replies) {
         self.replication.retire(&mut self.runner, replies);
+        self.redirect(&mut VecDeque::new(), replies);
     }
 
     /// Refuses a causal request that reaches a strong vnode. The only exception is a write from

@@ -1,6 +1,7 @@
 //! Tells the replica which command made which changes, and writes the values of earlier records.
 
 use vnode_replica::history::Call;
+use vnode_replica::tasks::Deferred;
 use vnode_ring::{Object, ObjectRef};
 
 use super::{Lifetime, VnodeState};
@@ -10,11 +11,18 @@ use crate::Refusal;
 impl VnodeState {
     /// Records the command that has just run, with its effects and the guest's version. Its
     /// arguments and reply are left out if it is sensitive.
-    pub fn record(&mut self, mut call: Call) {
+    pub fn record(&mut self, call: Call) {
+        let call = self.describe(call, self.deferred());
+        let writes = self.txn.writes.since_savepoint();
+        self.txn.replica.history().note_call(call, writes);
+    }
+
+    /// Completes a call as [`record`](Self::record) does.
+    pub fn describe(&self, mut call: Call, effects: Vec<Deferred>) -> Call {
         let guest = self.txn.values.guest();
         call.version.clone_from(&guest.descriptor().version);
         call.now_ms = self.txn.scope.now_ms;
-        call.effects = self.deferred();
+        call.effects = effects;
         // In a transaction, a database may follow the name.
         let mut names = call
             .commands
@@ -23,10 +31,7 @@ impl VnodeState {
         if names.any(|name| guest.manifest().policy(name).is_sensitive) {
             call = call.redacted();
         }
-        self.txn
-            .replica
-            .history()
-            .note_call(call, self.txn.writes.since_savepoint());
+        call
     }
 
     /// The values of a recorded object in the guest's schema, and their lifetime.

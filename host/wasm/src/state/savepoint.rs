@@ -5,7 +5,12 @@
 //! commands that are committed together only for efficiency (a *turn*) stay independent: each must
 //! behave as if the earlier ones were already committed.
 
-use vnode_store::RowKey;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vnode_replica::cursor;
+use vnode_replica::ledger::EntityChanges;
+use vnode_store::{Batch, RowKey, StoreError};
 
 use super::VnodeState;
 
@@ -52,6 +57,51 @@ impl VnodeState {
             self.deferrals.pending.truncate(effects);
             self.txn.writes.roll_back_to_savepoint();
         }
+    }
+
+    /// Removes the uncommitted writes and effects, and returns them by entity.
+    #[doc(hidden)]
+    pub fn take_changes(&mut self) -> Result<BTreeMap<u64, EntityChanges>, StoreError> {
+        let mut taken = BTreeMap::<u64, (Batch, Vec<_>)>::new();
+        let copied = self.txn.writes.rows().iter().try_for_each(|(at, write)| {
+            let row = cursor::row(at);
+            taken
+                .entry(row.hash)
+                .or_default()
+                .0
+                .put(row, &write.object, write.live)
+        });
+        for (owner, effect) in self.deferrals.pending.drain(..) {
+            taken.entry(owner).or_default().1.push(effect);
+        }
+        self.roll_back();
+        let changes = |(rows, effects): (Batch, _)| EntityChanges {
+            rows: rows.as_bytes().to_vec(),
+            effects,
+            now_ms: self.txn.scope.now_ms,
+            ..EntityChanges::default()
+        };
+        copied.map(|()| {
+            taken
+                .into_iter()
+                .map(|(hash, one)| (hash, changes(one)))
+                .collect()
+        })
+    }
+
+    /// Discards the uncommitted writes if one is to an entity with an intent. A command waits for its
+    /// own entity, but a scan or an eviction can lead it to others.
+    #[inline(never)]
+    pub(super) fn respect_intents(&mut self) -> Result<(), StoreError> {
+        let mut written = self.txn.writes.rows().keys();
+        if !written.any(|at| self.txn.replica.has_intent(cursor::row(at).hash)) {
+            return Ok(());
+        }
+        self.roll_back();
+        Err(StoreError::Busy {
+            path: "an entity in a transaction".into(),
+            waited: Duration::ZERO,
+        })
     }
 
     /// Sets a savepoint before the next command of a turn. Unlike in a transaction, that command's

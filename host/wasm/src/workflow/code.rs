@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_protocol::app::atomic;
 use vnode_protocol::resp::wire;
 use vnode_replica::tasks::{HttpRequest, Invocation};
 use vnode_workflow::{Action, Call, Code, Fault, Head, Log, Moment, Progress, Retry, Step, error};
@@ -243,8 +244,15 @@ impl Code for Run<'_> {
         let guest = self.guest;
         let bytes = match action {
             Action::Call(Call { service, run }) => {
-                let policy = guest.manifest().policy(&run.command.to_ascii_uppercase());
-                if service.is_none() && policy.is_sensitive {
+                let is_sensitive = |name: &str| {
+                    guest
+                        .manifest()
+                        .policy(&name.to_ascii_uppercase())
+                        .is_sensitive
+                };
+                let parts = (run.command == atomic::ATOMIC).then(|| atomic::commands(&run.args));
+                let names = parts.into_iter().flatten().flatten().map(|(name, _)| name);
+                if service.is_none() && names.chain([&*run.command]).any(is_sensitive) {
                     return Err(error("ERR", vnode_workflow::SENSITIVE));
                 }
                 invocation_bytes(run) + service.as_ref().map_or(0, String::len)

@@ -1,9 +1,11 @@
 //! Carries out the calls that a procedure waits for.
 
+mod atomic;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -19,16 +21,21 @@ use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
 use vnode_cluster::features::FeatureLevel;
 use vnode_files::Files;
 use vnode_outbound::{Error, Limits, Policy, Request, Response};
+use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::app::request_options::RequestOptions;
+use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::map::sessions::Stamp;
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
+use self::atomic::ReadSet;
+pub(super) use self::atomic::Sequel;
 use super::{Liveness, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
+use crate::registry::command_table::CommandTable;
 use crate::router::host_commands::{HostCall, HostCommand};
 use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
@@ -53,6 +60,13 @@ pub(super) struct Calls<'a> {
     /// How often each write command has been called on each key.
     writes: Mutex<BTreeMap<[u8; 32], u32>>,
     has_written: AtomicBool,
+    /// Whether it has read its own service since its last transaction.
+    has_read: AtomicBool,
+    /// Whether what is kept for a client's retry may include a sensitive reply.
+    is_sensitive: AtomicBool,
+    /// The number of its transactions so far.
+    transactions: AtomicU32,
+    reads: OnceLock<Box<Mutex<ReadSet>>>,
     sender: Sender<'a>,
     /// The era of the service's tokens when the procedure began, before it read any user's id.
     era: u64,
@@ -61,6 +75,8 @@ pub(super) struct Calls<'a> {
 /// A call, with the parts that depend on the calls before it.
 enum Ready<'a> {
     Command(Prepared),
+    /// A transaction that covers no read, and its number.
+    Atomic(&'a Invocation, u32),
     Function(Function<'a>),
 }
 
@@ -103,6 +119,10 @@ impl<'a> Calls<'a> {
             liveness,
             writes: Mutex::default(),
             has_written: AtomicBool::new(false),
+            has_read: AtomicBool::new(false),
+            is_sensitive: AtomicBool::new(false),
+            transactions: AtomicU32::new(0),
+            reads: OnceLock::new(),
             sender: Sender { runtime, service },
             era: runtime
                 .view()
@@ -132,6 +152,7 @@ impl<'a> Calls<'a> {
         let running = ready.into_iter().map(|ready| async move {
             let result = match ready {
                 Ok(Ready::Command(command)) => Ok(self.run_command(command).await),
+                Ok(Ready::Atomic(call, nth)) => Box::pin(self.run_blind(call, nth)).await,
                 Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
                 Err(failure) => Err(failure),
             };
@@ -142,6 +163,9 @@ impl<'a> Calls<'a> {
 
     fn ready<'c>(&self, call: &'c Call) -> Result<Ready<'c>, Failure> {
         Ok(Ready::Function(match call {
+            Call::Command(call) if call.command == ATOMIC => {
+                return Ok(Ready::Atomic(call, self.ready_blind()?));
+            }
             Call::Command(invocation) => match self.prepare(invocation) {
                 Ok(command) => return Ok(Ready::Command(command)),
                 Err(failure) => Function::Host(self.prepare_for_host(invocation)?.ok_or(failure)?),
@@ -167,15 +191,23 @@ impl<'a> Calls<'a> {
         }))
     }
 
-    fn prepare(&self, call: &Invocation) -> Result<Prepared, Failure> {
-        let (runtime, table) = (self.runtime, self.runtime.registry.command_table());
-        let service = match &call.service {
-            None => self.service,
-            Some(name) => self.other_service(name)?,
-        };
-        let target = table.find(service.index.into(), &call.command);
+    #[inline]
+    fn service_of(&self, call: &Invocation) -> Result<&'a Service, Failure> {
+        (call.service.as_ref()).map_or(Ok(self.service), |name| self.other_service(name))
+    }
+
+    /// Finds a command, and checks that the procedure may call it.
+    #[inline]
+    fn check<'t>(
+        &self,
+        table: &'t CommandTable,
+        service: &Service,
+        (name, args): (&str, &[Vec<u8>]),
+    ) -> Result<(GuestCommand, &'t CommandSpec, CommandArgs), Failure> {
+        let runtime = self.runtime;
+        let target = table.find(service.index.into(), name);
         let Some((target, spec)) = target.and_then(|one| Some((one, table.spec(one)?))) else {
-            let (service, name) = (service.name(), &call.command);
+            let service = service.name();
             return Err(Failure::Usage(format!(
                 "{service} has no command {name:.80?}"
             )));
@@ -191,9 +223,9 @@ impl<'a> Calls<'a> {
             query::check(service, spec)?;
         }
         let limits = &runtime.limits.requests;
-        if call.args.len() >= limits.args_max
-            || call.args.iter().any(|arg| arg.len() > limits.arg_bytes_max)
-            || call.args.iter().map(Vec::len).sum::<usize>() > limits.request_bytes_max
+        if args.len() >= limits.args_max
+            || args.iter().any(|arg| arg.len() > limits.arg_bytes_max)
+            || args.iter().map(Vec::len).sum::<usize>() > limits.request_bytes_max
         {
             let why = format!(
                 "the arguments of {} exceed args_max or value_bytes_max",
@@ -201,7 +233,7 @@ impl<'a> Calls<'a> {
             );
             return Err(Failure::TooBig(why));
         }
-        let args = call.args.iter().map(Vec::as_slice);
+        let args = args.iter().map(Vec::as_slice);
         let words = CommandArgs::copy(std::iter::once(spec.name.as_bytes()).chain(args));
         let words = words.sent_by(self.context.caller.as_ref());
         if spec.takes(words.len()) {
@@ -209,6 +241,21 @@ impl<'a> Calls<'a> {
         }
         if self.may_run_again && spec.writes() {
             Token::check(service, spec)?;
+        }
+        if self.may_run_again && table.policy(target).is_sensitive {
+            self.is_sensitive.store(true, Relaxed);
+        }
+        Ok((target, spec, words))
+    }
+
+    fn prepare(&self, call: &Invocation) -> Result<Prepared, Failure> {
+        let (table, service) = (
+            self.runtime.registry.command_table(),
+            self.service_of(call)?,
+        );
+        let (target, spec, words) = self.check(&table, service, (&call.command, &call.args))?;
+        if !spec.writes() && service.index == self.service.index {
+            self.has_read.store(true, Relaxed);
         }
         self.has_written.fetch_or(spec.writes(), Relaxed);
         let applies_once = spec.writes() && !spec.covers() && service.is_strong();
@@ -282,6 +329,11 @@ impl<'a> Calls<'a> {
     }
 
     async fn run_command(&self, command: Prepared) -> Vec<u8> {
+        if self.reads.get().is_some()
+            && let Some(reply) = Box::pin(self.run_tracked(&command)).await
+        {
+            return reply;
+        }
         if let Liveness::Query(query) = self.liveness {
             let read = query.read(self.runtime, self.executor, (command.target, command.words));
             return Box::pin(read).await;

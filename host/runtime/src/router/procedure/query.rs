@@ -57,7 +57,21 @@ impl QueryRun {
         executor: Option<usize>,
         command: (GuestCommand, CommandArgs),
     ) -> Vec<u8> {
-        let reply = read::once(runtime, executor, command, Some(&self.dependencies)).await;
+        self.interpret(read::once(runtime, executor, command, Some(&self.dependencies)).await)
+    }
+
+    /// Prepares a read that the caller sends itself.
+    pub(super) fn watch(
+        &self,
+        of: (&Runtime, &Service),
+        hash: u64,
+        words: &CommandArgs,
+    ) -> CommandArgs {
+        read::watching(of, &self.dependencies, hash, words)
+    }
+
+    /// Learns from the answer to a read, and returns the guest's reply.
+    pub(super) fn interpret(&self, reply: Vec<u8>) -> Vec<u8> {
         if let Some(Annotated::Shared(shared)) = Annotated::decode(&reply) {
             return shared.to_vec();
         }

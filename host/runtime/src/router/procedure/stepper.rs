@@ -117,6 +117,12 @@ impl<'a> Stepper<'a> {
         }
     }
 
+    /// Makes the next step replay the log, which has lost its last rounds.
+    pub(super) fn rewind(&mut self) {
+        self.execution.iter_mut().for_each(Execution::unload);
+        (self.permit, self.instance_memory) = (None, None);
+    }
+
     pub(super) fn has_own_instance(&self) -> bool {
         self.permit.is_some()
     }

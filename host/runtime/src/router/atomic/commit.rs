@@ -1,0 +1,311 @@
+//! Takes a transaction through the protocol: prepares all parts but the last, has that one decide,
+//! and resolves the intents in the background.
+
+use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use vnode::atomic::{Answer, Control, Ending, Proposal, Visit};
+use vnode::failure::Failure;
+use vnode_cluster::failpoint;
+use vnode_protocol::resp::wire;
+use vnode_replica::history::Link;
+use vnode_ring::atomic::{Rank, TransactionId};
+use vnode_ring::strong::encode;
+
+use super::plan::{Atomic, Stop};
+use super::{Backoff, Ranges, is_transient, persist};
+use crate::join_all;
+use crate::router::{reply, retry, route};
+
+/// After this time, a transaction that keeps yielding visits its ranges in ring order.
+const BY_HEAT_FOR: Duration = Duration::from_millis(500);
+/// From this many prepared parts on, the first attempt sends all at once, and waits for no lock.
+const AT_ONCE_FROM: usize = 3;
+/// The first byte of the outcome that an anchor keeps, unless that is an error.
+const COMMITTED: u8 = b'+';
+
+/// How a transaction has ended. Each reply is as for a command of `MULTI`.
+pub(crate) enum Outcome {
+    Committed(Vec<Vec<u8>>),
+    /// An earlier attempt with the same anchor has committed, with this note and these replies.
+    Earlier(Vec<u8>, Vec<Vec<u8>>),
+    /// A command has failed with this error, and nothing was applied.
+    Refused(Vec<u8>),
+    /// The caller must read again.
+    Changed,
+}
+
+/// The reply of each command that has run.
+type Replies = Vec<Option<Vec<u8>>>;
+
+/// Why an attempt has no outcome.
+enum Setback {
+    /// It has had no effect, and another may succeed.
+    Yielded,
+    /// It has had no effect.
+    Failed(Failure),
+    /// It may have committed.
+    Unknown(Failure),
+}
+
+impl From<Failure> for Setback {
+    fn from(failure: Failure) -> Setback {
+        Setback::Failed(failure)
+    }
+}
+
+impl Atomic<'_> {
+    /// Commits the transaction, or only checks its reads if it has no commands. A failure has had
+    /// no effect, unless it is `TIMEOUT`.
+    pub(crate) async fn commit(&self) -> Result<Outcome, Failure> {
+        let mut outcome = match self.commands.is_empty() {
+            true => Outcome::Committed(Vec::new()),
+            false => self.attempt_until_decided(None).await?,
+        };
+        // A refusal can come before some reads were checked, and may be due to them.
+        let is_unchecked = self.commands.is_empty() || matches!(outcome, Outcome::Refused(_));
+        if is_unchecked && !Box::pin(self.ranges.are_unchanged(&self.reads, self.owner)).await? {
+            outcome = Outcome::Changed;
+        } else if self.commands.is_empty() && self.anchor.is_some() {
+            outcome = self.attempt_until_decided(None).await?;
+        }
+        let tally = &self.ranges.service.transactions;
+        match outcome {
+            Outcome::Committed(_) if !self.commands.is_empty() => tally.count(Ending::Committed),
+            Outcome::Refused(_) => tally.count(Ending::Refused),
+            Outcome::Changed => tally.count(Ending::Conflict),
+            Outcome::Committed(_) | Outcome::Earlier(..) => {}
+        }
+        Ok(outcome)
+    }
+
+    /// Makes an error the outcome of all attempts with the same anchor, unless they have one. The
+    /// error may well be due to an earlier attempt that has committed.
+    pub(crate) async fn refuse(&self, error: Vec<u8>) -> Result<Outcome, Failure> {
+        if self.anchor.is_none() {
+            return Ok(Outcome::Refused(error));
+        }
+        let mut refusal = Atomic::new(self.ranges, Vec::new());
+        refusal.anchor.clone_from(&self.anchor);
+        Ok(
+            match Box::pin(refusal.attempt_until_decided(Some(&error))).await? {
+                Outcome::Committed(_) => Outcome::Refused(error),
+                earlier => earlier,
+            },
+        )
+    }
+
+    async fn attempt_until_decided(&self, error: Option<&[u8]>) -> Result<Outcome, Failure> {
+        let (entities, mut backoff, mut is_first) = (self.entities()?, Backoff::new(), true);
+        let Ranges {
+            runtime, service, ..
+        } = self.ranges;
+        loop {
+            let stops = self.route(&entities, backoff.begun.elapsed() < BY_HEAT_FOR);
+            let (last, others) = stops.split_last().ok_or_else(route::no_such_command)?;
+            let id = TransactionId {
+                number: service
+                    .transactions
+                    .number_min
+                    .load(Relaxed)
+                    .max(runtime.clock.now_ms()),
+                nonce: self.ranges.new_owner(),
+                home: last.hash,
+            };
+            let at_once =
+                self.owner != 0 || mem::take(&mut is_first) && others.len() >= AT_ONCE_FROM;
+            let attempted = tokio::select! {
+                biased;
+                attempted = self.attempt(id, (others, last), at_once, error) => attempted,
+                never = self.ranges.keep_alive(id.nonce, &entities) => match never {},
+            };
+            let (code, why) = match attempted {
+                Ok(outcome) => return Ok(outcome),
+                Err(Setback::Unknown(failure)) => {
+                    return Err(Failure::of_answer(&retry::uncertain(&reply::encode(
+                        &failure,
+                    ))));
+                }
+                Err(Setback::Failed(failure)) if !is_transient(&failure) => return Err(failure),
+                Err(Setback::Failed(_)) => {
+                    ("CLUSTERDOWN", "a range does not answer; see `host status`")
+                }
+                Err(Setback::Yielded) if self.owner != 0 => return Ok(Outcome::Changed),
+                Err(Setback::Yielded) => {
+                    service.transactions.count(Ending::Conflict);
+                    (
+                        "BUSY",
+                        "other transactions or a backup are in its way; retry with backoff",
+                    )
+                }
+            };
+            if !backoff.wait().await {
+                let message = format!("the transaction was not applied, because {why}");
+                return Err(Failure::Refused {
+                    code: code.into(),
+                    message,
+                });
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        id: TransactionId,
+        (others, last): (&[Stop], &Stop),
+        at_once: bool,
+        error: Option<&[u8]>,
+    ) -> Result<Outcome, Setback> {
+        let (ranges, mut replies) = (self.ranges, vec![None; self.commands.len()]);
+        let mut intents = Intents {
+            ranges,
+            id,
+            entities: Vec::new(),
+            fate: Fate::Aborted,
+        };
+        let mut proposal = Box::<Proposal>::default();
+        let mut floor = if at_once { Rank::MAX } else { Rank::default() };
+        for stops in others.chunks(if at_once { usize::MAX } else { 1 }) {
+            let mut sent = Vec::new();
+            for stop in stops {
+                let request =
+                    self.request((id, stop, floor), |part| Visit::Prepare(part, stop.rank))?;
+                intents.entities.extend(&stop.entities);
+                sent.push(request.send(&ranges.runtime, true));
+                floor = floor.max(stop.rank);
+            }
+            let answers = join_all(sent).await;
+            for (stop, answer) in stops.iter().zip(answers) {
+                let (reply, written, time_ms) = match Answer::of_reply(&answer?)? {
+                    Answer::Prepared {
+                        reply,
+                        written,
+                        time_ms,
+                    } => (reply, written, time_ms),
+                    other => return self.without_commit(other),
+                };
+                let slots = replies.iter_mut().zip(&self.commands);
+                let own = slots.filter(|(_, command)| stop.has(command.entity));
+                own.zip(wire::each_member(&reply))
+                    .for_each(|((slot, _), one)| *slot = Some(one.to_vec()));
+                intents
+                    .entities
+                    .extend(written.iter().filter(|one| !stop.has(**one)));
+                proposal.written.extend(written);
+                proposal.time_ms = proposal.time_ms.max(time_ms);
+                failpoint("txn-prepared");
+            }
+        }
+        proposal.prepared.clone_from(&intents.entities);
+        proposal.time_ms = proposal.time_ms.max(
+            self.anchor
+                .as_ref()
+                .and_then(|one| one.step)
+                .map_or(0, |(_, at_ms)| at_ms),
+        );
+        proposal.once = self.anchor.as_ref().map(|anchor| {
+            let kept = || encode(&(COMMITTED, &anchor.note, &replies));
+            (anchor.once, error.map_or_else(kept, <[u8]>::to_vec))
+        });
+        let request = self.request((id, last, floor), |part| Visit::Decide(part, proposal))?;
+        intents.fate = Fate::Unknown;
+        let sent = request.send(&ranges.runtime, true).await;
+        let answer = match sent.and_then(|reply| Answer::of_reply(&reply)) {
+            Err(failure) if !retry::invites_retry(&reply::encode(&failure)) => {
+                match Box::pin(persist(|| ranges.control(id.home, Control::Ask(id)))).await {
+                    Ok(committed @ Answer::Committed(_)) => Ok(committed),
+                    Ok(Answer::Undecided(true)) => Err(failure),
+                    _ => return Err(Setback::Unknown(failure)),
+                }
+            }
+            answer => answer,
+        };
+        let Ok(Answer::Committed(decision)) = answer else {
+            intents.fate = Fate::Aborted;
+            return self.without_commit(answer?);
+        };
+        failpoint("txn-decided");
+        intents.fate = Fate::Committed(decision.link);
+        ranges.service.timeline.observe(decision.link.time_ms);
+        Ok(Outcome::Committed(complete(replies, &decision.reply)))
+    }
+
+    fn without_commit(&self, answer: Answer) -> Result<Outcome, Setback> {
+        match answer {
+            Answer::Refused(error) => Ok(Outcome::Refused(error)),
+            Answer::Changed => Ok(Outcome::Changed),
+            Answer::Earlier(kept) => Ok(earlier(&kept).unwrap_or(Outcome::Refused(kept))),
+            Answer::Fenced(number) => {
+                self.ranges
+                    .service
+                    .transactions
+                    .number_min
+                    .fetch_max(number, Relaxed);
+                Err(Setback::Yielded)
+            }
+            _ => Err(Setback::Yielded),
+        }
+    }
+}
+
+/// Fills in the replies of the last part.
+fn complete(replies: Replies, last: &[u8]) -> Vec<Vec<u8>> {
+    let mut last = wire::each_member(last).map(<[u8]>::to_vec);
+    replies
+        .into_iter()
+        .filter_map(|reply| reply.or_else(|| last.next()))
+        .collect()
+}
+
+/// Decodes what an anchor has kept, unless that is an error.
+fn earlier(kept: &[u8]) -> Option<Outcome> {
+    let kept = kept.strip_prefix(&[COMMITTED])?;
+    let config = bincode::config::standard().with_limit::<{ vnode_store::BATCH_BYTES_MAX }>();
+    let ((note, replies), length) = bincode::decode_from_slice(kept, config).ok()?;
+    Some(Outcome::Earlier(
+        note,
+        complete(replies, kept.get(length..)?),
+    ))
+}
+
+#[derive(Clone, Copy)]
+enum Fate {
+    Aborted,
+    Unknown,
+    Committed(Link),
+}
+
+/// The intents that an attempt may have stored. They are resolved however the attempt ends, even if
+/// its future is dropped. If that fails, their ranges recover them.
+struct Intents<'a> {
+    ranges: &'a Ranges,
+    id: TransactionId,
+    entities: Vec<u64>,
+    fate: Fate,
+}
+
+impl Drop for Intents<'_> {
+    fn drop(&mut self) {
+        let Ok(tasks) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+        let (ranges, entities) = (self.ranges.clone(), mem::take(&mut self.entities));
+        let (id, fate) = (self.id, self.fate);
+        tasks.spawn(async move {
+            let _guard = ranges.runtime.router.begin_call();
+            let link = match fate {
+                Fate::Aborted => None,
+                Fate::Committed(link) => Some(link),
+                Fate::Unknown => match ranges.ask(id).await {
+                    Ok(decision) => decision.map(|one| one.link),
+                    Err(_) => return,
+                },
+            };
+            if ranges.resolve(id, &entities, link).await.is_ok() && link.is_some() {
+                failpoint("txn-resolved");
+                ranges.service.transactions.finish(id);
+            }
+        });
+    }
+}

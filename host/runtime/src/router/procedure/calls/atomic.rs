@@ -1,0 +1,420 @@
+//! A procedure's calls of `VNODE.ATOMIC`, and the reads that those cover.
+//!
+//! Reads get their entities' versions only once the procedure is known to need them, so other
+//! procedures pay nothing. Its first call on a node finds that out, and runs again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bincode::{Decode, Encode};
+use vnode::atomic::Once;
+use vnode::failure::Failure;
+use vnode::procedure::Round;
+use vnode::runaways::digest;
+use vnode_access::app::derive;
+use vnode_protocol::app::atomic::ATOMIC;
+use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_replica::Stamp;
+use vnode_ring::strong::{decode, encode};
+use vnode_wasm::app::{Call, Invocation};
+
+use super::{Calls, Prepared};
+use crate::observe::hot_keys;
+use crate::registry::is_own_name;
+use crate::router::atomic::{self, Anchor, Atomic, Located, Outcome, Ranges, Reservation};
+use crate::router::host_commands::HostCommand;
+use crate::router::once::{self, Token};
+use crate::router::procedure::{CALLS_MAX, Liveness, query};
+use crate::router::{reply, retry, route};
+
+/// After this many conflicts, a procedure reserves its entities before it reads them.
+const CONFLICTS_MAX: u32 = 2;
+/// The size up to which the replies of reads are kept for a client's retry.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// What a procedure has read since its last transaction.
+#[derive(Default)]
+pub(super) struct ReadSet {
+    stamps: BTreeMap<u64, Stamp>,
+    /// The reply to each read by its digest, if a client may retry.
+    replies: BTreeMap<u64, Vec<u8>>,
+    /// Whether the reads are already known to be inconsistent.
+    is_stale: bool,
+    /// The entities of this run and of those that have met conflicts.
+    entities: BTreeSet<u64>,
+    conflicts: u32,
+    reservation: Option<Reservation>,
+    /// The note and the replies of a client's first attempt, whose course this run repeats.
+    earlier: Option<(Note, Vec<Vec<u8>>)>,
+}
+
+/// What a client's retry needs to know about the attempt that has committed.
+#[derive(Default, PartialEq, Encode, Decode)]
+struct Note {
+    /// A digest of the commands' names and entities.
+    commands: u64,
+    reads: BTreeMap<u64, Vec<u8>>,
+}
+
+impl ReadSet {
+    fn owner(&self) -> u64 {
+        self.reservation.as_ref().map_or(0, |one| one.owner)
+    }
+}
+
+/// What a call means for a later transaction.
+#[derive(Clone, Copy, PartialEq)]
+enum Bearing {
+    None,
+    Read,
+    /// A read that may wait, or has several entities.
+    WideRead,
+    Write,
+}
+
+/// What follows a call of `VNODE.ATOMIC`.
+pub(crate) enum Sequel {
+    Resume(Vec<u8>),
+    /// The procedure must run again from this one of the covered rounds.
+    Rewind(usize),
+}
+
+fn uncovered(why: &str) -> Failure {
+    Failure::Usage(format!(
+        "the transaction cannot cover the procedure's reads, because {why}"
+    ))
+}
+
+impl Calls<'_> {
+    /// Makes later reads record their versions.
+    pub(crate) fn track_reads(&self) {
+        self.reads.get_or_init(Box::default);
+    }
+
+    /// Ends the procedure's reservation, before it does something that could wait for that.
+    #[inline]
+    pub(crate) fn release_entities(&self) {
+        if let Some(reads) = self.reads.get() {
+            reads.lock().reservation = None;
+        }
+    }
+
+    /// Whether a round is one transaction, which must cover reads.
+    #[inline]
+    pub(crate) fn must_cover(&self, calls: &[Call]) -> bool {
+        matches!(calls, [Call::Command(call)] if call.command == ATOMIC)
+            && self.has_read.load(Relaxed)
+    }
+
+    fn own_ranges(&self) -> Result<Ranges, Failure> {
+        Ranges::of(self.runtime, self.service.index.into(), self.executor)
+    }
+
+    fn is_own(&self, call: &Invocation) -> bool {
+        call.service
+            .as_ref()
+            .is_none_or(|name| is_own_name(self.service, name))
+    }
+
+    fn bearing(&self, target: GuestCommand, words: usize) -> Bearing {
+        let table = self.runtime.registry.command_table();
+        match table.spec(target).filter(|_| !table.is_procedure(target)) {
+            Some(spec) if spec.writes() => Bearing::Write,
+            Some(spec)
+                if target.service == usize::from(self.service.index)
+                    && spec.kind != CommandKind::Any =>
+            {
+                match spec.covers() || table.may_wait(target) || spec.calls(words).nth(1).is_some()
+                {
+                    true => Bearing::WideRead,
+                    false => Bearing::Read,
+                }
+            }
+            _ => Bearing::None,
+        }
+    }
+
+    fn bearing_of(&self, call: &Call) -> Bearing {
+        let Call::Command(call) = call else {
+            return Bearing::None;
+        };
+        if call.command == ATOMIC && !call.args.is_empty()
+            || HostCommand::named(&call.command) == Some(HostCommand::StartJob)
+        {
+            return Bearing::Write;
+        }
+        let table = self.runtime.registry.command_table();
+        let service = self.service_of(call).ok();
+        let target = service.and_then(|one| table.find(one.index.into(), &call.command));
+        target.map_or(Bearing::None, |target| {
+            self.bearing(target, call.args.len() + 1)
+        })
+    }
+
+    /// The first of these rounds that reads, provided that all from there on can run again.
+    fn first_read(&self, rounds: &[Round]) -> Result<Option<usize>, Failure> {
+        let mut first = None;
+        for (at, round) in rounds.iter().enumerate() {
+            let bearings = Vec::from_iter(round.calls.iter().map(|call| self.bearing_of(call)));
+            first = first.or(bearings.contains(&Bearing::Read).then_some(at));
+            if bearings.contains(&Bearing::WideRead) {
+                return Err(uncovered(
+                    "one of them may wait or has several keys; read each entity by itself",
+                ));
+            }
+            if first.is_some() && bearings.contains(&Bearing::Write) {
+                return Err(uncovered(
+                    "it has written since; make that write first, or a part of the transaction",
+                ));
+            }
+        }
+        Ok(first)
+    }
+
+    /// Runs a command of a procedure that tracks its reads. `None` if it is no such read.
+    pub(super) async fn run_tracked(&self, command: &Prepared) -> Option<Vec<u8>> {
+        match self.bearing(command.target, command.words.len()) {
+            Bearing::Read => {}
+            Bearing::None => return None,
+            Bearing::WideRead | Bearing::Write => {
+                self.release_entities();
+                return None;
+            }
+        }
+        let (ranges, reads) = (self.own_ranges().ok()?, self.reads.get()?);
+        let reply = self.read(&ranges, reads, command).await;
+        let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
+        Some(match self.liveness {
+            Liveness::Query(query) => query.interpret(reply),
+            _ => reply,
+        })
+    }
+
+    async fn read(
+        &self,
+        ranges: &Ranges,
+        reads: &parking_lot::Mutex<ReadSet>,
+        command: &Prepared,
+    ) -> Result<Vec<u8>, Failure> {
+        let mut read = Located::new(ranges, command.target, command.words.clone())?;
+        let name = digest(read.words.iter());
+        if let Some(reply) = reads
+            .lock()
+            .earlier
+            .as_ref()
+            .and_then(|(note, _)| note.reads.get(&name))
+        {
+            return Ok(reply.clone());
+        }
+        route::admit(self.runtime, self.service, 1)?;
+        if let Liveness::Query(query) = self.liveness {
+            read.words = query.watch((self.runtime, self.service), read.hash, &read.words);
+        }
+        let (reply, stamp) = loop {
+            let owner = reads.lock().owner();
+            match ranges.read(&read, owner).await? {
+                Some(answer) => break answer,
+                None => self.release_entities(),
+            }
+        };
+        let mut reads = reads.lock();
+        // Only a concurrent procedure reads more, and no transaction covers its reads.
+        if reads.stamps.len() < CALLS_MAX && reads.replies.len() < CALLS_MAX {
+            reads.entities.insert(read.entity);
+            reads.is_stale |= *reads.stamps.entry(read.entity).or_insert(stamp) != stamp;
+            if self.may_run_again {
+                reads.replies.insert(name, reply.clone());
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Numbers a transaction that covers no read.
+    pub(super) fn ready_blind(&self) -> Result<u32, Failure> {
+        match self.has_read.load(Relaxed) {
+            true => Err(uncovered(
+                "it runs beside other calls, or after a fetch, a stream or a sleep",
+            )),
+            false => Ok(self.transactions.fetch_add(1, Relaxed)),
+        }
+    }
+
+    /// Runs the procedure's `nth` transaction, which covers no read.
+    pub(super) async fn run_blind(&self, call: &Invocation, nth: u32) -> Result<Vec<u8>, Failure> {
+        self.release_entities();
+        let ranges = Ranges::of(
+            self.runtime,
+            self.service_of(call)?.index.into(),
+            self.executor,
+        )?;
+        let result = self
+            .commit(&ranges, (call, nth), &mut ReadSet::default())
+            .await?;
+        result.ok_or_else(once::reused)
+    }
+
+    /// Runs a transaction that covers the reads of these rounds.
+    pub(crate) async fn run_covering(&self, calls: &[Call], rounds: &[Round]) -> Sequel {
+        let sequel = self
+            .try_covering(calls, rounds)
+            .await
+            .unwrap_or_else(|failure| {
+                let error = reply::encode(&failure);
+                if let Liveness::Query(query) = self.liveness {
+                    query.note_failure(&error);
+                }
+                Sequel::Resume(error)
+            });
+        self.has_read.store(false, Relaxed);
+        if let Sequel::Resume(_) = sequel {
+            self.transactions.fetch_add(1, Relaxed);
+            drop(self.reads.get().map(|reads| mem::take(&mut *reads.lock())));
+        }
+        sequel
+    }
+
+    async fn try_covering(&self, calls: &[Call], rounds: &[Round]) -> Result<Sequel, Failure> {
+        let [Call::Command(call)] = calls else {
+            return Err(route::no_such_command());
+        };
+        let nth = self.transactions.load(Relaxed);
+        let Some(first) = self.first_read(rounds)? else {
+            return Box::pin(self.run_blind(call, nth))
+                .await
+                .map(Sequel::Resume);
+        };
+        if !self.is_own(call) {
+            return Err(uncovered("it belongs to another service"));
+        }
+        let ranges = self.own_ranges()?;
+        let Some(shared) = self.reads.get() else {
+            self.track_reads();
+            return Ok(Sequel::Rewind(first));
+        };
+        let mut reads = mem::take(&mut *shared.lock());
+        if let Some(result) = self.commit(&ranges, (call, nth), &mut reads).await? {
+            return Ok(Sequel::Resume(result));
+        }
+        (reads.reservation, reads.is_stale) = (None, false);
+        reads.conflicts += 1;
+        if reads.conflicts >= CONFLICTS_MAX && reads.earlier.is_none() {
+            // Further conflicts come from a failover or a backup, which take time.
+            let pause_ms = u64::from(reads.conflicts - CONFLICTS_MAX).min(100);
+            if pause_ms > 0 {
+                tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+            }
+            let entities = Vec::from_iter(reads.entities.iter().copied());
+            reads.reservation = Reservation::take(&ranges, entities, !call.args.is_empty()).await;
+        }
+        *shared.lock() = reads;
+        Ok(Sequel::Rewind(first))
+    }
+
+    /// Checks the commands of a transaction like calls of their own.
+    fn locate(&self, ranges: &Ranges, call: &Invocation) -> Result<Vec<Located>, Failure> {
+        if matches!(self.liveness, Liveness::Query(_)) && !call.args.is_empty() {
+            return Err(query::refusal("it makes a transaction"));
+        }
+        let (table, mut located) = (self.runtime.registry.command_table(), Vec::new());
+        for command in atomic::commands(&call.args)? {
+            let (target, _, words) = self.check(&table, &ranges.service, command)?;
+            let one = Located::new(ranges, target, words)?;
+            hot_keys::offer_call(self.runtime, &table, (target, &one.words));
+            located.push(one);
+        }
+        if !located.is_empty() {
+            route::admit(self.runtime, &ranges.service, located.len())?;
+        }
+        Ok(located)
+    }
+
+    /// Returns the result of the procedure's `nth` transaction; `None` if it must read again.
+    async fn commit(
+        &self,
+        ranges: &Ranges,
+        (call, nth): (&Invocation, u32),
+        reads: &mut ReadSet,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let mut transaction = Atomic::new(ranges, self.locate(ranges, call)?);
+        (transaction.reads, transaction.owner) = (mem::take(&mut reads.stamps), reads.owner());
+        let note = self.anchor(ranges, &mut transaction, nth, mem::take(&mut reads.replies))?;
+        let writes = transaction.commands.iter().any(|one| one.writes);
+        let mut outcome = match reads.earlier.take() {
+            Some((first, replies)) if first.commands == note.commands => {
+                Outcome::Committed(replies)
+            }
+            Some(_) => return Err(once::reused()),
+            None if reads.is_stale => Outcome::Changed,
+            None => transaction.commit().await.inspect_err(|failure| {
+                let is_uncertain = retry::is_lost(&reply::encode(failure));
+                self.has_written.fetch_or(writes && is_uncertain, Relaxed);
+            })?,
+        };
+        if let Outcome::Refused(error) = outcome {
+            outcome = transaction.refuse(error).await?;
+        }
+        let replies = match outcome {
+            Outcome::Committed(replies) => replies,
+            Outcome::Earlier(first, replies) => {
+                let first: Note = decode(&first).ok_or_else(once::reused)?;
+                if first != note {
+                    reads.earlier = Some((first, replies));
+                    return Ok(None);
+                }
+                replies
+            }
+            Outcome::Refused(error) => return Ok(Some(error)),
+            Outcome::Changed => {
+                reads
+                    .entities
+                    .extend(transaction.commands.iter().map(|one| one.entity));
+                return Ok(None);
+            }
+        };
+        self.has_written.fetch_or(writes, Relaxed);
+        if let Liveness::Watched = self.liveness {
+            for one in transaction.commands.iter().filter(|one| one.writes) {
+                self.runtime
+                    .pubsub
+                    .note_written(ranges.service.placement.watched(one.hash));
+            }
+        }
+        Ok(Some(transaction.result(&replies)))
+    }
+
+    /// Makes a transaction apply once if the procedure may run again, and returns its note.
+    fn anchor(
+        &self,
+        ranges: &Ranges,
+        transaction: &mut Atomic<'_>,
+        nth: u32,
+        mut reads: BTreeMap<u64, Vec<u8>>,
+    ) -> Result<Note, Failure> {
+        if !self.may_run_again {
+            return Ok(Note::default());
+        }
+        if reads.values().map(Vec::len).sum::<usize>() > KEPT_BYTES_MAX {
+            reads.clear();
+        }
+        let commands = Vec::from_iter(
+            transaction
+                .commands
+                .iter()
+                .map(|one| (one.words.get(0), one.hash)),
+        );
+        let note = Note {
+            commands: digest([&*encode(&commands)]),
+            reads,
+        };
+        let token = Token::new(&derive(
+            &self.context.seed,
+            [ATOMIC.as_bytes(), &nth.to_le_bytes()],
+        ))?;
+        let once = Once::Token(token.id(Some(0)), self.is_sensitive.load(Relaxed));
+        let anchor = transaction.anchor.insert(Anchor::new(ranges, once));
+        anchor.note = encode(&note);
+        Ok(note)
+    }
+}

@@ -1,0 +1,117 @@
+//! Carries out a workflow's step that is a transaction. One receipt, which is committed with the
+//! decision, makes it apply once.
+
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
+use vnode::atomic::Once;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_replica::tasks::{Cause, Invocation};
+use vnode_workflow::error;
+use vnode_workflow::tasks::Attempt;
+
+use super::attempt::{Failed, Taken};
+use super::rights::Verdict;
+use super::{step, time_of, trouble};
+use crate::Runtime;
+use crate::router::atomic::{self, Anchor, Atomic, Located, Outcome, Ranges};
+use crate::router::reply;
+
+/// Returns the step's result. If it `withdraws`, the transaction fails unless it has committed.
+pub(super) async fn run(
+    runtime: &Arc<Runtime>,
+    (own, receiver): (&Service, &Service),
+    (taken, attempt): (&Taken, Attempt<'_>),
+    (call, caller): (&Invocation, Option<Arc<str>>),
+    withdraws: bool,
+) -> Result<Vec<u8>, Failed> {
+    let ranges = match Ranges::of(runtime, receiver.index.into(), None) {
+        Ok(ranges) => ranges,
+        Err(failure) => return Ok(final_error(failure)?),
+    };
+    let located = match withdraws {
+        true => Err(error("CANCELLED", "the workflow was cancelled")),
+        false => match locate(&ranges, call, caller.as_ref()) {
+            Ok(commands) => authorize(&ranges, (own, attempt), commands).await?,
+            Err(failure) => Err(final_error(failure)?),
+        },
+    };
+    let (ticket, cause) = taken.ticket(runtime, (own, receiver));
+    let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
+    let mut anchor = Anchor::new(&ranges, Once::Step(ticket));
+    anchor.step = Some((cause, taken.sent_at(runtime, (own, receiver))?));
+    let refusal = located.as_ref().err().cloned();
+    let mut transaction = Atomic::new(&ranges, located.unwrap_or_default());
+    transaction.anchor = Some(anchor);
+    let mut outcome = match refusal {
+        Some(error) => Outcome::Refused(error),
+        None => (transaction.commit().await)
+            .or_else(|failure| final_error(failure).map(Outcome::Refused))?,
+    };
+    if let Outcome::Refused(error) = outcome {
+        // The step waits for room in its own service, where a compensation would be refused too.
+        if receiver.index == own.index && step::lacks_room(&error) {
+            trouble::note_attempt(own, &taken.stored, Some(0));
+            return Err(Failure::of_answer(&error).into());
+        }
+        outcome = transaction.refuse(error).await?;
+    }
+    own.timeline.observe(time_of(runtime, receiver));
+    match outcome {
+        Outcome::Committed(replies) | Outcome::Earlier(_, replies) => {
+            Ok(transaction.result(&replies))
+        }
+        Outcome::Refused(error) => Ok(error),
+        Outcome::Changed => {
+            Err(Failure::NotActive("the transaction has met a change".into()).into())
+        }
+    }
+}
+
+/// The result for a failure that another attempt would meet too.
+fn final_error(failure: Failure) -> Result<Vec<u8>, Failure> {
+    match matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) || failure.code() == "CROSSSLOT"
+    {
+        true => Ok(reply::encode(&failure)),
+        false => Err(failure),
+    }
+}
+
+fn locate(
+    ranges: &Ranges,
+    call: &Invocation,
+    caller: Option<&Arc<str>>,
+) -> Result<Vec<Located>, Failure> {
+    let (table, service) = (ranges.runtime.registry.command_table(), &ranges.service);
+    let locate = |(name, args): (&str, &[Vec<u8>])| {
+        let missing = || Failure::Usage(format!("{} has no command {name:.80?}", service.name()));
+        let target = table.find(service.index.into(), name).ok_or_else(missing)?;
+        let words = std::iter::once(name.as_bytes()).chain(args.iter().map(Vec::as_slice));
+        Located::new(ranges, target, CommandArgs::copy(words).sent_by(caller))
+    };
+    atomic::commands(&call.args)?
+        .into_iter()
+        .map(locate)
+        .collect()
+}
+
+/// Checks each command as if it were a step of its own.
+async fn authorize(
+    ranges: &Ranges,
+    of: (&Service, Attempt<'_>),
+    commands: Vec<Located>,
+) -> Result<Result<Vec<Located>, Vec<u8>>, Failed> {
+    for one in &commands {
+        let checked = step::check(
+            &ranges.runtime,
+            of,
+            &ranges.service,
+            Some((one.target, &one.words)),
+        );
+        if let Verdict::Refused(refusal) = checked.await? {
+            return Ok(Err(reply::encode(&refusal)));
+        }
+    }
+    Ok(Ok(commands))
+}
