@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from copy import copy
 from datetime import timedelta
 from functools import partial
-from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
 
 from . import _runtime
 from ._atomic import atomic, consistent
@@ -40,6 +40,9 @@ from ._tasks import gather, race
 from ._unused import run_command
 from ._values import Data, Error
 from .web import Request, Response
+
+if TYPE_CHECKING:
+    from .table import Table
 
 __all__ = [
     "App",
@@ -162,6 +165,15 @@ class App(Service):
             return entity
 
         return declare
+
+    def indexes(self, *tables: "Table[Any, Any]") -> None:
+        """Lists all tables that have indexes. The host fills those after each deploy."""
+        # Other guests do without this module.
+        from .table._commands import commands_of
+
+        for command in commands_of(tables):
+            self._add(command)
+            self.policies[command.name] = Policy("internal")
 
     def allow(
         self, command: Callable[..., object], visibility: Visibility, *, sensitive: bool = False

@@ -26,7 +26,9 @@ Message = dict[str, Any]
 Decode = Callable[[Any], Any]
 
 _SCHEMES = {"http": "ws", "https": "wss", "ws": "ws", "wss": "wss"}
-_NOT_RUN = frozenset({"BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE"})
+_NOT_RUN = frozenset(
+    {"BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE", "INDEXING"}
+)
 _TRANSIENT = _NOT_RUN | {"TIMEOUT"}
 _RESEND_SECONDS = 600.0
 """How long the host is sure to remember an idempotency key."""

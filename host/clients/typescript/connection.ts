@@ -70,7 +70,7 @@ export interface Channel<M> extends Query<Member<M>[]> {
 }
 
 /** The errors after which a call has not been applied, and may succeed later. */
-const REFUSALS = ['BUSY', 'TRYAGAIN', 'LOADING', 'NOREPLICAS', 'CLUSTERDOWN', 'NOTACTIVE'];
+const REFUSALS = 'BUSY TRYAGAIN LOADING NOREPLICAS CLUSTERDOWN NOTACTIVE INDEXING'.split(' ');
 
 /** How long the host is sure to remember an idempotency key. */
 const KEY_LIFETIME_MS = 10 * 60_000;

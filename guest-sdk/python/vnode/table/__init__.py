@@ -44,7 +44,7 @@ class Table(Generic[R, K]):
         `counted` one keeps the number of records with each value, for `count_of`.
         """
         indexes = self._definition.indexes
-        if any(one.name == name for one in indexes):
+        if name in self._definition.index_names():
             raise TypeError(f"the index {name} of {self._definition.name} is declared twice")
         indexes.append(index := Index(name, value, unique, counted))
         return index
@@ -128,7 +128,7 @@ class Records(Generic[R, K]):
     def fill_indexes(self) -> bool:
         """Takes one step towards complete indexes, and returns whether nothing is left to do.
 
-        Call it from a write command that sends itself a message until it returns true. Every write
+        The host calls it for the tables that the application lists in `App.indexes`. Every write
         takes such a step too. If records share a value of a new unique index, the index is
         completed all the same, and the next call raises a `Conflict` that names them.
         """

@@ -27,12 +27,26 @@ class Index(Generic[R, K]):
         return encode_key(self.value(record))
 
 
+@dataclass(frozen=True)
+class Shared(Generic[R]):
+    """An index that spans entities."""
+
+    name: str
+    value: "Callable[[R], SortKey | list[SortKey]]"
+    stored: Callable[[R], str]
+    """Gives the JSON of a record's entries."""
+
+
 class Definition(Generic[R]):
     def __init__(self, name: str, record: type[R], key: Callable[[R], SortKey]) -> None:
-        self.name, self.key = name, key
+        self.name, self.record, self.key = name, record, key
+        self.shared: list[Shared[R]] = []
         self.indexes: list[Index[R, Any]] = []
         self._codec, known = codec_of(record), Definitions()
         self._has_floats = '"number"' in _json.dumps([self._codec.schema(known), known.schemas])
+
+    def index_names(self) -> list[str]:
+        return [one.name for one in self.indexes] + [one.name for one in self.shared]
 
     def encode(self, record: R) -> tuple[R, bytes]:
         """The record as it will be read, and its bytes."""

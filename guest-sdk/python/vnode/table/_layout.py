@@ -8,6 +8,7 @@ table's name. guest-sdk/tests/tables.txt pins the bytes.
 | 2, index id, 0, value, primary key | the primary key |
 | 2, index id, 1, value | the number of records with this value, in decimal |
 | 2, index id, 2, value | the value, if several records have it although the index is unique |
+| 3, primary key | the entries that the record has in shared indexes, as JSON |
 """
 
 from dataclasses import dataclass, field
@@ -72,6 +73,10 @@ class Layout:
         self._prefix = private + encode_key((entity, table))
         self._header = self._prefix + encode_key(0)
         self.records = self._prefix + encode_key(1)
+        self.entity = entity
+
+    def shared(self) -> bytes:
+        return self._prefix + encode_key(3)
 
     def index(self, id: int) -> bytes:
         """The prefix of all rows of an index."""

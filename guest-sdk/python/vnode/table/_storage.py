@@ -13,6 +13,7 @@ from .._values import Conflict, Error
 from ._definition import Definition, Index, R
 from ._key import ESCAPE, NONE
 from ._layout import Header, Layout, StoredIndex
+from ._sharing import share
 
 STEP_ROWS = 200
 """The rows that one step reads or deletes for each index."""
@@ -48,6 +49,8 @@ class Storage(Generic[R]):
                 raise Conflict(f"this {stored.name} is already taken")
             if stored.covers(key):
                 changes += [(stored, removed, False), (stored, added, True)]
+        if self.table.shared:
+            share(self.table, self.layout, key, new)
         for stored, value, exists in changes:
             if value is not None:
                 self._set_entry(stored, value, key, exists)
@@ -63,7 +66,8 @@ class Storage(Generic[R]):
         header = self.layout.read_header()
         before = header.to_json()
         self._maintain(header)
-        self.layout.write_header(header)
+        if header.to_json() != before:
+            self.layout.write_header(header)
         is_filling = any(one.lacks_from is not None for one in header.indexes)
         if is_filling or header.dropped or header.unchecked_from is not None:
             return False
@@ -76,7 +80,7 @@ class Storage(Generic[R]):
     def scan_for(self, index: Index[R, Any], start: bytes = b"") -> Iterator[tuple[bytes, R]]:
         """The records from a primary key on, in place of an index that is not complete."""
         if self.layout.read_header().count > SCAN_ROWS_MAX:
-            why = f"the index {index.name} of {self.table.name} is not complete; see fill_indexes"
+            why = f"the index {index.name} of {self.table.name} is not complete; see App.indexes"
             log.warn(why)
             raise Error(why, "INDEXING")
         following: bytes | None = start

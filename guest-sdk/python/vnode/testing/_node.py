@@ -128,6 +128,7 @@ class TestNode(ProcedureNode):
         self._check_replays(service.name, service.workflows if isinstance(service, App) else {})
         state.rows = {k: (v, state.rows[k][1]) for k, v in zip(rows, values, strict=True)}
         self._services[service.name] = service
+        self._across.fill(service)
         self._retry_stuck(service.name)
         self.advance(0)
 

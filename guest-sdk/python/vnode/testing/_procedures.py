@@ -5,6 +5,7 @@ from dataclasses import replace
 from math import inf
 from typing import Any, TypeVar
 
+from .. import _json
 from .._atomic import ATOMIC
 from .._calls import CommandCall, HostCall, ProcedureRun, Requested
 from .._resp import resp, resp_error
@@ -15,6 +16,7 @@ from ..web import Response
 from . import _functions
 from ._atomic import AtomicNode, Reads
 from ._commands import Pending
+from ._entities import Across
 from ._memory import MemoryContext, User
 from ._operations import Chunked, Client, Endpoint, OpenList, Waiting
 
@@ -40,6 +42,7 @@ class ProcedureNode(AtomicNode):
         self.fetches: list[HttpRequest] = []
         """The requests that `endpoint` has got, with their secrets filled in."""
         self._tokens = _functions.Tokens()
+        self._across = Across(self)
         self._reads = Reads()
 
     def _submit(self, service: str, call: Call, user: User | None) -> Pending:
@@ -142,7 +145,11 @@ class ProcedureNode(AtomicNode):
         self.advance(0 if step else until - self.now_ms)
 
     def _await_call(self, service: str, call: HostCall, user: User | None) -> Waiting[Any]:
-        if not isinstance(call, CommandCall) or call.command == ATOMIC:
+        if (
+            not isinstance(call, CommandCall)
+            or call.command == ATOMIC
+            or self._across.answers(service, call)
+        ):
             return self._carry_out(service, call, user)
         pending = self._submit(call.service or service, Call(call.command, *call.args), user)
         while not pending.done:
@@ -190,6 +197,11 @@ class ProcedureNode(AtomicNode):
                 replies = self._call_atomic(call.service or service, call.args, user, read)
                 self.advance(0)
                 return replies
+            if self._across.answers(service, call):
+                answer = self._across.answer(
+                    service, call, lambda one: self._submit(service, one, user).result()
+                )
+                return _json.dumps(answer)
             pending = self._submit(call.service or service, Call(call.command, *call.args), user)
             if not pending.done and pending._timeout_at is not None:
                 self.advance(pending._timeout_at - self.now_ms)

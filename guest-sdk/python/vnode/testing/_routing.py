@@ -10,7 +10,7 @@ from ..web import Request, Response
 
 _HOST_STATUSES = {
     "ERR": 500,
-    "INDEXING": 500,
+    "INDEXING": 503,
     "TOOBIG": 413,
     "BUSY": 503,
     "FETCHDENIED": 502,

@@ -17,6 +17,8 @@ const STATUSES = { UNAUTHORIZED: 401, FORBIDDEN: 403, NOTFOUND: 404, CONFLICT: 4
 
 export interface AppDeclaration extends Omit<Declaration, 'commands'> {
   entities?: EntityType[];
+  /** The tables that have indexes, as in `indexes(books, loans)`. */
+  indexes?: Declaration['commands'];
   procedures?: Procedure[];
   workflows?: Workflow[];
   routes?: Route[];
@@ -69,8 +71,8 @@ function withErrorPage(
 /** Checks a declaration. The result is the default export of a guest's `src/index.ts`. */
 export function app(declaration: AppDeclaration): Service {
   const { entities = [], procedures = [], workflows = [], routes = [] } = declaration;
-  const { commands = {}, files = {}, errorPage } = declaration;
-  const base = service({ ...declaration, commands });
+  const { commands = {}, indexes = {}, files = {}, errorPage } = declaration;
+  const base = service({ ...declaration, commands: { ...commands, ...indexes } });
   if (workflows.length > 0 && base.consistency !== 'strong') {
     throw new Error('workflows need a strong service; remove `consistency`');
   }
@@ -88,6 +90,7 @@ export function app(declaration: AppDeclaration): Service {
     if (!Object.hasOwn(commands, name)) throw new Error(`policies: ${name} is not in \`commands\``);
     add(name, declaration.policies?.[name]);
   }
+  for (const name of Object.keys(indexes)) add(name, { visibility: 'internal' });
   for (const { signature } of [...typed, ...procedures, ...workflows, ...routes]) {
     add(signature.name, signature);
   }

@@ -1,6 +1,6 @@
 // Calls of commands, which procedures await, commands send, and workflows take as steps.
 
-import { toBytes } from '../binary.ts';
+import { toBytes, type Binary } from '../binary.ts';
 import { send } from '../effects.ts';
 import type { Invocation } from '../host.ts';
 import { invocation, type Call } from '../invocation.ts';
@@ -58,4 +58,10 @@ export function call(...words: Words): PendingCall<unknown> {
 /** Like `call`, but every bulk string in the reply is a `Uint8Array`. */
 export function callForBytes(...words: Words): PendingCall<unknown> {
   return new PendingCall(expectUse(invocation(words)), (result) => fromResp(result, toBytes));
+}
+
+/** A call whose reply is JSON in a bulk string. */
+export function jsonCall<T>(command: string, args: Binary[]): PendingCall<T> {
+  const decode = (result: Binary) => JSON.parse(fromResp(result) as string) as T;
+  return new PendingCall(expectUse({ command, args }), decode);
 }

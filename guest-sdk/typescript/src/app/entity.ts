@@ -43,7 +43,7 @@ export type Stub<C extends Commands> = {
 export const COMMANDS = Symbol('commands');
 
 /** The property under which a stub keeps its key. */
-const KEY = Symbol('key');
+export const KEY = Symbol('key');
 
 export interface EntityType {
   [COMMANDS]: { prefix: string; signature: Signature; spec: Spec }[];

@@ -15,7 +15,7 @@ export function fillIndexes<R>(rows: Rows<R>): boolean {
   const header = rows.readHeader();
   const unmaintained = printHeader(header);
   maintain(rows, header);
-  rows.writeHeader(header);
+  if (printHeader(header) !== unmaintained) rows.writeHeader(header);
   if (header.dropped.length > 0 || header.indexes.some((one) => 'lacks_from' in one)) return false;
   if (header.unchecked_from !== undefined) return false;
   const found = firstDuplicate(rows, header);
@@ -43,6 +43,7 @@ export function change<R>(rows: Rows<R>, key: Binary, before?: R, after?: R): vo
       throw new CommandError(`this ${stored.name} is already taken`, 'CONFLICT');
     }
   }
+  rows.definition.share?.(rows, key, after);
   for (const { stored, from, to } of changes) {
     if (stored.lacks_from !== undefined && toHex(key) >= stored.lacks_from) continue;
     if (from !== undefined) setEntry(rows, stored, from, key, false);

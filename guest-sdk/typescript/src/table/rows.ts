@@ -7,6 +7,7 @@
 // | 2, index id, 0, value, primary key | the primary key                        |
 // | 2, index id, 1, value              | the number of records with this value  |
 // | 2, index id, 2, value              | the value, if it is unique but shared  |
+// | 3, primary key                     | the record's entries in shared indexes |
 
 import { readJson, writeJson } from '../app/native.ts';
 import { check, type Schema } from '../app/schema.ts';
@@ -34,6 +35,10 @@ export interface Definition<R> {
   schema: Schema<unknown, R>;
   keyOf: (record: R) => SortKey;
   indexes: Index<R>[];
+  /** The indexes that span entities. `stored` gives the JSON of a record's entries. */
+  shared: { name: string; valuesOf: (record: R) => SortKey[]; stored: (record: R) => string }[];
+  /** Updates those. It is set with the first, so that other guests do not bundle it. */
+  share?: (rows: Rows<R>, key: Binary, record: R | undefined) => void;
 }
 
 /** The order of the fields is part of the stored bytes. */
@@ -82,7 +87,7 @@ export class Rows<R> {
 
   constructor(
     readonly definition: Definition<R>,
-    entity: string,
+    readonly entity: string,
   ) {
     // The entity's key is encoded as bytes, which differ from text only in their first byte.
     const names = `\x01${encode([entity, definition.name]).slice(1)}`;
@@ -92,6 +97,11 @@ export class Rows<R> {
 
   get host(): Host {
     return running.transaction.host();
+  }
+
+  /** The prefix of the rows that say what each record has in shared indexes. */
+  get shared(): Binary {
+    return this.prefix + encode(3);
   }
 
   /** The prefix of all rows of an index. */
@@ -167,7 +177,7 @@ export class Rows<R> {
   *scanFor(index: Index<R>, start: Binary = ''): Generator<[key: Binary, record: R]> {
     if (this.readHeader().count > SCAN_ROWS_MAX) {
       const which = `the index ${index.name} of ${this.definition.name}`;
-      const why = `${which} is not complete; see \`fillIndexes\``;
+      const why = `${which} is not complete; see the app's \`indexes\``;
       warn(why);
       throw new CommandError(why, 'INDEXING');
     }

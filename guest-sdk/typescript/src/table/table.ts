@@ -9,7 +9,15 @@ import { Rows, type Definition, type Index } from './rows.ts';
 
 /** `| []` makes TypeScript infer a tuple for an array of parts. */
 // eslint-disable-next-line @typescript-eslint/no-redundant-type-constituents
-type Key = SortKey | [];
+export type Key = SortKey | [];
+
+/** The property under which a table keeps its definition. */
+export const DEFINITION = Symbol('definition');
+
+export interface TableType<S extends Schema, K, I> {
+  of(entity: { key: string }): Table<S, K, I>;
+  [DEFINITION]: Definition<Output<S>>;
+}
 
 export interface IndexDeclaration<R, V> {
   value: (record: R) => V;
@@ -97,8 +105,8 @@ export class Table<S extends Schema, K, I> {
   }
 
   /**
-   * Takes one step towards complete indexes, and returns whether nothing is left to do. Call it
-   * from a write command that sends itself a message until it returns true. Every write takes such
+   * Takes one step towards complete indexes, and returns whether nothing is left to do. The host
+   * calls it for the tables that the application lists in its `indexes`. Every write takes such
    * a step too. If records share a value of a new unique index, the index is completed all the
    * same, and the next call throws a `CONFLICT` that names them.
    */
@@ -129,12 +137,13 @@ export function table<S extends Schema, K extends Key, I extends Record<keyof I,
   name: string,
   schema: S,
   { key, indexes }: TableDeclaration<Output<S>, K, I>,
-): { of(entity: { key: string }): Table<S, K, I> } {
+): TableType<S, K, I> {
   const declared = Object.entries<IndexDeclaration<Output<S>, SortKey>>(indexes ?? {});
   const definition: Definition<Output<S>> = {
     name,
     schema,
     keyOf: key,
+    shared: [],
     indexes: declared.map(([index, { value, unique = false, counted = false }]) => ({
       name: index,
       unique,
@@ -142,5 +151,5 @@ export function table<S extends Schema, K extends Key, I extends Record<keyof I,
       valueFor: (record) => encode(value(record)),
     })),
   };
-  return { of: (entity) => new Table(new Rows(definition, entity.key)) };
+  return { of: (entity) => new Table(new Rows(definition, entity.key)), [DEFINITION]: definition };
 }

@@ -12,6 +12,7 @@ import type { Service } from '../service.ts';
 import { Reads } from './atomic.ts';
 import { parseCase } from './case.ts';
 import { Credentials } from './credentials.ts';
+import { Across, isOfHost, type Reach } from './entities.ts';
 import { replaceGlobals } from './globals.ts';
 import { show } from './http.ts';
 import { Limits, type LimitSettings } from './limits.ts';
@@ -49,6 +50,7 @@ export class TestNode extends CommandNode {
 
   private user: VerifiedUser | undefined;
   private procedures = 0;
+  private readonly across = new Across();
   private readonly credentials: Credentials;
   private readonly outside: Outside;
 
@@ -130,6 +132,7 @@ export class TestNode extends CommandNode {
     entries.forEach(([key], i) => (main.rows.get(key)!.value = values[i]!));
     main.guest = next;
     this.initialize(main);
+    this.across.fill(this.reach(main, {}));
     main.workflows.replayAll();
   }
 
@@ -164,6 +167,11 @@ export class TestNode extends CommandNode {
     }
   }
 
+  private reach(service: Deployed, sender: Sender): Reach {
+    const run: Reach['run'] = (name, args) => this.execute(service, name, args, sender).reply();
+    return { service, now: this.now, run, deliver: () => this.advance() };
+  }
+
   private startAs(sender: Sender, command: string, args: (Data | number)[]): Pending {
     const [service, name] = this.resolve(command);
     const { app } = service.guest;
@@ -191,6 +199,10 @@ export class TestNode extends CommandNode {
   ): T {
     const carryOut = (call: HostCall): Pending => {
       if (call.tag !== 'command') return { done: true, reply: () => this.credentials.answer(call) };
+      if (isOfHost(service, call.val)) {
+        const answer = () => this.across.answer(this.reach(service, sender), call.val);
+        return { done: true, reply: () => JSON.stringify(answer()) };
+      }
       const pending = this.invoke(service, call.val, sender);
       // It may wait for a message that is on its way.
       if (!pending.done) this.advance();

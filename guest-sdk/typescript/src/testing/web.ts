@@ -39,7 +39,7 @@ export interface Backend {
 const HOST_STATUSES: Record<string, number> = {
   TOOBIG: 413,
   ERR: 500,
-  INDEXING: 500,
+  INDEXING: 503,
   FETCHDENIED: 502,
   FETCHFAILED: 502,
   FETCHTOOBIG: 502,

@@ -1,0 +1,118 @@
+// Indexes that span entities. Each value of an index's first part has an entity, whose table holds
+// the entries.
+
+import { jsonCall } from '../app/call.ts';
+import { readJson, writeJson } from '../app/native.ts';
+import { check, type Output, type Schema } from '../app/schema.ts';
+import { fromText, toHex } from '../binary.ts';
+import { wholeNumber } from '../check.ts';
+import { encode, type SortKey } from './key.ts';
+import type { Bound, Page } from './query.ts';
+import { entityOf, share } from './sharing.ts';
+import { DEFINITION, type Key, type TableType } from './table.ts';
+
+export type SharedDeclaration<R, V, P> = (
+  | { value: (record: R) => V }
+  | { values: (record: R) => V[] }
+) & {
+  /** A schema with only some fields of the record. A change of another then sends no message. */
+  storing?: P;
+};
+
+export interface SharedPage<R> extends Page<{ entity: string; record: R }> {
+  /** The number of entries with the query's first part, whatever its bounds. */
+  count: number;
+}
+
+/** The argument of `INDEX.READ`: the positions from `start` to before `end`. */
+export interface Selection {
+  start: string;
+  end: string;
+  reverse: boolean;
+  cursor: string | null;
+  offset: number;
+  limit: number;
+}
+
+type First<V> = V extends readonly [infer A, ...unknown[]] ? A : V;
+type Rest<V> = V extends readonly [unknown, ...infer B] ? B : never;
+
+/**
+ * A selection of entries, for a procedure or a live query. A bound is the rest of a value after its
+ * first part, or the beginning of that. Each method returns a new query.
+ */
+export class SharedQuery<R, K> {
+  constructor(
+    private readonly source: { index: string; entity: string; schema: Schema<unknown, R> },
+    private readonly selection: Selection,
+  ) {}
+
+  atLeast(bound: Bound<K>): SharedQuery<R, K> {
+    return this.with({ start: toHex(encode(bound as SortKey)) });
+  }
+
+  below(bound: Bound<K>): SharedQuery<R, K> {
+    return this.with({ end: toHex(encode(bound as SortKey)) });
+  }
+
+  /** Puts the highest first. */
+  reverse(): SharedQuery<R, K> {
+    return this.with({ reverse: true });
+  }
+
+  /** Continues after a page of the same query. */
+  after(cursor: string | null | undefined): SharedQuery<R, K> {
+    return this.with({ cursor: cursor ?? null });
+  }
+
+  /** Skips entries. The query still visits them, so a cursor is cheaper for deep pages. */
+  offset(offset: number): SharedQuery<R, K> {
+    return this.with({ offset: wholeNumber('offset', offset) });
+  }
+
+  /** The default is 100. */
+  limit(limit: number): SharedQuery<R, K> {
+    return this.with({ limit: wholeNumber('limit', limit) });
+  }
+
+  /** Throws `INDEXING` while the host is filling a new index. */
+  async page(): Promise<SharedPage<R>> {
+    const { index, entity, schema } = this.source;
+    await jsonCall('INDEX.READY', [fromText(index)]);
+    const args = [entity, JSON.stringify(this.selection)].map(fromText);
+    const page = await jsonCall<SharedPage<string>>('INDEX.READ', args);
+    const decode = (json: string) =>
+      check(schema, readJson(schema, fromText(json)), `an entry of ${index} cannot be read`, 'ERR');
+    return { ...page, rows: page.rows.map((row) => ({ ...row, record: decode(row.record) })) };
+  }
+
+  private with(changes: Partial<Selection>): SharedQuery<R, K> {
+    return new SharedQuery(this.source, { ...this.selection, ...changes });
+  }
+}
+
+/**
+ * Declares an index of a table's records in all entities. List the table in the application's
+ * `indexes`. `of` names a value's first part, and the other parts give the order. A value that
+ * starts with null is left out. Messages keep the index, so it follows a write a moment later.
+ */
+export function sharedIndex<S extends Schema, K, I, V extends Key, P extends Schema = S>(
+  { [DEFINITION]: table }: TableType<S, K, I>,
+  name: string,
+  declared: SharedDeclaration<Output<S>, V, P>,
+): { of(first: First<V>): SharedQuery<Output<P>, Rest<V>> } {
+  const [index, schema] = [`${table.name}.${name}`, declared.storing ?? table.schema];
+  if ([...table.indexes, ...table.shared].some((other) => other.name === name)) {
+    throw new Error(`the index ${name} of ${table.name} is declared twice`);
+  }
+  table.share = share;
+  table.shared.push({
+    name,
+    valuesOf: 'values' in declared ? declared.values : (record) => [declared.value(record)],
+    stored: (record) => writeJson(schema, check(schema, record, `${index} cannot store it`, 'ERR')),
+  });
+  const all = { start: '', end: 'ff', reverse: false, cursor: null, offset: 0, limit: 100 };
+  return {
+    of: (first) => new SharedQuery({ index, entity: entityOf(index, first), schema }, all),
+  };
+}
