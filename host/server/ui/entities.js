@@ -3,6 +3,7 @@
 import { Resource, exactIntegers, request, url } from './api.js';
 import { h, patch } from './dom.js';
 import { NONE, clock, plural, word } from './format.js';
+import { choice, entityListing, opening, pager } from './listing.js';
 import { link, param, setParams } from './route.js';
 import { selectedService, serviceTabs } from './services.js';
 import {
@@ -23,6 +24,7 @@ import {
 
 const AGE_MS = 2000;
 const CHANGES_PER_PAGE = 50;
+const RECORDS_PER_PAGE = 50;
 /** Limits on what is drawn. The CLI's JSON output has everything. */
 const FIELDS_MAX = 16;
 const LINES_MAX = 20;
@@ -63,20 +65,35 @@ const stacked = (lines, total = lines.length) => [
   total > LINES_MAX && soft(`and ${total - LINES_MAX} more`),
 ];
 
+/**
+ * A row's value, or that of the Redis key which it holds.
+ * @param {unknown} raw
+ * @param {Api.RedisValue | null | undefined} redis
+ */
+const valueOf = (raw, redis) =>
+  redis
+    ? [shown(redis.value), soft(` ${redis.type}`, redis.partial && `, part of ${redis.length}`)]
+    : shown(raw);
+
 /** @param {Api.EntityRow[]} rows */
 const rowTable = (rows) =>
   table(
     ['*Key', '*Value', 'Expires'],
-    rows.map((row) => [rowName(row), shown(row.value), row.expires ? clock(row.expires) : NONE]),
+    rows.map((row) => [
+      rowName(row),
+      valueOf(row.value, row.redis),
+      row.expires ? clock(row.expires) : NONE,
+    ]),
   );
 
 /**
  * A table's records, with a column for each field.
- * @param {Api.EntityRow[]} rows
+ * @param {Api.TableRecord[]} rows
  */
 function recordTable(rows) {
-  const records = rows.map(({ value }) => fieldsOf(value)).filter((one) => one !== undefined);
-  if (records.length < rows.length) return rowTable(rows);
+  const records = rows.map(
+    ({ key, json }) => fieldsOf(json) ?? new Map(Object.entries({ key, value: json })),
+  );
   const names = [...new Set(records.flatMap((one) => [...one.keys()]))].slice(0, FIELDS_MAX);
   return table(
     names.map((name) => `*${name}`),
@@ -84,23 +101,32 @@ function recordTable(rows) {
   );
 }
 
+/** @param {Api.TablePage} page */
+const tablePage = ({ tables, table: current, records, next }) => [
+  h(
+    'nav',
+    { class: 'tabs', 'aria-label': 'Tables' },
+    tables.map(({ name, count }) =>
+      choice({ table: name, records: '' }, name === current, name, ' ', soft(count)),
+    ),
+  ),
+  records.length > 0 ? recordTable(records) : empty('No records here.'),
+  pager('records', next),
+];
+
 /**
  * @param {string} service
  * @param {Api.Entity} entity
+ * @param {Api.TablePage | undefined} page
  */
-function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows, next }) {
-  const data = rows.filter(isData);
-  const groups = [...new Set(data.map((row) => row.table))].map((name) => ({
-    name,
-    group: data.filter((row) => row.table === name),
-  }));
+function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows, next }, page) {
+  // Records are shown by table, and the private rows of a Redis key as its value.
+  const hidden = [page?.table ? 'record' : '', rows.some((row) => row.redis) ? 'private' : ''];
+  const plain = rows.filter((row) => isData(row) && !(row.kind && hidden.includes(row.kind)));
   return [
     facts(['Tag', shown(tag)], ['Partition', partition], ['Nodes', nodes.join(', ')]),
-    groups.map(({ name, group }) =>
-      name === undefined
-        ? rowTable(group)
-        : [h('h3', {}, 'Table ', code(name)), recordTable(group)],
-    ),
+    plain.length > 0 && rowTable(plain),
+    page?.table && tablePage(page),
     tasks.length > 0 &&
       table(
         ['*Pending', 'Due', '>Attempts', '*Error'],
@@ -121,16 +147,16 @@ function entityDetails(service, { tag, partition, nodes, rows, tasks, workflows,
         ]),
       ),
     rows.length + tasks.length + workflows.length === 0 && !next && empty('It stores nothing.'),
-    next &&
-      h('a', { href: link('entities', { service, tag: param('tag'), rows: next }) }, 'More rows'),
+    next && choice({ rows: next }, false, 'More rows, timers and messages'),
   ];
 }
 
 /** @param {Api.ChangedRow} row */
 function difference(row) {
   const { before, after } = row;
-  if (before === null) return ['+ ', rowName(row), ': ', shown(after)];
-  if (after === null) return ['− ', rowName(row), ': ', shown(before)];
+  const [was, is] = [valueOf(before, row.redis_before), valueOf(after, row.redis_after)];
+  if (before === null) return ['+ ', rowName(row), ': ', is];
+  if (after === null) return ['− ', rowName(row), ': ', was];
   const [old, now] = [fieldsOf(before), fieldsOf(after)];
   const names = old && now ? [...new Set([...old.keys(), ...now.keys()])] : [];
   const changed = names.filter((name) => word(old?.get(name)) !== word(now?.get(name)));
@@ -143,7 +169,7 @@ function difference(row) {
     ' → ',
     side(now?.get(name)),
   ]);
-  const parts = fields.length > 0 ? stacked(fields) : [shown(before), ' → ', shown(after)];
+  const parts = fields.length > 0 ? stacked(fields) : [was, ' → ', is];
   return ['~ ', rowName(row), ': ', parts];
 }
 
@@ -151,11 +177,10 @@ function difference(row) {
 const differences = (rows) => stacked(rows.filter(isData).map(difference));
 
 /**
- * @param {string} service
  * @param {Api.EntityHistory} history
  * @param {(time: string) => void} restore
  */
-function changeTable(service, { changes, since, next }, restore) {
+function changeTable({ changes, since, next }, restore) {
   const rows = changes.map(({ time, command, args, reply, withheld, effects, ...change }) => [
     h('span', { title: `${time}, id ${change.id}` }, clock(time)),
     [
@@ -170,11 +195,7 @@ function changeTable(service, { changes, since, next }, restore) {
   return [
     rows.length > 0 && table(['Time', '*Command', '*By', '*Rows', 'To this state'], rows),
     next
-      ? h(
-          'a',
-          { href: link('entities', { service, tag: param('tag'), changes: next }) },
-          'Older changes',
-        )
+      ? choice({ changes: next }, false, 'Older changes')
       : empty(`No earlier change is kept. The history begins at ${clock(since)}.`),
   ];
 }
@@ -203,6 +224,9 @@ export function entitiesPage(store) {
   const entity = new Resource();
   /** @type {Resource<Api.EntityHistory>} */
   const history = new Resource();
+  /** @type {Resource<Api.TablePage>} */
+  const records = new Resource();
+  const listing = entityListing();
   const service = () => selectedService(store)?.name ?? '';
   const base = () => url`/v1/services/${service()}/entity`;
 
@@ -217,13 +241,13 @@ export function entitiesPage(store) {
       const title = `Restore ${tag} to ${clock(to)}?`;
       if (!(await confirmAction(title, 'Restore the entity', restorePlan(plan)))) return null;
       await request('POST', path, { tag, to });
-      for (const resource of [entity, history]) resource.expire();
+      for (const resource of [entity, history, records]) resource.expire();
       return notice('good', 'The entity was restored.');
     });
 
   const wanted = h('input', { required: true, value: param('tag') });
   const find = form(
-    () => setParams({ tag: wanted.value, rows: '', changes: '' }),
+    () => setParams(opening(wanted.value)),
     field('Tag or key', wanted),
     h('button', {}, 'Show'),
   );
@@ -233,13 +257,19 @@ export function entitiesPage(store) {
   let shownEntity = '';
 
   return {
-    content: [tabs, card('Entity', null, find, details), past],
+    content: [tabs, listing.content, card('Entity', null, find, details), past],
     async load() {
       await store.loadServices();
-      if (!service() || !param('tag')) return;
+      if (!service()) return;
+      const listed = listing.load(service());
+      if (!param('tag')) return void (await listed);
+      const page = url`?key=${param('tag')}&cursor=${param('records')}&limit=${RECORDS_PER_PAGE}`;
+      const name = param('table') && url`&table=${param('table')}`;
       /** @param {string} cursor */
       const query = (cursor) => url`?tag=${param('tag')}` + (cursor && url`&cursor=${cursor}`);
       await Promise.all([
+        listed,
+        records.load(`${base()}/table${page}${name}`, AGE_MS),
         entity.load(base() + query(param('rows')), AGE_MS),
         history.load(
           `${base()}/history${query(param('changes'))}&limit=${CHANGES_PER_PAGE}`,
@@ -251,15 +281,21 @@ export function entitiesPage(store) {
       // The buttons must never stand beside the changes of another entity.
       if (shownEntity !== base() + param('tag')) {
         shownEntity = base() + param('tag');
-        for (const resource of [entity, history]) resource.clear();
+        for (const resource of [entity, history, records]) resource.clear();
         patch(output, null);
+        if (document.activeElement !== wanted) wanted.value = param('tag');
       }
       past.hidden = !service() || !param('tag');
+      listing.content.hidden = !service();
+      listing.render();
       patch(tabs, serviceTabs(store, 'entities'));
-      patch(details, !past.hidden && loaded(entity, (value) => entityDetails(service(), value)));
+      patch(
+        details,
+        !past.hidden && loaded(entity, (value) => entityDetails(service(), value, records.value)),
+      );
       patch(
         changes,
-        loaded(history, (value) => changeTable(service(), value, restore)),
+        loaded(history, (value) => changeTable(value, restore)),
       );
     },
   };

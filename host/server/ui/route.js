@@ -21,11 +21,19 @@ export function link(page, params = {}) {
 }
 
 /**
+ * A link to the current page with other parameters.
+ * @param {Record<string, string | number>} changes
+ */
+export function linkWith(changes) {
+  const { page, params } = parse();
+  return link(page, { ...Object.fromEntries(params), ...changes });
+}
+
+/**
  * Changes parameters of the current page, without adding to the browser's history.
  * @param {Record<string, string | number>} changes
  */
 export function setParams(changes) {
-  const { page, params } = parse();
-  history.replaceState(null, '', link(page, { ...Object.fromEntries(params), ...changes }));
+  history.replaceState(null, '', linkWith(changes));
   dispatchEvent(new HashChangeEvent('hashchange'));
 }

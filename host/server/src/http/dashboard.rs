@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = embed![
     "guests.js",
     "histogram.js",
     "icon.svg",
+    "listing.js",
     "login.js",
     "main.js",
     "nodes.js",
