@@ -2,6 +2,7 @@
 
 mod cluster;
 mod history;
+mod jobs;
 mod limits;
 mod logins;
 mod roles;

@@ -41,6 +41,7 @@ mod http_commands;
 mod http_connections;
 mod info;
 mod introspection;
+mod jobs;
 mod json_errors;
 mod kv;
 mod manual;

@@ -1,6 +1,7 @@
 //! Tests of a whole [`Replica`] on the memory store, without a guest.
 
 mod backup;
+mod entities;
 mod erasure;
 mod expiry;
 mod history;

@@ -2,6 +2,7 @@
 
 mod apps;
 mod data;
+mod entities;
 mod failures;
 mod files;
 mod operations;
@@ -59,6 +60,8 @@ pub(crate) enum Scenario {
     Large,
     /// Range reads over many rows with one tag, and the handoff and repair of those rows
     Ranges,
+    /// A page of a listing at ten times the entities, and the rate of a job
+    Entities,
     /// Pending timers, how late they fire, and message throughput
     Timers,
     /// Joins of a new node to a cluster, with and without data
@@ -96,6 +99,7 @@ impl Scenario {
             Scenario::Start => data::start(bench),
             Scenario::Large => data::large(bench),
             Scenario::Ranges => data::ranges(bench),
+            Scenario::Entities => entities::run(bench),
             Scenario::Timers => data::timers(bench),
             Scenario::Joins => failures::joins(bench),
             Scenario::Failover => failures::failover(bench),

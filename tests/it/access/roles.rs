@@ -35,6 +35,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         ("GET", "services", _) if path.contains("/files") => "deploy",
         ("GET", ..) => "read",
         ("POST", "services", "{command}") => "write",
+        ("POST", "services", _) if path.contains("/jobs") => "write",
         (_, "services", _) => "deploy",
         _ => "admin",
     }
