@@ -203,7 +203,7 @@ pub struct Limits {
     pub table_elements_max: usize,
     /// Maximum stack size of a guest in bytes. Default 512 KiB. Exceeding it gives `GUESTTRAP`.
     pub stack_bytes_max: usize,
-    /// Maximum size of a component file in bytes. Default 32 MiB. A larger component is refused.
+    /// Maximum size of a component file in bytes. Default 128 MiB. A larger component is refused.
     pub component_bytes_max: usize,
     /// Maximum number of items that a coverage command may collect from all vnodes. Default 1
     /// 000 000. Exceeding it gives `TOOBIG`.
@@ -755,7 +755,7 @@ impl Default for Limits {
             host_calls_max: 10_000,
             table_elements_max: 10_000,
             stack_bytes_max: 512 << 10,
-            component_bytes_max: 32 << 20,
+            component_bytes_max: 128 << 20,
             coverage_items_max: 1_000_000,
             coverage_bytes_max: 256 << 20,
             request_timeout: Duration::from_secs(1),
