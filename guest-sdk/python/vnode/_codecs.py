@@ -35,15 +35,15 @@ class Definitions:
 
     def __init__(self) -> None:
         self.schemas: dict[str, Schema] = {}
-        self._names: dict[Codec, str] = {}
+        self._names: dict[object, str] = {}
 
-    def refer(self, codec: "Codec", name: str, describe: Callable[[], Schema]) -> Schema:
-        if codec not in self._names:
+    def refer(self, key: object, name: str, describe: Callable[[], Schema]) -> Schema:
+        if key not in self._names:
             names = (f"{name}{n if n > 1 else ''}" for n in count(1))
             name = next(one for one in names if one not in self._names.values())
-            self._names[codec] = name
+            self._names[key] = name
             self.schemas[name] = describe()
-        return {"$ref": f"#/$defs/{self._names[codec]}"}
+        return {"$ref": f"#/$defs/{self._names[key]}"}
 
 
 class Codec(ABC):

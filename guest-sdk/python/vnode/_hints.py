@@ -21,6 +21,7 @@ from uuid import UUID
 
 from . import _codecs as codecs
 from ._codecs import Codec, Mismatch, Within
+from ._pydantic import Validated, is_pydantic
 
 _SUPPORTED = (
     "str, bytes, int, float, bool, None, date, datetime, UUID, an Enum, a Literal, a dataclass, "
@@ -84,6 +85,8 @@ def _build(hint: Any) -> Codec:
         return codec_of(hint.__supertype__)
     if type(hint).__name__ == "TypeAliasType":
         return codec_of(hint.__value__)
+    if is_pydantic(hint):
+        return Validated(hint)
     if origin is Annotated:
         return _annotated(*args)
     if origin is Literal:
