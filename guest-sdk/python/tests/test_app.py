@@ -1,6 +1,5 @@
 """Entities, procedures and their declarations."""
 
-import asyncio
 import random
 import time
 import uuid
@@ -173,14 +172,12 @@ def test_a_call_that_is_not_awaited_has_no_truth_value() -> None:
         bool(identity.verify_password("wrong", None))
 
 
-def test_a_procedure_has_neither_a_store_nor_asyncio(node: TestNode) -> None:
+def test_a_procedure_has_no_store(node: TestNode) -> None:
     async def reads() -> object:
         return store.get("k")
 
     with pytest.raises(RuntimeError, match="only a command can use the store"):
         node.run(reads())
-    with pytest.raises(RuntimeError, match="nothing of asyncio"):
-        node.run(asyncio.sleep(0))
 
 
 def test_a_named_request_is_replaced_or_cancelled_and_reports_failure(node: TestNode) -> None:

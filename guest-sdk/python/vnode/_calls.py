@@ -7,7 +7,7 @@ from functools import partial
 from types import coroutine
 from typing import Any, Generic, Literal, NamedTuple, NoReturn, Self, TypeAlias, TypeVar
 
-from . import _resp, _runtime, _unused, effects
+from . import _resp, _runtime, _tasks, _unused, effects
 from ._codecs import Codec
 from ._failure import as_error
 from ._operations import Begun, Operations
@@ -18,6 +18,9 @@ from ._tasks import Scope, Signal, Slot, Task, current, without_host
 C = TypeVar("C", bound=Call)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
+
+in_event_loop: Callable[[Awaitable[Any], Operations], Awaitable[Any]] | None = None
+"""Wraps each procedure of a guest that uses asyncio."""
 
 
 @dataclass(frozen=True)
@@ -119,8 +122,10 @@ class ProcedureRun(Generic[T]):
     """A procedure that has been called."""
 
     def __init__(self, awaitable: Awaitable[T]) -> None:
-        self.task = Task(awaitable)
         self.operations = Operations()
+        if in_event_loop and isinstance(awaitable, Awaitable):
+            awaitable = in_event_loop(awaitable, self.operations)
+        self.task: Task[T] = Task(awaitable)
         self._open: list[Slot] = []
         self._background: list[Task[Any]] = []
 
@@ -144,7 +149,10 @@ class ProcedureRun(Generic[T]):
 
     def spawn(self, awaitable: Awaitable[object]) -> None:
         """Runs something beside the procedure, from later in this round until either ends."""
-        self._background.append(Task(awaitable))
+        if _tasks.event_loop:
+            _tasks.event_loop.spawn(awaitable)
+        else:
+            self._background.append(Task(awaitable))
 
     def drop(self) -> None:
         for task in (self.task, *self._background):

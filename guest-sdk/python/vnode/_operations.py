@@ -20,7 +20,7 @@ class Begun(NamedTuple):
 
 
 class Operation(Slot):
-    """An operation that has begun. It is aborted if the coroutine that awaits it is dropped."""
+    """An operation that has begun. It is aborted if its coroutine is dropped or cancelled."""
 
     def __init__(self, owner: "Operations", id: int) -> None:
         super().__init__()
@@ -28,10 +28,11 @@ class Operation(Slot):
 
     def __await__(self) -> Generator[Signal, None, Any]:
         try:
-            return _resp.read((yield from self.wait()))
-        except GeneratorExit:
+            result = yield from self.wait()
+        except BaseException:
             self._owner.abort(self.id)
             raise
+        return _resp.read(result)
 
 
 class Operations:

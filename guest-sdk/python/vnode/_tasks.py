@@ -6,7 +6,7 @@ It resumes coroutines in a fixed order, so that a replay makes the same calls in
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, NoReturn, TypeVar, overload
+from typing import Any, Generic, NoReturn, Protocol, TypeVar, overload
 
 from . import _ambient, _runtime, _unused
 from ._runtime import IDLE, Context
@@ -22,6 +22,17 @@ D = TypeVar("D")
 _EXITS_MAX = 100
 # While a coroutine is being dropped, how many more of its awaits raise `GeneratorExit`.
 _exits_left: int | None = None
+
+
+class EventLoop(Protocol):
+    """See _platform/loop.py."""
+
+    def adopt(self, awaitable: Awaitable[T]) -> Generator["Signal", None, T]: ...
+    def spawn(self, awaitable: Awaitable[object]) -> None: ...
+
+
+event_loop: EventLoop | None = None
+"""That of the running procedure, if the guest uses asyncio."""
 
 
 class Scope:
@@ -104,7 +115,8 @@ class Task(Generic[T]):
             raise TypeError(
                 f"expected a call, a step or a coroutine, not {type(awaitable).__name__}"
             )
-        self._steps: Generator[Any, None, T] | None = awaitable.__await__()
+        steps = event_loop.adopt(awaitable) if event_loop else awaitable.__await__()
+        self._steps: Generator[Any, None, T] | None = steps
         self._wake = wake
         self._value: T
         self.error: BaseException | None = None
@@ -126,7 +138,7 @@ class Task(Generic[T]):
         try:
             signal = self._steps.send(None)
             while not isinstance(signal, Signal):
-                why = "a guest can await only the SDK's calls and steps, and nothing of asyncio"
+                why = "a workflow can await only the SDK's calls and steps, and nothing of asyncio"
                 signal = self._steps.throw(RuntimeError(why))
             signal.wake = self._wake
         except StopIteration as stop:

@@ -12,6 +12,7 @@ message. Procedures and workflows are replayed as in a host, and fail the test i
 
 from .. import _ambient
 from .._runtime import HttpRequest
+from . import _sandbox
 from ._commands import DroppedWriteWarning, HttpCall, Pending
 from ._limits import Limits
 from ._log import Diverged
@@ -31,3 +32,4 @@ __all__ = [
 ]
 
 _ambient.install()
+_sandbox.install()

@@ -1,0 +1,318 @@
+"""An asyncio event loop for one procedure. Its only sources of events are the host's results.
+
+Each task of the SDK is also a task of asyncio, so that it has its own timeouts and cancel scopes.
+Such a task still runs only when the SDK advances it, which keeps the order of `gather` and `race`.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import Context, copy_context
+from functools import partial
+from itertools import count
+from math import ceil
+from types import coroutine
+from typing import Any, TypeVar, TypeVarTuple
+
+from .. import _calls, _resp, _runtime, _tasks
+from .._failure import as_error
+from .._operations import Operation, Operations
+from .._tasks import Signal, without_host
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+# No procedure lasts this long.
+_SLEEP_SECONDS_MAX = 7200
+_as_completed = asyncio.as_completed
+
+
+def install() -> None:
+    """Runs every procedure in an event loop."""
+    _calls.in_event_loop = _in_event_loop
+    vars(asyncio)["as_completed"] = _as_completed_in_order
+
+
+def _as_completed_in_order(fs: Iterable[Awaitable[Any]], *, timeout: float | None = None) -> Any:
+    """The original starts coroutines in the order of their addresses, which a replay changes."""
+    tasks = [asyncio.ensure_future(one) for one in dict.fromkeys(fs)]
+    return _as_completed(tasks, timeout=timeout)
+
+
+async def _in_event_loop(awaitable: Awaitable[T], operations: Operations) -> T:
+    return await _Loop(operations).drive(awaitable)  # type: ignore[abstract]
+
+
+@contextmanager
+def _current_task(loop: "_Loop", task: "asyncio.Task[Any] | None") -> Iterator[None]:
+    outer = asyncio.current_task(loop)
+    if outer:
+        asyncio._leave_task(loop, outer)
+    if task:
+        asyncio._enter_task(loop, task)
+    try:
+        yield
+    finally:
+        if task:
+            asyncio._leave_task(loop, task)
+        if outer:
+            asyncio._enter_task(loop, outer)
+
+
+class _Task(asyncio.Task[T]):
+    """A task whose coroutine may also await the SDK's calls."""
+
+    def __init__(self, awaitable: Awaitable[T], loop: "_Loop", number: int, **options: Any) -> None:
+        self._number, self._steps, self._is_dropped = number, awaitable.__await__(), False
+        self._outer = self._run()
+        super().__init__(self._outer, loop=loop, **options)
+        self._log_destroy_pending = False
+
+    def __hash__(self) -> int:
+        # A replay must find a set of tasks in the same order.
+        return self._number
+
+    def drop(self) -> None:
+        """Ends the coroutine at once, as the SDK ends the loser of a race."""
+        self._is_dropped = True
+        without_host(self._steps.close)
+        self.cancel()
+
+    async def _run(self) -> T:
+        return await self._translate()
+
+    @coroutine
+    def _translate(self) -> Generator[Any, None, T]:
+        error: BaseException | None = None
+        while not self._is_dropped:
+            try:
+                awaited = self._steps.send(None) if error is None else self._steps.throw(error)
+            except StopIteration as stop:
+                value: T = stop.value
+                return value
+            try:
+                error = None
+                if isinstance(awaited, Signal):
+                    woken = self.get_loop().create_future()
+                    awaited.wake = partial(_resolve, woken)
+                    yield from woken
+                else:
+                    yield awaited
+            except BaseException as thrown:
+                error = thrown
+        raise asyncio.CancelledError
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+class _Queue(Signal):
+    """Callbacks that are ready."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.handles: list[asyncio.Handle] = []
+
+    def notify(self) -> None:
+        if self.handles:
+            self.wake()
+
+    def run(self) -> None:
+        handles, self.handles = self.handles, []
+        for handle in handles:
+            if not handle.cancelled():
+                handle._run()
+
+
+class _Loop(asyncio.AbstractEventLoop):
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+        self._time = _runtime.now_ms() / 1000
+        self._ready = _Queue()
+        # The queues of the SDK's tasks, by the ids of their contexts.
+        self._adopted: dict[int, _Queue] = {}
+        # By their ids, with their sleeps if those have begun.
+        self._timers: dict[int, tuple[asyncio.TimerHandle, Operation | None]] = {}
+        self._tasks: dict[_Task[Any], None] = {}
+        self._numbers = count()
+        self._is_closed = False
+
+    @coroutine
+    def drive(self, awaitable: Awaitable[T]) -> Generator[Signal, None, T]:
+        """Runs the loop once in each round of the procedure, until `awaitable` has ended."""
+        try:
+            with self._running():
+                main = self._start(awaitable)
+            while True:
+                with self._running():
+                    self._expire_timers()
+                    while self._ready.handles and not main.done():
+                        self._ready.run()
+                if main.done():
+                    return main.result()
+                self._begin_sleeps()
+                yield Signal()
+        finally:
+            with self._running():
+                self.close()
+
+    def adopt(self, awaitable: Awaitable[T]) -> Generator[Signal, None, T]:
+        steps = self._step_on_demand(awaitable)
+        # From here on, closing the generator drops the awaitable.
+        next(steps)
+        return steps
+
+    def spawn(self, awaitable: Awaitable[object]) -> None:
+        self._start(awaitable).add_done_callback(_log_failure)
+
+    def _step_on_demand(self, awaitable: Awaitable[T]) -> Generator[Signal, None, T]:
+        context = copy_context()
+        queue = self._adopted[id(context)] = _Queue()
+        task = self._start(awaitable, context=context)
+        try:
+            while not task.done():
+                yield queue
+                with _current_task(self, None):
+                    queue.run()
+            return task.result()
+        finally:
+            self._ready.handles += self._adopted.pop(id(context)).handles
+            self._drop(task)
+
+    def _start(self, awaitable: Awaitable[T], **options: Any) -> _Task[T]:
+        task = _Task(awaitable, self, next(self._numbers), **options)
+        self._tasks[task] = None
+        task.add_done_callback(self._forget)
+        return task
+
+    def _forget(self, task: _Task[Any]) -> None:
+        del self._tasks[task]
+        # A task that was cancelled before its start has not touched its coroutine.
+        self._drop(task)
+
+    def _drop(self, task: _Task[Any]) -> None:
+        if task.cancelled() or not task.done():
+            with _current_task(self, task):
+                task.drop()
+
+    @contextmanager
+    def _running(self) -> Iterator[None]:
+        outer, outside = asyncio._get_running_loop(), _tasks.event_loop
+        asyncio._set_running_loop(self)
+        _tasks.event_loop = self
+        try:
+            yield
+        finally:
+            asyncio._set_running_loop(outer)
+            _tasks.event_loop = outside
+
+    def _begin_sleeps(self) -> None:
+        for key, (timer, sleep) in self._timers.items():
+            if sleep is None:
+                seconds = min(timer.when() - self._time, _SLEEP_SECONDS_MAX)
+                ms = ceil(round(max(seconds, 0) * 1000, 2))
+                self._timers[key] = timer, self._operations.begin("sleep", {"ms": ms})
+
+    def _expire_timers(self) -> None:
+        for timer, sleep in sorted(self._timers.values(), key=lambda one: one[0].when()):
+            if sleep and sleep.result:
+                del self._timers[id(timer)]
+                self._time = max(self._time, timer.when(), _resp.read(sleep.result) / 1000)
+                self._ready.handles.append(timer)
+
+    # The rest is asyncio's interface.
+
+    def close(self) -> None:
+        self._is_closed = True
+        for task in list(self._tasks):
+            self._drop(task)
+            without_host(task._outer.close)
+        self._tasks.clear()
+        self._ready.handles.clear()
+
+    def time(self) -> float:
+        """When the procedure began, or its latest timer has fired."""
+        return self._time
+
+    def call_soon(
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
+    ) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, args, self, context)
+        queue = self._adopted.get(id(context), self._ready)
+        queue.handles.append(handle)
+        if queue is not self._ready:
+            # The second notice is for a parent that is running now, and so misses the first.
+            queue.notify()
+            self.call_soon(queue.notify)
+        return handle
+
+    call_soon_threadsafe = call_soon
+
+    def call_later(
+        self,
+        delay: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        return self.call_at(self._time + delay, callback, *args, context=context)
+
+    def call_at(
+        self,
+        when: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        self._timers[id(timer)] = timer, None
+        return timer
+
+    def _timer_handle_cancelled(self, timer: asyncio.TimerHandle) -> None:
+        if sleep := self._timers.pop(id(timer), (timer, None))[1]:
+            self._operations.abort(sleep.id)
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        return self._start(coro, **options)
+
+    def run_in_executor(
+        self, executor: Any, func: Callable[[*Ts], T], *args: *Ts
+    ) -> asyncio.Future[T]:
+        """Runs the function at once, because a guest has no threads."""
+        future = self.create_future()
+        try:
+            future.set_result(func(*args))
+        except Exception as error:
+            future.set_exception(error)
+        return future
+
+    async def create_connection(self, *_: Any, **__: Any) -> Any:
+        raise PermissionError("a guest has no sockets; use httpx.AsyncClient or vnode.fetch")
+
+    create_server = getaddrinfo = create_connection
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if (error := context.get("exception")) and error.__traceback__:
+            as_error(error)
+
+    def get_task_factory(self) -> None:
+        return None
+
+    def get_debug(self) -> bool:
+        return False
+
+    def is_running(self) -> bool:
+        return not self._is_closed
+
+    def is_closed(self) -> bool:
+        return self._is_closed
+
+
+def _log_failure(task: asyncio.Task[Any]) -> None:
+    if not task.cancelled() and (error := task.exception()):
+        as_error(error)
