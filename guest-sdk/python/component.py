@@ -4,7 +4,6 @@ The top level runs at build time, and every instance starts from a snapshot of t
 """
 
 import gc
-from importlib import import_module
 
 from vnode._exports import program
 from vnode._exports.commands import Batch, Service, Vnode
@@ -19,13 +18,10 @@ if "app" in program.FEATURES:
 if "migration" in program.FEATURES:
     from vnode._exports.migration import Migration as Migration
 
-# The standard library imports these on first use, which is too late: a component has no files.
-for _module in ("_strptime", "encodings.idna"):
-    import_module(_module)
-program.prepare()
-if "source" not in program.FEATURES:
-    # A declaration that the contract cannot express should fail the build, and not a deploy.
-    Vnode().describe()
+with program.building():
+    if "source" not in program.FEATURES:
+        # A declaration that the contract cannot express should fail the build, and not a deploy.
+        Vnode().describe()
 
 # Freeze the heap, or garbage collection would write to the snapshot pages that instances share.
 gc.collect()

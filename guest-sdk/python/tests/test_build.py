@@ -3,6 +3,7 @@
 import sys
 import traceback
 from collections.abc import Iterator, Set
+from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 
 from vnode import _sources
 from vnode._failure import explain
+from vnode._platform.bundle import Bundle
 from vnode_build import compiler, interpreter
 from vnode_build.imports import imported_modules
 from vnode_build.project import SDK, Project
@@ -69,6 +71,14 @@ def test_an_interpreter_is_built_again_only_if_it_lacks_something(
     assert Path("out.wasm").read_bytes() == b"component" + section
 
 
+@contextmanager
+def mounted(section: bytes) -> Iterator[None]:
+    bundle = Bundle()
+    with bundle.mounted(), _sources.loading(section, bundle), pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend("/0")
+        yield
+
+
 @pytest.fixture
 def section() -> Iterator[bytes]:
     files = {
@@ -84,19 +94,21 @@ def section() -> Iterator[bytes]:
 
 
 def test_a_section_has_modules_packages_and_data(section: bytes) -> None:
-    with _sources.mounted(section):
+    with mounted(section):
         top = import_module("top")
     assert top.cart.WORD == "tea"
     with pytest.raises(ZeroDivisionError) as raised:
         top.loose.part.fail()
-    frame = traceback.extract_tb(raised.tb)[-1]
+    with mounted(section):
+        assert [str(path) for path in Path("/0").glob("*/w")] == ["/0/shop/w"]
+        frame = traceback.extract_tb(raised.tb)[-1]
     assert (frame.filename, frame.lineno, frame.line) == ("/0/loose/part.py", 4, "1 / 0")
 
 
 def test_every_instance_loads_the_same_random_values(section: bytes) -> None:
     loaded = []
     for _ in range(2):
-        with _sources.mounted(section):
+        with mounted(section):
             loaded.append(import_module("top"))
         _sources.forget_project()
     assert loaded[0] is not loaded[1]
@@ -112,6 +124,6 @@ def test_every_instance_loads_the_same_random_values(section: bytes) -> None:
 )
 def test_a_failed_load_names_the_file_and_line(code: bytes, why: str) -> None:
     section = interpreter.pack({"broken.py": code})
-    with pytest.raises((SyntaxError, ValueError)) as raised, _sources.mounted(section):
+    with pytest.raises((SyntaxError, ValueError)) as raised, mounted(section):
         import_module("broken")
     assert explain(raised.value).startswith(why)

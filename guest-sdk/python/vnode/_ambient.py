@@ -9,6 +9,8 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from importlib.machinery import SourceFileLoader
+from types import ModuleType
 from typing import Any
 
 from . import _runtime
@@ -70,6 +72,28 @@ def entropy(source: Callable[[int], bytes]) -> Iterator[None]:
         yield
     finally:
         vars(os)["urandom"] = vars(random)["_urandom"] = before
+
+
+def isolate_imports() -> None:
+    """Runs the top level of a module as at build time, if a call is the first to import it.
+
+    It must not use the call's random numbers, because another instance has already imported it.
+    """
+    secret, execute = os.urandom(32), SourceFileLoader.exec_module
+
+    def exec_module(self: SourceFileLoader, module: ModuleType) -> None:
+        generator = random.Random(int.from_bytes(secret + self.name.encode()))
+        outside, _runtime.transaction = _runtime.transaction, IDLE
+        state = random.getstate()
+        try:
+            random.setstate(generator.getstate())
+            with entropy(generator.randbytes):
+                execute(self, module)
+        finally:
+            random.setstate(state)
+            _runtime.transaction = outside
+
+    SourceFileLoader.exec_module = exec_module  # type: ignore[method-assign,assignment]
 
 
 def install() -> None:

@@ -2,16 +2,29 @@
 
 import json
 import os
+import re
+import subprocess
 import sys
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Iterator, Set
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
+from . import wasm
 from .project import SDK, SOURCES, Project, run
 
 PACKAGE = "componentize-py==0.25.1"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound"}
 """The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
+
+# These huge functions run only before the snapshot, or when the interpreter exits.
+_SPENT = {
+    "__wasm_apply_data_relocs",
+    "_PyAST_Fini",
+    "_PyUnicode_InitStaticStrings",
+    "add_ast_annotations",
+}
 
 
 def features_of(modules: Set[str]) -> set[str]:
@@ -30,15 +43,56 @@ def write_bindings(project: Project, folder: Path) -> None:
 
 def componentize(project: Project, features: Set[str], modules: Set[str], output: Path) -> None:
     """Builds a component that has these features, and has loaded these modules."""
-    print(f"compiling {project.name}", file=sys.stderr)
-    # componentize-py finds the installed packages through this.
-    os.environ["VIRTUAL_ENV"] = str(project.venv.resolve())
-    plan = {"features": features, "absent": FEATURES - features, "modules": modules}
-    with TemporaryDirectory() as scratch:
+    # Most saves under `host dev` do not get here, and should not wait for this import.
+    from . import packages
+
+    with TemporaryDirectory() as scratch, TemporaryDirectory() as folder:
+        staged = packages.stage(project, Path(folder))
+        print(f"compiling {project.name}", file=sys.stderr)
+        imports_asyncio = any(one.partition(".")[0] == "asyncio" for one in modules)
+        has_loop = "app" in features and (staged.need_event_loop or imports_asyncio)
+        features = features | {"fetch"} if has_loop else features
+        code = b"".join(text for path, text in project.sources.items() if path.endswith(".py"))
+        plan = {
+            "features": features,
+            "absent": FEATURES - features,
+            "modules": modules,
+            "attributes": {name.decode() for name in re.findall(rb"\.(\w+)", code)},
+            "packages": [*staged.sizes],
+            "native": staged.missing,
+            "has_loop": has_loop,
+        }
         Path(scratch, "plan.json").write_text(json.dumps(plan, default=sorted))
-        paths = [f"--python-path={path}" for path in (SOURCES, SDK, scratch)]
+        # The component sees each of these folders under its number.
+        folders = (SOURCES, SDK, scratch, folder, project.cache("bytecode"))
+        paths = [f"--python-path={path}" for path in folders]
         command = [*_command(project, features, scratch), "componentize", *paths, "component"]
-        run([*command, "--output", output], f"cannot compile {project.name}")
+        built = Path(scratch, "component.wasm")
+        report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
+        unused = partial(_unused_functions, has_sqlite=report["has_sqlite"])
+        size = output.write_bytes(wasm.stub_functions(built.read_bytes(), unused))
+    for warning in (*report["warnings"], *packages.warnings(staged, size)):
+        print(f"warning: {warning}", file=sys.stderr)
+
+
+def _run(project: Project, command: list[str | Path], report_file: Path) -> dict[str, Any]:
+    """Runs the compiler, and returns what vnode/_exports/program.py has reported."""
+    # With this, the top level can also import a package that was installed by hand.
+    env = os.environ | {"VIRTUAL_ENV": str(project.venv.resolve()), "RUST_BACKTRACE": "0"}
+    done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+    report: dict[str, Any] = json.loads(report_file.read_bytes()) if report_file.exists() else {}
+    if done.returncode != 0:
+        sys.exit(f"error: cannot compile {project.name}: {report.get('error', done.stderr)}")
+    return report
+
+
+def _unused_functions(names: list[str], *, has_sqlite: bool) -> Iterator[int]:
+    """A quarter of the interpreter's code, which a node would otherwise have to compile."""
+    yield from (at for at, name in enumerate(names) if name in _SPENT)
+    # SQLite is one object file, so its functions are consecutive.
+    sqlite = [at for at, name in enumerate(names) if name.startswith("sqlite3")]
+    if "PyInit__sqlite3" in names and not has_sqlite:
+        yield from range(sqlite[0], sqlite[-1] + 1)
 
 
 def _command(project: Project, features: Iterable[str], scratch: str) -> list[str | Path]:

@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Mapping, Set
 from pathlib import Path
 
-from . import compiler
+from . import compiler, wasm
 from .project import SDK, Project, files_in
 
 _CACHE = Path("target/interpreter")
@@ -25,7 +25,7 @@ def build(project: Project, output: Path) -> None:
     unfinished = output.with_name(f".{output.name}.tmp")
     shutil.copyfile(_interpreter(project), unfinished)
     with unfinished.open("ab") as file:
-        file.write(custom_section(pack(project.sources)))
+        file.write(wasm.custom_section(_SECTION, pack(project.sources)))
     unfinished.replace(output)
 
 
@@ -33,15 +33,6 @@ def pack(sources: Mapping[str, bytes]) -> bytes:
     """The content of the section, as vnode/_sources.py reads it."""
     sizes = json.dumps({path: len(data) for path, data in sources.items()})
     return b"".join([sizes.encode(), b"\n", *sources.values()])
-
-
-def custom_section(content: bytes) -> bytes:
-    payload = _leb128(len(_SECTION)) + _SECTION + content
-    return b"\0" + _leb128(len(payload)) + payload
-
-
-def _leb128(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _leb128(number >> 7)
 
 
 def _interpreter(project: Project) -> Path:
@@ -66,7 +57,7 @@ def _interpreter(project: Project) -> Path:
 
 def _fingerprint(project: Project, features: Set[str]) -> str:
     """A hash of the features, the SDK and the installed packages, which include the compiler."""
-    inputs: list[object] = [sorted(features)]
+    inputs: list[object] = [sorted(features), project.dependencies]
     inputs += [files_in(SDK / folder) for folder in ("vnode", "vnode_build", "wit")]
     inputs += [(SDK / name).read_bytes() for name in ("component.py", "world.wit")]
     for folder in project.site_packages():

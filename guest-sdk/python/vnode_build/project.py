@@ -1,9 +1,10 @@
 """The project in the current directory: its manifest, its sources and its virtual environment."""
 
+import os
 import subprocess
 import sys
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 
@@ -13,8 +14,8 @@ SDK = Path(__file__).resolve().parent.parent
 SOURCES = Path("src")
 
 
-def run(command: Sequence[str | Path], failure: str) -> None:
-    if subprocess.run(command, stdout=sys.stderr, check=False).returncode != 0:
+def run(command: Sequence[str | Path], failure: str, env: Mapping[str, str] | None = None) -> None:
+    if subprocess.run(command, stdout=sys.stderr, env=env, check=False).returncode != 0:
         sys.exit(f"error: {failure}")
 
 
@@ -34,6 +35,7 @@ def files_in(folder: Path) -> dict[str, bytes]:
 class Project:
     def __init__(self, venv: Path) -> None:
         self.venv = venv
+        self.pip = [str(venv / "bin/python"), "-m", "pip", "--disable-pip-version-check", "--quiet"]
         try:
             manifest = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
             self.name: str = manifest["project"]["name"]
@@ -42,8 +44,11 @@ class Project:
         except KeyError:
             sys.exit('error: pyproject.toml needs `name = "…"` under [project]')
         tools = manifest.get("dependency-groups", {}).get("dev", [])
-        self._packages: list[str] = manifest["project"].get("dependencies", [])
-        self._packages += [tool for tool in tools if isinstance(tool, str)]
+        self.dependencies: list[str] = [*manifest["project"].get("dependencies", []), "tzdata"]
+        self._checks_types = manifest.get("tool", {}).get("vnode", {}).get("check-types", False)
+        self._tools = [tool for tool in tools if isinstance(tool, str)]
+        if self._checks_types:
+            self._tools.append("mypy")
 
     @cached_property
     def sources(self) -> dict[str, bytes]:
@@ -55,13 +60,36 @@ class Project:
     def site_packages(self) -> list[Path]:
         return sorted(self.venv.glob("lib/python*/site-packages"))
 
+    def cache(self, name: str) -> Path:
+        """A folder that the user's projects share, or this project's own if there is no home."""
+        home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+        try:
+            (folder := Path(home, "vnode/python", name)).mkdir(parents=True, exist_ok=True)
+        except OSError:
+            (folder := self.venv / "cache" / name).mkdir(parents=True, exist_ok=True)
+        return folder
+
+    def check_types(self) -> None:
+        """Refuses wrong types. Missing annotations are left to the project's own mypy settings."""
+        if not self._checks_types:
+            return
+        command: list[str | Path] = [
+            *(self.venv / "bin/python", "-m", "mypy", "--config-file=", "--no-error-summary"),
+            *("--python-version=3.14", "--follow-imports=silent", "--ignore-missing-imports"),
+            *("--enable-error-code=unused-awaitable", "--disable-error-code=var-annotated"),
+            *("--cache-dir", self.venv / "mypy", "--explicit-package-bases", SOURCES),
+        ]
+        step = "correct them, or set `check-types = false` in pyproject.toml"
+        paths = {"MYPYPATH": f"{SOURCES}:{SDK}"}
+        run(command, f"{self.name} has type errors\n  next: {step}", os.environ | paths)
+
     def imports(self) -> set[str]:
         """The modules that the sources import, except the project's own."""
         return imported_modules(self.sources, [SDK, *self.site_packages()])
 
     def install(self, compiler: str) -> None:
         """Installs the compiler and the project's packages, unless that has been done."""
-        venv, packages = self.venv, [compiler, *self._packages]
+        venv, packages = self.venv, [compiler, *self.dependencies, *self._tools]
         stamp, wanted = venv / "installed.txt", "\n".join(packages)
         if stamp.exists() and stamp.read_text() == wanted:
             return
@@ -69,6 +97,5 @@ class Project:
         if not (venv / "bin/pip").exists():
             hint = "on Debian and Ubuntu, install python3-venv"
             run([sys.executable, "-m", "venv", venv], f"cannot create {venv}; {hint}")
-        pip: list[str | Path] = [venv / "bin/python", "-m", "pip", "--disable-pip-version-check"]
-        run([*pip, "install", "--quiet", *packages], "pip could not install the packages")
+        run([*self.pip, "install", *packages], "pip could not install the packages")
         stamp.write_text(wanted)

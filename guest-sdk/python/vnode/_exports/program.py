@@ -3,18 +3,22 @@
 import json
 import os
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from importlib import import_module
 from pathlib import Path
 
 from .. import _ambient, _runtime, _typed
-from .._failure import explain
+from .._failure import SOURCES, explain
+from .._platform import missing, packing
+from .._platform.bundle import Bundle
 from .._service import Service
 
 # The build mounts its plan as the third directory of the Python path.
 _PLAN = json.loads(Path("/2/plan.json").read_bytes())
 FEATURES: list[str] = _PLAN["features"]
+_bundle, _for_good = Bundle(), ExitStack()
 
 if "source" in FEATURES:
     from wit_world.imports import source
@@ -22,9 +26,43 @@ if "source" in FEATURES:
     from .. import _sources
 
 
-def prepare() -> None:
-    """Does at build time whatever need not wait for an instance."""
+@contextmanager
+def building() -> Iterator[None]:
+    """Does whatever need not wait for an instance, and reports to vnode_build/compiler.py."""
+    report: dict[str, object] = {}
+    try:
+        _install_platform()
+        _load_project()
+        report["warnings"] = list(_preload())
+        yield
+        report["has_sqlite"] = "_sqlite3" in sys.modules
+        _pack()
+    except BaseException as exception:
+        report["error"] = _explain_load(exception)
+        raise
+    finally:
+        Path("/2/report.json").write_text(json.dumps(report))
+
+
+def _install_platform() -> None:
     _ambient.install()
+    packing.use_bytecode_cache()
+    packing.add_time_zones(_bundle)
+    _for_good.enter_context(_bundle.mounted())
+    reasons = {module: missing.native(name, module) for module, name in _PLAN["native"].items()}
+    reasons |= {module: missing.unavailable(module) for module in missing.UNAVAILABLE}
+    sys.meta_path.insert(0, missing.Finder(reasons))
+    if _PLAN["has_loop"]:
+        from .._platform import httpx, loop, ssl
+
+        loop.install()
+        httpx.install([one for one in httpx.MODULES if one in _PLAN["packages"]], lambda: True)
+        sys.modules["ssl"] = ssl
+        if "anyio" in _PLAN["packages"]:
+            import_module("anyio._backends._asyncio")
+
+
+def _load_project() -> None:
     if "source" in FEATURES:
         # This loads the modules that the guest's top level needs, but does not import by name.
         _import_service()
@@ -32,10 +70,35 @@ def prepare() -> None:
         _sources.precompile_project()
     else:
         service()
-    for module in _PLAN["modules"]:
-        # The guest has loaded, so it can do without any of these that is missing or broken.
-        with suppress(Exception):
+
+
+def _preload() -> Iterator[str]:
+    """Imports what calls are likely to need, so that no instance has to. Yields what fails."""
+    for module in ("_strptime", *_PLAN["modules"]):
+        try:
             import_module(module)
+        except Exception as exception:
+            # The guest has loaded without it, and may never need it.
+            yield f"`import {module}` fails in a guest: {exception}"
+    packing.preload({*_PLAN["attributes"]})
+
+
+def _pack() -> None:
+    left_out = missing.ON_REQUEST - sys.modules.keys()
+    if "source" not in FEATURES:
+        packing.add_folder(_bundle, SOURCES)
+    packing.add_folder(_bundle, packing.PACKAGES)
+    packing.add_folder(_bundle, packing.STANDARD_LIBRARY, left_out)
+    sys.meta_path.insert(0, missing.Finder({one: missing.not_requested(one) for one in left_out}))
+    sys.path_importer_cache.clear()
+    _ambient.isolate_imports()
+
+
+def _explain_load(exception: BaseException) -> str:
+    why = explain(exception)
+    if isinstance(exception, ModuleNotFoundError) and "No module named" in why:
+        why += "; correct the name, or add its package to `dependencies` in pyproject.toml"
+    return why
 
 
 @cache
@@ -48,14 +111,11 @@ def service() -> Service:
 
 def _import_from_section() -> Service:
     try:
-        with _sources.mounted(source.read()):
+        with _sources.loading(source.read(), _bundle):
             return _import_service()
     except BaseException as exception:
-        why = explain(exception)
-        if isinstance(exception, ModuleNotFoundError):
-            why += f"; if it exists, add `import {exception.name}` to src/app.py"
         # The host shows this as the reason of the trap. Raising would bury it in a traceback.
-        print(why, file=sys.stderr, flush=True)
+        print(_explain_load(exception), file=sys.stderr, flush=True)
         os._exit(1)
 
 

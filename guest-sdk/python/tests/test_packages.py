@@ -1,0 +1,57 @@
+"""Which packages a build takes, and how pydantic's types appear to clients."""
+
+from pathlib import Path
+
+import pytest
+from pydantic import BaseModel
+
+from vnode._describe import describe
+from vnode.app import App
+from vnode_build import packages
+from vnode_build.project import Project
+
+
+def install(name: str, files: list[str], *requirements: str) -> None:
+    site = Path("venv/lib/python3/site-packages")
+    (info := site / f"{name}-1.dist-info").mkdir(parents=True)
+    lines = [f"Name: {name}", *(f"Requires-Dist: {one}" for one in requirements)]
+    (info / "METADATA").write_text("\n".join(lines))
+    (info / "RECORD").write_text("\n".join(f"{file},," for file in files))
+    for file in files:
+        (site / file).write_text(name)
+
+
+def test_a_build_takes_the_dependencies_and_names_native_and_large_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("pyproject.toml").write_text('[project]\nname = "p"\ndependencies = ["My.Shop[fast]>=1"]')
+    extras = ("turbo; extra == 'fast'", "tool; extra == 'dev'")
+    install("my_shop", ["shop.py", "shop.abi3.so"], *extras, "colorama; os_name == 'nt'")
+    install("turbo", ["_turbo.abi3.so"], "my-shop")
+    install("tool", ["tool.py"])
+    staged = packages.stage(Project(Path("venv")), Path("staged"))
+    assert [path.name for path in Path("staged").iterdir()] == ["shop.py"]
+    native, large = packages.warnings(staged, 200 << 20)
+    assert "only the Python code of turbo," in native
+    assert all(part in large for part in ("200 MiB", "128 MiB", "largest packages: my-shop"))
+
+
+class Part(BaseModel):
+    parts: list["Part"]
+
+
+class Machine(BaseModel):
+    main: Part
+
+
+def test_a_model_is_described_once() -> None:
+    service = App("shop", version="1")
+
+    @service.procedure("public")
+    async def main(machine: Machine) -> Part:
+        return machine.main
+
+    calls, named = describe(service)
+    assert list(named) == ["Machine", "Part"]
+    assert calls["MAIN"].reply == named["Machine"]["properties"]["main"] == {"$ref": "#/$defs/Part"}
