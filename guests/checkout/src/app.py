@@ -1,14 +1,17 @@
 """A checkout: reserves stock, charges for it, and then ships it or refunds the money."""
 
-from dataclasses import dataclass
 from datetime import timedelta
+from decimal import Decimal
 from typing import Annotated, Literal
+
+import httpx
+from pydantic import BaseModel, Field, ValidationError
 
 from vnode import Error, Forbidden, config, identity, store, workflow
 from vnode.app import App, Entity, Within, read, write
 from vnode.web import Request
 
-service = App("checkout", version="0.1.0")
+service = App("checkout", version="0.1.0", statuses={"NOQUOTE": 502})
 
 Quantity = Annotated[int, Within(1, 1_000_000_000)]
 # Nothing refuses to ship or release what was reserved, so any failure is worth another attempt.
@@ -102,8 +105,29 @@ def payments(path: str) -> str:
     return url + path
 
 
-@dataclass
-class Payment:
+class Cart(BaseModel):
+    item: str = Field(min_length=1, max_length=100)
+    quantity: int = Field(ge=1, le=1_000_000_000)
+    currency: str = Field(pattern="^[A-Z]{3}$")
+
+
+class Quote(BaseModel):
+    total: Decimal = Field(ge=0)
+    currency: str
+
+
+@service.post("/quotes", anonymous=True)
+async def quote(body: Cart) -> Quote:
+    """Asks the provider what it would charge. Unlike a charge, this need not survive a crash."""
+    try:
+        async with httpx.AsyncClient() as client:
+            response = await client.post(payments("/quotes"), json=body.model_dump())
+        return Quote.model_validate_json(response.raise_for_status().content)
+    except (httpx.HTTPError, ValidationError) as error:
+        raise Error("the provider has given no quote; try again later", "NOQUOTE") from error
+
+
+class Payment(BaseModel, strict=True):
     order: str
     paid: bool
 

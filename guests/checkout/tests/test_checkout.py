@@ -135,3 +135,14 @@ def test_clients_cannot_make_stock_vanish_or_appear(node: TestNode) -> None:
     with pytest.raises(Error, match="unknown command"):
         node.call("RESERVE item:tea 1")
     assert node.run(Item("tea").stock()) == 3
+
+
+def test_a_quote_is_checked_in_both_directions(node: TestNode) -> None:
+    cart = {"item": "tea", "quantity": 2, "currency": "EUR"}
+    quote = {"total": "7.90", "currency": "EUR"}
+    node.endpoint = lambda _: Response.json(quote)
+    assert node.request("POST", "/quotes", json=cart).decode() == quote
+    assert node.request("POST", "/quotes", json=cart | {"quantity": 0}).status == 422
+    assert [json.loads(request.body) for request in node.fetches] == [cart]
+    quote["total"] = "-1"
+    assert node.request("POST", "/quotes", json=cart).status == 502
