@@ -173,6 +173,8 @@ libraries: nodes
 	@echo "== real libraries on the redis guest"
 	@tests/libraries/install.sh
 	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries:: slots::
+	@echo "== real libraries in Python guests"
+	@tests/libraries/python.sh
 
 # Backups in S3, against SeaweedFS, which needs micromamba. `make soak` includes it.
 .PHONY: s3-test

@@ -1,0 +1,146 @@
+"""Runs the guest in the test kit and on a node, against the same outside server."""
+
+import gzip
+import json
+import os
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import takewhile
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import httpx
+import pytest
+
+from app import service
+from vnode.testing import Chunked, HttpRequest, TestNode
+
+TARGET = Path(__file__).parents[4] / "target"
+HOST = os.environ.get("HOST_BINARY", TARGET / "debug/host")
+
+Send = Callable[[str, str, object], tuple[int, str]]
+
+
+def answer(request: HttpRequest, elsewhere: str) -> Chunked:
+    match httpx.URL(request.url).path:
+        case "/echo":
+            return Chunked([request.body or request.headers.get("authorization", "nobody")])
+        case "/gzip":
+            return Chunked([gzip.compress(b"unpacked")], headers={"content-encoding": "gzip"})
+        case "/here":
+            return Chunked([], 307, {"location": "/echo"})
+        case "/elsewhere":
+            return Chunked([], 307, {"location": f"{elsewhere}/echo"})
+        case "/quotes":
+            return Chunked(['{"total": "7.90", "currency": "EUR"}'])
+        case "/silent":
+            return Chunked([timedelta(minutes=1)])
+    return complete(request)
+
+
+def complete(request: HttpRequest) -> Chunked:
+    """A model that repeats the question."""
+    asked = json.loads(request.body)
+    text = asked["messages"][0]["content"]
+    if request.headers["authorization"] != "Bearer sesame":
+        return Chunked([], 401)
+    if asked["model"] == "busy" and request.headers["x-stainless-retry-count"] == "0":
+        return Chunked([], 429, {"retry-after-ms": "10"})
+    if asked.get("stream"):
+        chunks = [json.dumps({"choices": [{"delta": {"content": one}}]}) for one in text.split()]
+        return Chunked([f"data: {chunk}\n\n" for chunk in (*chunks, "[DONE]")])
+    choice = {"message": {"role": "assistant", "content": text}, "finish_reason": "stop"}
+    return Chunked([json.dumps({"choices": [choice]})], 200, {"content-type": "application/json"})
+
+
+@contextmanager
+def server(elsewhere: str) -> Iterator[str]:
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            body = self.rfile.read(int(headers.get("content-length", 0)))
+            while "transfer-encoding" in headers:
+                size = int(self.rfile.readline(), 16)
+                body += self.rfile.read(size + 2)[:size]
+                if not size:
+                    break
+            response = answer(HttpRequest(self.command, self.path, headers, body), elsewhere)
+            self.send_response(response.status)
+            for header in response.headers.items():
+                self.send_header(*header)
+            self.end_headers()
+            for piece in response.pieces:
+                if isinstance(piece, timedelta):
+                    # Wait until the node gives up.
+                    self.rfile.read()
+                else:
+                    self.wfile.write(piece.encode() if isinstance(piece, str) else piece)
+
+        do_GET = do_POST
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as listener:
+        threading.Thread(target=listener.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{listener.server_port}"
+        listener.shutdown()
+
+
+@pytest.fixture(scope="session")
+def kit() -> Send:
+    node = TestNode(service, config={"url": "http://a.test"}, secrets={"KEY": "sesame"})
+    node.endpoint = lambda request: answer(request, "http://b.test")
+
+    def send(method: str, path: str, body: object) -> tuple[int, str]:
+        response = node.request(method, path, json=body)
+        return response.status, response.text
+
+    return send
+
+
+@contextmanager
+def started_node() -> Iterator[str]:
+    """Gives the URL of its admin API. The node has the default limits."""
+    with TemporaryDirectory() as data:
+        command = [HOST, "--vnode", "ping", "--port", "0", "--data", f"{data}/node"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                banner = list(takewhile(lambda line: not line.startswith("ready"), process.stdout))
+                yield next(line.split()[1] for line in banner if line.startswith("http"))
+            finally:
+                process.kill()
+
+
+def deployed(file: str, name: str, url_setting: str) -> Iterator[Send]:
+    def host(*words: str | Path, text: str = "") -> None:
+        subprocess.run([HOST, *words, "--endpoint", admin], input=text, text=True, check=True)
+
+    def send(method: str, path: str, body: object) -> tuple[int, str]:
+        response = client.request(method, site + path, json=body)
+        return response.status_code, response.text
+
+    client = httpx.Client(timeout=60, trust_env=False)
+    with client, server("") as elsewhere, server(elsewhere) as url, started_node() as admin:
+        options = ("--set", f"{url_setting}={url}", "--allow-http", url, "--allow-http", elsewhere)
+        host("service", "deploy", TARGET / "guests" / file, *options)
+        host("secret", "set", name, "KEY", text="sesame")
+        polls = (client.get(f"{admin}/v1/web").json().get("url") for _ in range(10_000))
+        site = next(filter(None, polls))
+        yield send
+
+
+@pytest.fixture(scope="session")
+def node() -> Iterator[Send]:
+    yield from deployed("libraries-python.wasm", "libraries", "url")
+
+
+@pytest.fixture
+def checkout() -> Iterator[Send]:
+    yield from deployed("checkout.wasm", "checkout", "payments_url")
+
+
+@pytest.fixture(params=["kit", "node"])
+def send(request: pytest.FixtureRequest) -> Send:
+    return request.getfixturevalue(request.param)
