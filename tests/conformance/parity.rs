@@ -385,7 +385,7 @@ impl App {
             Vec::from_iter(paths.map(|path| path.trim_start_matches("/_vnode/call/parity/")));
         paths.retain(|path| !path.starts_with("/relay/"));
         paths.sort_unstable();
-        let public = "/echo/{rest} /hooks/{id} /shelves/{name} add_book adjust books gamble is_done login measure recall stocks whoami";
+        let public = "/echo/{rest} /hooks/{id} /shelves/{name} /stock/{name} add_book adjust books gamble is_done login measure recall stocks whoami";
         assert_eq!(paths.join(" "), public);
         let book = &document["components"]["schemas"]["Book"]["properties"];
         assert_eq!(

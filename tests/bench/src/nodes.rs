@@ -160,9 +160,8 @@ impl Nodes {
 
     /// Starts the first node without a cache of compiled guests. Returns the startup time in
     /// milliseconds.
-    pub(crate) fn start_uncached(&self) -> f64 {
-        let mut node = None;
-        time(|| node = Some(self.launch(0, &[])))
+    pub(crate) fn start_uncached(&mut self) -> f64 {
+        time(|| self.nodes.push(self.launch(0, &[])))
     }
 
     /// Stops the cluster's only node with `signal` and starts it again. Returns the startup time in

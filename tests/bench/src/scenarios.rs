@@ -5,6 +5,7 @@ mod data;
 mod entities;
 mod failures;
 mod files;
+mod footprint;
 mod operations;
 mod overload;
 mod platforms;
@@ -54,6 +55,8 @@ pub(crate) enum Scenario {
     Languages,
     /// Uploads and downloads compared with SeaweedFS, and commands during an upload
     Files,
+    /// Size, first start, memory and durable writes of one application in each language
+    Footprint,
     /// Startup time, memory use and the KEYS command
     Start,
     /// A data set larger than the cache
@@ -96,6 +99,7 @@ impl Scenario {
             Scenario::Redis => throughput::redis(bench),
             Scenario::Languages => throughput::languages(bench),
             Scenario::Files => files::run(bench),
+            Scenario::Footprint => footprint::run(bench),
             Scenario::Start => data::start(bench),
             Scenario::Large => data::large(bench),
             Scenario::Ranges => data::ranges(bench),

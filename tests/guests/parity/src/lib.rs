@@ -29,6 +29,7 @@ app! {
         .workflows(&[WORKFLOWS, probe::WORKFLOWS])
         .routes(routes![
             POST "/shelves/{name}" (Book => u64) => shelve,
+            POST "/stock/{name}" => restock for anyone,
             GET "/echo/{*rest}" => echo for anyone,
             POST "/hooks/{id}" => hook for anyone,
         ])
@@ -228,6 +229,10 @@ async fn shelve(request: Request) -> Result<Response> {
     let book: Book = request.json()?;
     let count = Shelf(request.param("name")?).add_book(book).await?;
     Ok(Response::json(&count)?.with_status(201))
+}
+
+async fn restock(request: Request) -> Result<Response> {
+    Response::json(&Stock(request.param("name")?).adjust(1).await?)
 }
 
 async fn echo(request: Request) -> Result<Response> {

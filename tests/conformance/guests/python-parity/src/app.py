@@ -183,6 +183,11 @@ async def shelve(name: str, body: Book) -> Unsigned:
     return await Shelf(name).add_book(body)
 
 
+@service.post("/stock/{name}", anonymous=True)
+async def restock(name: str) -> Response:
+    return Response.json(await Stock(name).adjust(1))
+
+
 @service.get("/echo/{*rest}", anonymous=True)
 async def echo(request: Request, rest: str, word: str) -> Response:
     cookie = request.cookie("taste") or ""

@@ -175,6 +175,15 @@ const isDone = procedure('isDone', {
   run: async ({ id }) => (await order.status(id)).state === 'completed',
 });
 
+const restock = route('restock', {
+  method: 'POST',
+  path: '/stock/{name}',
+  visibility: 'anonymous',
+  async run({ params }) {
+    return Response.json(await Stock(params.name).adjust({ change: 1 }));
+  },
+});
+
 const shelve = route('shelve', {
   method: 'POST',
   path: '/shelves/{name}',
@@ -316,7 +325,7 @@ export default app({
   entities: [Shelf, Stock, Note, Probe, Lab],
   procedures: [stocks, login, whoami, isDone, proceed, outcome, measure],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
-  routes: [shelve, echo, hook, ...relayRoutes],
+  routes: [shelve, restock, echo, hook, ...relayRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
   migration: notes,
