@@ -74,7 +74,8 @@ pub struct Http {
     pub method: String,
     /// The URL to request.
     pub url: String,
-    /// Request headers. The host adds `Idempotency-Key`, which is the same in every attempt.
+    /// Request headers. The host adds `Idempotency-Key`, which is the same in every attempt. They
+    /// also carry secrets and options, so add names from users only with [`Http::header`].
     pub headers: Vec<(String, String)>,
     /// The request body. Only `POST`, `PUT` and `PATCH` send one.
     pub body: Vec<u8>,
@@ -84,6 +85,16 @@ pub struct Http {
 }
 
 const RESPONSE_HEADERS: &str = "vnode-response-headers";
+
+/// Whether a header of this name instructs the host; see wit/operations.wit.
+pub(crate) fn is_instruction(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.strip_prefix("vnode-").is_some_and(|option| {
+        option.starts_with("secret-")
+            || matches!(option, "batched" | "keepalive" | "redirect" | "timeout-ms")
+            || matches!(option, "response-bytes" | "response-headers")
+    })
+}
 
 impl Http {
     /// A request without headers and body.
@@ -97,9 +108,19 @@ impl Http {
         }
     }
 
-    /// Adds a header.
+    /// Adds a header. Its name may come from a user: one that would instruct the host, such as
+    /// `vnode-secret-…`, fails the request.
     #[must_use]
-    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Http {
+    pub fn header(self, name: impl Into<String>, value: impl Into<String>) -> Http {
+        let mut name = name.into();
+        if is_instruction(&name) {
+            // Every host refuses a name with a space.
+            name.insert_str(0, "(reserved) ");
+        }
+        self.instruct(name, value)
+    }
+
+    fn instruct(mut self, name: impl Into<String>, value: impl Into<String>) -> Http {
         self.headers.push((name.into(), value.into()));
         self
     }
@@ -108,39 +129,46 @@ impl Http {
     /// set` has stored under the name `secret`. The host fills it in, so the guest never holds it.
     #[must_use]
     pub fn secret_header(self, name: &str, lead: &str, secret: &str) -> Http {
-        self.header(format!("vnode-secret-{name}"), format!("{secret} {lead}"))
+        self.instruct(format!("vnode-secret-{name}"), format!("{secret} {lead}"))
     }
 
     /// Limits the time of the whole exchange, within the service's limit. This and the following
     /// options need host 0.1.3.
     #[must_use]
     pub fn timeout(self, time: Duration) -> Http {
-        self.header("vnode-timeout-ms", milliseconds(time).to_string())
+        self.instruct("vnode-timeout-ms", milliseconds(time).to_string())
     }
 
     /// Limits the size of the response's body, within the service's limit.
     #[must_use]
     pub fn response_bytes(self, max: u64) -> Http {
-        self.header("vnode-response-bytes", max.to_string())
+        self.instruct("vnode-response-bytes", max.to_string())
     }
 
     /// Sets whether redirects to allowed URLs are followed. By default only a fetch does that.
     #[must_use]
     pub fn follow_redirects(self, follows: bool) -> Http {
-        self.header("vnode-redirect", if follows { "follow" } else { "manual" })
+        self.instruct("vnode-redirect", if follows { "follow" } else { "manual" })
     }
 
     /// Gives a workflow's step the response's headers. The command of [`then`](Self::then) gets them
     /// as a third argument, a JSON array of pairs.
     #[must_use]
     pub fn response_headers(self) -> Http {
-        self.header(RESPONSE_HEADERS, "true")
+        self.instruct(RESPONSE_HEADERS, "true")
+    }
+
+    /// Makes each chunk of a fetch's response a batch of what has arrived, at most every 50 ms. It
+    /// splits no UTF-8 character, nor an event of a `text/event-stream`.
+    #[must_use]
+    pub fn batched(self) -> Http {
+        self.instruct("vnode-batched", "true")
     }
 
     /// Lets a fetch go on after the procedure's client has left.
     #[must_use]
     pub fn keep_alive(self) -> Http {
-        self.header("vnode-keepalive", "true")
+        self.instruct("vnode-keepalive", "true")
     }
 
     #[cfg(not(target_family = "wasm"))]

@@ -56,6 +56,14 @@ pub async fn sleep(time: Duration) -> Result<u64> {
     }
 }
 
+/// The number of the attempt, if a workflow [runs](crate::workflow::run!) the procedure, or else 1.
+pub async fn attempt() -> Result<u32> {
+    match Operation::begin("attempt", &json!({}), &[])?.await? {
+        Reply::Int(number) => Ok(u32::try_from(number).unwrap_or(u32::MAX)),
+        _ => Err("the number of an attempt is malformed".into()),
+    }
+}
+
 /// Waits until the procedure's web client has left. Needs host 0.1.3.
 pub async fn disconnected() -> Result<()> {
     Operation::begin("disconnected", &json!({}), &[])?

@@ -36,6 +36,8 @@
 //! # Ok::<(), Error>(())
 //! ```
 
+#[doc(hidden)]
+pub mod procedure;
 pub(crate) mod run;
 mod step;
 
@@ -52,6 +54,8 @@ use crate::app::values::{Argument, decode_argument, decode_reply};
 use crate::app_bindings::exports::vnode::host::workflows as wit;
 use crate::effects::{Call, Http, milliseconds};
 use crate::procedure::Pending;
+#[doc(inline)]
+pub use crate::run_procedure as run;
 use crate::web::Response;
 use crate::{Reply, Result, resp};
 

@@ -5,14 +5,42 @@ use std::time::Duration;
 
 use guest_sdk::app::prelude::*;
 use guest_sdk::effects::Http;
-use guest_sdk::procedure::{Winner, race, sleep};
+use guest_sdk::procedure::{Winner, attempt, race, sleep};
 use guest_sdk::testing::TestVnode;
-use guest_sdk::web::{Body, fetch_with};
+use guest_sdk::web::{Body, fetch, fetch_with};
 
 app! {
-    struct Relay as "relay" = App::new().routes(routes![
-        PUT "/upper" [upload 8] => upper for anyone,
-    ]);
+    struct Relay as "relay" = App::new().procedures(&[PROCEDURES]).workflows(&[WORKFLOWS])
+        .routes(routes![PUT "/upper" [upload 8] => upper for anyone]);
+}
+
+procedures! {
+    const PROCEDURES;
+
+    /// Fail once, and then read a response
+    #[procedure(internal)]
+    async fn events(header: String) -> Result<Vec<String>> {
+        if attempt().await? == 1 {
+            return Err("not yet".into());
+        }
+        let http = Http::new("POST", "https://a.test/v1/x").header(header, "KEY");
+        let mut body = fetch(http.secret_header("key", "", "KEY").batched()).await?.body;
+        let mut batches = Vec::new();
+        while let Some(batch) = body.chunk().await? {
+            batches.push(String::from_utf8_lossy(&batch).into_owned());
+        }
+        Ok(batches)
+    }
+}
+
+workflows! {
+    const WORKFLOWS;
+
+    /// Run that procedure
+    #[workflow]
+    async fn listen(_id: String, header: String) -> Result<Vec<String>> {
+        workflow::run!("read", events(header)).retry(workflow::Retry::attempts(2)).await
+    }
 }
 
 async fn upper(request: Request) -> Result<Response> {
@@ -67,4 +95,35 @@ fn a_writer_without_a_reader_times_out() {
         writer.write("b").await
     });
     assert_eq!(stuck.unwrap_err().code(), "TIMEOUT");
+}
+
+#[test]
+fn a_step_runs_a_procedure_that_reads_batches_behind_a_redirect() {
+    let mut relay = TestVnode::<Relay>::new();
+    relay.set_secret("KEY", "k");
+    relay.set_endpoint(|request| {
+        let moved = |to| {
+            Response::empty()
+                .with_status(303)
+                .with_header("location", to)
+        };
+        Ok(match request.url.as_str() {
+            "https://a.test/v1/x" => moved("y"),
+            "https://a.test/v1/y" => moved("//b.test/z"),
+            _ => Response::new("text/event-stream", "a\nb\n\nc\n\n"),
+        })
+    });
+    relay.run(listen("w", "x")).unwrap();
+    relay.run(listen("forged", "Vnode-Secret-X")).unwrap();
+    relay.advance(Duration::from_secs(1));
+    let mut status = |id| relay.run(workflow::status::<Vec<String>>(id)).unwrap();
+    assert_eq!(status("w").result.unwrap(), ["a\nb\n\n", "c\n\n"]);
+    assert!(status("forged").error.unwrap().contains("reserved"));
+    let sent = |method, url| Http::new(method, url).header("x", "KEY");
+    let expected = [
+        sent("POST", "https://a.test/v1/x").header("key", "k"),
+        sent("GET", "https://a.test/v1/y").header("key", "k"),
+        sent("GET", "https://b.test/z"),
+    ];
+    assert_eq!(relay.take_fetches(), expected);
 }

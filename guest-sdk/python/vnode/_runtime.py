@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias, TypedDict
 
 from ._unused import mark_used
-from ._values import Data, encode, milliseconds, unsigned
+from ._values import Data, Error, encode, milliseconds, unsigned
 
 Lifetime: TypeAlias = int | Literal["unchanged"] | None
 Level: TypeAlias = Literal["error", "warn", "info", "debug"]
@@ -42,6 +42,7 @@ class Secret:
 
 
 Headers: TypeAlias = Mapping[str, str | Secret]
+_OPTIONS = {"batched", "keepalive", "redirect", "response-bytes", "response-headers", "timeout-ms"}
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,12 @@ class RequestOptions(TypedDict, total=False):
     """The default is false."""
 
 
+def is_instruction(name: str) -> bool:
+    """Whether a header of this name instructs the host; see wit/operations.wit."""
+    lead, _, option = name.lower().partition("-")
+    return lead == "vnode" and (option.startswith("secret-") or option in _OPTIONS)
+
+
 def http_request(
     method: str,
     url: str,
@@ -81,6 +88,9 @@ def http_request(
     """Converts the parts of a request. The bindings would trap on a wrong type."""
     texts = {}
     for name, value in (headers or {}).items():
+        # The name may come from a user, who must not choose a secret.
+        if is_instruction(str(name)):
+            raise Error(f"the header {name} is reserved for the host")
         if isinstance(value, Secret):
             texts[f"vnode-secret-{name}"] = f"{value.name} {value.prefix}"
         else:

@@ -32,6 +32,7 @@ __all__ = [
     "FetchTooBig",
     "Incoming",
     "StreamingResponse",
+    "attempt",
     "disconnected",
     "fetch",
     "sleep",
@@ -70,6 +71,8 @@ class FetchOptions(TypedDict, total=False):
     """Limits the size of the response's body."""
     follow_redirects: bool
     """The default is true."""
+    batched: bool
+    """Chunks arrive at most every 50 ms, and split no character or server-sent event."""
     keep_alive: bool
     """Lets the request go on for up to 30 seconds after the procedure's client has left."""
 
@@ -165,6 +168,11 @@ async def sleep(time: timedelta) -> None:
     await (await running_procedure()).operations.begin("sleep", {"ms": milliseconds("time", time)})
 
 
+async def attempt() -> int:
+    """The number of the attempt, if `workflow.run` runs the procedure, or else 1."""
+    return int(await (await running_procedure()).operations.begin("attempt", {}))
+
+
 async def disconnected() -> None:
     """Waits until the procedure's web client has left. Without such a client it never returns."""
     await (await running_procedure()).operations.begin("disconnected", {})
@@ -181,6 +189,7 @@ def _prepare(
     response_bytes: int | None = None,
     follow_redirects: bool = True,
     keep_alive: bool = False,
+    batched: bool = False,
 ) -> tuple[HttpRequest, Content | None]:
     headers = {str(name).lower(): value for name, value in (headers or {}).items()}
     if json is not None:
@@ -188,14 +197,16 @@ def _prepare(
             raise TypeError("a request takes either `body` or `json`")
         headers.setdefault("content-type", "application/json")
         body = Response.json(json).body
-    if not follow_redirects:
-        headers["vnode-redirect"] = "manual"
-    if keep_alive:
-        headers["vnode-keepalive"] = "true"
     data, content = (b"", body) if isinstance(body, AsyncIterable) else (body, None)
     request = http_request(
         method.upper(), url, headers, data, attempt_timeout=timeout, response_bytes=response_bytes
     )
+    if not follow_redirects:
+        request.headers["vnode-redirect"] = "manual"
+    if keep_alive:
+        request.headers["vnode-keepalive"] = "true"
+    if batched:
+        request.headers["vnode-batched"] = "true"
     return request, content
 
 

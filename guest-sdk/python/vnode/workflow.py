@@ -17,16 +17,27 @@ An `Error` that the function raises fails the workflow. Any other exception is a
 stuck until a fixed version runs it. So compensate in `except Error`, and not in `finally`.
 """
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import timedelta
-from functools import partial
-from typing import Any, Generic, Literal, NoReturn, TypedDict, TypeVar, Unpack, overload
+from functools import cache, partial
+from typing import (
+    Any,
+    Generic,
+    Literal,
+    NoReturn,
+    TypedDict,
+    TypeVar,
+    TypeVarTuple,
+    Unpack,
+    overload,
+)
 
 from . import _json, _unused
 from ._calls import CommandCall, Invocation, must_use, typed
 from ._hints import codec_of
 from ._runtime import Headers, RequestOptions, http_request
-from ._signature import decode_argument, encode_argument
+from ._signature import Signature, decode_argument, encode_argument
 from ._steps import CONTINUE, Event, Patch, Retry, Sleep, Step
 from ._values import Data, FixedError, encode, milliseconds
 from .web import Response
@@ -43,6 +54,7 @@ __all__ = [
     "event",
     "http",
     "patched",
+    "run",
     "signal",
     "sleep",
     "status",
@@ -50,6 +62,8 @@ __all__ = [
 ]
 
 T = TypeVar("T")
+Args = TypeVarTuple("Args")
+_signature_of = cache(Signature)
 
 
 class Cancelled(FixedError, code="CANCELLED"):
@@ -85,6 +99,22 @@ def step(name: str, call: Invocation[T], **options: Unpack[StepOptions]) -> Step
         raise TypeError(f"a step needs the call of a command, not {type(call).__name__}")
     _unused.mark_used(call)
     return Step(name, CommandCall(call.service, call.name, call.args), call.decode, **options)
+
+
+def run(
+    name: str,
+    procedure: Callable[[*Args], Awaitable[T]],
+    *args: *Args,
+    **options: Unpack[StepOptions],
+) -> Step[T]:
+    """Runs a procedure, which may fetch, stream and compute for an hour. It needs host 0.1.3.
+
+    If its node fails, it starts again as another attempt, and an entity that has heard from that
+    takes no more writes from the earlier one. Cancelling the workflow aborts it.
+    """
+    signature = _signature_of(procedure)
+    call = CommandCall(None, signature.name, signature.encode_arguments(args, {}))
+    return Step(name, call, typed(signature.result), **options)
 
 
 def http(

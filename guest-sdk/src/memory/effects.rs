@@ -102,6 +102,9 @@ pub(crate) fn check_request(request: &Http) -> Result<usize> {
     let callback = request.on_response.as_ref();
     let mut bytes = callback.map_or(0, |call| size_of_call(&call.command, &call.args));
     for (name, value) in &request.headers {
+        if name == "vnode-batched" {
+            return Err("only a fetch is read in batches".into());
+        }
         let sent = name.strip_prefix("vnode-secret-").unwrap_or(name);
         let mut reserved = RESERVED_HEADERS.split(' ');
         if !is_word(sent, "-_.")

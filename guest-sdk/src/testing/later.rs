@@ -116,7 +116,8 @@ impl<T: Vnode> TestVnode<T> {
             self.set_now(self.memory.now_ms.max(task.due_ms));
             self.run_task(id, task);
         }
-        self.set_now(until_ms);
+        // A step's procedure may have slept beyond that time.
+        self.set_now(self.memory.now_ms.max(until_ms));
     }
 
     fn run_task(&mut self, id: Id, mut task: Task) {

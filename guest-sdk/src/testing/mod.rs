@@ -39,6 +39,8 @@ mod atomic;
 mod case;
 mod doors;
 #[cfg(feature = "app")]
+mod endpoint;
+#[cfg(feature = "app")]
 mod entities;
 #[cfg(feature = "app")]
 mod files;

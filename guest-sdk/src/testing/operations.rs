@@ -72,6 +72,8 @@ pub(super) struct Outside {
     pub(super) fetches: Vec<Http>,
     pub(super) files: FileStore,
     pub(super) secrets: BTreeMap<String, Vec<u8>>,
+    /// The workflow, the step and the attempt that the running procedure belongs to.
+    pub(super) step: Option<(Vec<u8>, u32, u32)>,
     /// The client leaves once it has this many bytes of a streamed response.
     pub(super) client_bytes_max: Option<usize>,
 }
@@ -231,6 +233,10 @@ impl Operations {
             "sleep" => {
                 return Ok((now_ms - begun_ms >= options.ms).then(|| now_ms.cast_signed().into()));
             }
+            "attempt" => {
+                let number = outside.step.as_ref().map_or(1, |(.., number)| *number);
+                return Ok(Some(i64::from(number).into()));
+            }
             "disconnected" => self.is_client_gone,
             "abort" => {
                 self.aborted.push(options.id);
@@ -253,31 +259,16 @@ impl Operations {
         if has_body && matches!(&*options.method, "GET" | "HEAD") {
             return Err(format!("a {} request cannot have a body", options.method).into());
         }
-        let denied = |why: String| Error::new("FETCHDENIED", why);
-        let mut request = Http::new(&options.method, &options.url).body(data);
-        for (name, value) in &options.headers {
-            request = match name.strip_prefix("vnode-secret-") {
-                None => request.header(name, value),
-                Some(name) => {
-                    let (key, lead) = value.split_once(' ').unwrap_or((value, ""));
-                    let secret = outside.secrets.get(key);
-                    let secret =
-                        secret.ok_or_else(|| denied(format!("there is no secret {key}")))?;
-                    request.header(name, format!("{lead}{}", String::from_utf8_lossy(secret)))
-                }
-            };
-        }
-        let endpoint = outside.endpoint;
-        let endpoint =
-            endpoint.ok_or_else(|| denied("call `set_endpoint` to answer fetches".into()))?;
-        outside.fetches.push(request.clone());
-        let Response(mut response) = endpoint(&request)?;
-        response
-            .headers
-            .iter_mut()
-            .for_each(|(name, _)| name.make_ascii_lowercase());
+        let request = Http {
+            headers: options.headers.clone(),
+            ..Http::new(&options.method, &options.url).body(data)
+        };
+        let (url, response) = outside.exchange(request)?;
         let bytes_max = option("vnode-response-bytes").and_then(|max| max.parse().ok());
-        let body = Body::of(&response.body, bytes_max.unwrap_or(u64::MAX), "FETCHTOOBIG");
+        let mut body = Body::of(&response.body, bytes_max.unwrap_or(u64::MAX), "FETCHTOOBIG");
+        if option("vnode-batched").is_some() && !body.chunks.is_empty() {
+            body.chunks = super::endpoint::batches(&response);
+        }
         self.insert(
             operation.id,
             Body {
@@ -285,8 +276,7 @@ impl Operations {
                 ..body
             },
         )?;
-        let head =
-            json!({"status": response.status, "url": options.url, "headers": response.headers});
+        let head = json!({"status": response.status, "url": url, "headers": response.headers});
         Ok(head.to_string().into())
     }
 

@@ -75,6 +75,7 @@ impl<T: Vnode> TestVnode<T> {
         let (mut made, mut bytes, mut is_concurrent) = (0, 0, false);
         let (begun_ms, mut reads) = (self.memory.now_ms, Reads::default());
         while rounds.len() < BUSY_ROUNDS_MAX {
+            self.check_step()?;
             let first_random = DRAWN.get();
             let (progress, operations) = self.poll(&mut task, begun_ms);
             let calls = match progress? {
@@ -110,7 +111,9 @@ impl<T: Vnode> TestVnode<T> {
                 else {
                     break;
                 };
-                self.advance(Duration::from_millis(due_ms - self.memory.now_ms));
+                self.advance(Duration::from_millis(
+                    due_ms.saturating_sub(self.memory.now_ms),
+                ));
                 results = open.results(&mut self.app.outside, due_ms);
             }
             task.deliver(results.clone());

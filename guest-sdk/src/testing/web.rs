@@ -30,7 +30,11 @@ const HOST_STATUSES: [(&str, u16); 10] = [
 impl<T: Vnode> TestVnode<T> {
     /// Sends a request to the web listener. Its user is that of its token, or else the one of
     /// [`sign_in`](Self::sign_in). Unlike a host, the kit shows the message of an internal error.
-    pub fn request(&mut self, request: Request) -> Response {
+    pub fn request(&mut self, mut request: Request) -> Response {
+        request
+            .0
+            .headers
+            .retain(|(name, _)| !crate::effects::is_instruction(name));
         let answer = self.answer(request);
         answer.unwrap_or_else(|error| {
             let of_host = || {

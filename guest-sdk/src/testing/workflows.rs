@@ -147,12 +147,46 @@ impl<T: Vnode> TestVnode<T> {
         let Action::Call(call) = workflow.awaited(serial)?.step.action.clone() else {
             return None;
         };
+        let is_own = call
+            .service
+            .as_ref()
+            .is_none_or(|name| name.eq_ignore_ascii_case(T::NAME));
+        let mut procedures = T::APP.all_procedures().filter(|_| is_own);
+        if let Some(procedure) =
+            procedures.find(|one| one.policy.name.eq_ignore_ascii_case(&call.command))
+        {
+            let (attempt, user) = (
+                workflow.awaited(serial)?.attempts + 1,
+                workflow.user.clone(),
+            );
+            let outer = self
+                .app
+                .outside
+                .step
+                .replace((id.to_vec(), serial, attempt));
+            let reply = as_user(user, || self.call_procedure(procedure, &call.args));
+            self.app.outside.step = outer;
+            return Some(reply);
+        }
         let invocation = Invocation {
             service: call.service,
             command: call.command,
             args: call.args,
         };
         Some(as_user(workflow.user.clone(), || self.invoke(invocation)))
+    }
+
+    /// Fails if the running procedure is a step that its workflow no longer waits for.
+    pub(super) fn check_step(&mut self) -> Result<()> {
+        let Some((id, serial, _)) = &self.app.outside.step else {
+            return Ok(());
+        };
+        let step = self
+            .workflows
+            .get_mut(id)
+            .and_then(|one| one.awaited(*serial));
+        step.map(|_| ())
+            .ok_or_else(|| Error::new("CANCELLED", "the step was aborted"))
     }
 
     /// Fails if a host would not attempt the action.

@@ -35,4 +35,4 @@ export { sharedIndex, type SharedPage, type SharedQuery } from './table/shared.t
 export { table, type Table } from './table/table.ts';
 export { upload } from './web/host-body.ts';
 export { mount } from './web/mount.ts';
-export { disconnected, sleep } from './web/timers.ts';
+export { attempt, disconnected, sleep } from './web/timers.ts';

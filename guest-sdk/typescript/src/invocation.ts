@@ -2,6 +2,7 @@
 
 import { fromData, wellFormed, type Data } from './binary.ts';
 import { wholeNumber } from './check.ts';
+import { CommandError } from './error.ts';
 import type { HttpRequest as HostRequest, Invocation } from './host.ts';
 import { markUsed } from './unused.ts';
 
@@ -26,6 +27,11 @@ export interface HttpLimits {
 export interface FetchOptions extends HttpLimits {
   /** By the name of a header. Each replaces the request's own header of that name. */
   secrets?: Record<string, SecretHeader>;
+  /**
+   * Each chunk of the response is a batch of what has arrived, at most every 50 ms. It splits no
+   * UTF-8 character, nor an event of a `text/event-stream`.
+   */
+  batched?: boolean;
 }
 
 declare global {
@@ -57,7 +63,15 @@ export function invocation(call: Call): Invocation {
   return { command, args: args.map(toWord) };
 }
 
+/** Whether a header of this name instructs the host; see `wit/operations.wit`. */
+export function isInstruction(name: string): boolean {
+  const option = /^vnode-(batched|keepalive|redirect|response-(bytes|headers)|timeout-ms)$/i;
+  return option.test(name) || /^vnode-secret-/i.test(name);
+}
+
 function header([name, value]: [string, string | SecretHeader]): [string, string] {
+  // The name may come from a user, who must not choose a secret.
+  if (isInstruction(name)) throw new CommandError(`the header ${name} is reserved for the host`);
   if (typeof value === 'string') return [name, wellFormed(value)];
   return [`vnode-secret-${name}`, `${value.secret} ${value.prefix ?? ''}`];
 }

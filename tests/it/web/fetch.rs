@@ -125,6 +125,13 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
     }
     let unset = relay.request("POST /whole", &["x-secret-key: UNSET"]);
     assert_has(&unset.until_closed(), "FETCHDENIED");
+    let logs = host(&relay.node, "logs relay");
+    assert_eq!(logs.matches("UNSET").count(), 1, "{logs}");
+    let forged = format!("FORWARD {} Vnode-Secret-Key", relay.endpoint.url);
+    assert_has(
+        &format!("{:?}", relay.node.client().run(&forged)),
+        "(reserved)",
+    );
     let watch = format!(
         "GET /_vnode/watch/relay/LOAD?args=%5B%22{}%22%5D",
         relay.endpoint.url
@@ -255,7 +262,19 @@ fn a_replay_or_a_guard_sends_nothing_twice_and_a_retry_sends_the_same_key() {
 #[test]
 fn bodies_exceed_the_limits_of_a_log_and_a_drain_ends_them() {
     let relay = Relay::start();
-    let (client, mut source) = relay.stream("upper", &[]);
+    // From its second run on, a procedure shares the instance of streams.
+    assert_completes(relay.stream("upper", &[]));
+    let (mut client, mut source) = relay.stream("upper", &[]);
+    let neighbours = [(); 4].map(|()| relay.stream("upper", &[]));
+    for _ in 0..40 {
+        source.chunk(&("y".repeat(32 << 10) + "."));
+        client.until(".");
+    }
+    // The stream has dropped its log by now.
+    for mut neighbour in neighbours {
+        neighbour.1.chunk("trap");
+        assert_breaks(neighbour);
+    }
     let reading = spawn(move || client.until_closed());
     (0..20).for_each(|_| source.chunk(&"x".repeat(1 << 20)));
     source.send(LAST_CHUNK);

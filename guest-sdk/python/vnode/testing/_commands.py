@@ -119,7 +119,8 @@ class CommandNode:
             step()
             if (steps := steps + 1) > _STEPS_MAX:
                 raise AssertionError(f"over {_STEPS_MAX} timers and messages ran; is it a loop?")
-        self.now_ms = until
+        # A step's procedure may have slept beyond that time.
+        self.now_ms = max(self.now_ms, until)
 
     def rows(self, service: str | None = None) -> dict[bytes, bytes]:
         """Everything that a service has stored and that has not expired."""

@@ -24,6 +24,7 @@ from ._limits import Limits, at_most
 from ._memory import User
 from ._operations import Client
 from ._procedures import ProcedureNode
+from ._transport import for_guest
 
 T = TypeVar("T")
 
@@ -99,7 +100,7 @@ class TestNode(ProcedureNode):
             raise TypeError(f"{app.name} is not an App, so it serves no requests")
         path, _, query = target.partition("?")
         request = Request(method.upper(), path, query_string=query, body=encode(body))
-        request.headers = [(name.lower(), value) for name, value in (headers or {}).items()]
+        request.headers = for_guest((headers or {}).items())
         if json is not None:
             request.headers.append(("content-type", "application/json"))
             request.body = Response.json(json).body

@@ -19,12 +19,15 @@ from .._values import Error, Reply, encode, milliseconds
 from ..web import Response
 from ._files import FileStore
 from ._limits import at_most
+from ._log import Logged
+from ._transport import batches, for_guest, next_hop
 
 T = TypeVar("T")
 Waiting: TypeAlias = Generator[float, None, T]
 
 _CHUNK_BYTES_MAX, _BODIES_MAX, _OPEN_MAX, _MOVES_MAX = 64 << 10, 256, 4096, 500_000
 _TIMEOUT_MS, _TIMEOUT_MS_MAX = 300_000, 900_000
+_REDIRECTS_MAX, _BATCH_BYTES_MAX = 20, 1 << 30
 
 
 @dataclass
@@ -44,7 +47,7 @@ Endpoint: TypeAlias = Callable[[HttpRequest], Response | Chunked]
 
 @dataclass
 class Client:
-    """The client of a route."""
+    """The client of a route, or the step that runs a procedure."""
 
     leaves_after: int | None = None
     """A number of bytes of a streamed response."""
@@ -52,6 +55,7 @@ class Client:
     head: Response | None = None
     received: bytearray = field(default_factory=bytearray)
     has_all: bool = False
+    step: Logged | None = None
 
     @property
     def has_left(self) -> bool:
@@ -67,13 +71,14 @@ class _Body:
     deadline: float = inf
     bytes_left: float = inf
     needs_client: bool = False
+    chunk_bytes: int = _CHUNK_BYTES_MAX
 
     def push(self, data: bytes) -> None:
         self.bytes_left -= len(data)
         if self.bytes_left < 0:
             raise Error("the response is longer than its limit", "FETCHTOOBIG")
-        starts = range(0, len(data), _CHUNK_BYTES_MAX)
-        self.chunks += (data[at : at + _CHUNK_BYTES_MAX] for at in starts)
+        starts = range(0, len(data), self.chunk_bytes)
+        self.chunks += (data[at : at + self.chunk_bytes] for at in starts)
 
 
 def _aborted() -> Error:
@@ -170,6 +175,8 @@ class OpenList:
                 while self._now_ms() < end_ms:
                     yield end_ms
                 return self._now_ms()
+            case "attempt":
+                return 1 + (self._client.step.attempts if self._client.step else 0)
             case "disconnected":
                 while not self._client.has_left:
                     yield inf
@@ -198,12 +205,31 @@ class OpenList:
         if "body" in options:
             data = yield from self._read_all(options["body"], inf)
         self._check(body)
-        answer = self._endpoint(HttpRequest(method, url, headers, data))
+        request = HttpRequest(method, url, headers, data)
+        answer, url, received = self._exchange(request, is_streamed="body" in options)
         body.source = iter(answer.pieces if isinstance(answer, Chunked) else [answer.body])
         self._insert(id, body)
-        pairs = answer.headers.items() if isinstance(answer, Chunked) else answer.headers
-        lowered = [(name.lower(), value) for name, value in pairs]
-        return _json.dumps({"status": answer.status, "url": url, "headers": lowered})
+        if "vnode-batched" in headers:
+            body.source = batches(body.source, dict(received).get("content-type", ""))
+            body.chunk_bytes = _BATCH_BYTES_MAX
+        return _json.dumps({"status": answer.status, "url": url, "headers": received})
+
+    def _exchange(
+        self, request: HttpRequest, *, is_streamed: bool
+    ) -> tuple[Response | Chunked, str, list[tuple[str, str]]]:
+        """The answer, the URL and the response's headers of a request's last hop."""
+        for _ in range(_REDIRECTS_MAX + 1):
+            answer = self._endpoint(request)
+            pairs = for_guest(
+                answer.headers.items() if isinstance(answer, Chunked) else answer.headers
+            )
+            following = next_hop(request, answer.status, dict(pairs).get("location"))
+            if not following or request.headers.get("vnode-redirect") == "manual":
+                return answer, request.url, pairs
+            if is_streamed and following.method != "GET":
+                break
+            request = following
+        raise Error("the request cannot follow its redirect", "FETCHFAILED")
 
     def _next_part(self, id: int, body: int, content_type: str) -> Waiting[str]:
         if body not in self._forms:

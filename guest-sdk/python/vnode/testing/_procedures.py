@@ -9,14 +9,16 @@ from .. import _json
 from .._atomic import ATOMIC
 from .._calls import CommandCall, HostCall, ProcedureRun, Requested
 from .._resp import resp, resp_error
-from .._runtime import Call, HttpRequest
+from .._runtime import Call, HttpRequest, is_instruction
 from .._service import Service
 from .._values import Data, Error, Reply, encode
+from ..app import App
 from ..web import Response
 from . import _functions
 from ._atomic import AtomicNode, Reads
 from ._commands import Pending
 from ._entities import Across
+from ._log import Logged
 from ._memory import MemoryContext, User
 from ._operations import Chunked, Client, Endpoint, OpenList, Waiting
 
@@ -38,7 +40,7 @@ class ProcedureNode(AtomicNode):
         self.caller: str | None = None
         """The user of the RESP port who sends the commands of `call` and `start`."""
         self.endpoint: Endpoint | None = None
-        """Answers fetches, or raises an error such as `FetchFailed`. No redirect is followed."""
+        """Answers fetches, or raises an error such as `FetchFailed`."""
         self.fetches: list[HttpRequest] = []
         """The requests that `endpoint` has got, with their secrets filled in."""
         self._tokens = _functions.Tokens()
@@ -65,6 +67,22 @@ class ProcedureNode(AtomicNode):
             pending._outcome = error
         pending.done = True
 
+    def _take_step(self, service: str, call: Call, user: User | None, step: Logged, /) -> Any:
+        app = self._service(service)
+        if not (isinstance(app, App) and call.name in app.procedures):
+            return super()._take_step(service, call, user, step)
+        run, outer_reads = app.procedures[call.name].run, self._reads
+        try:
+            return self._run_procedure(
+                service,
+                user,
+                lambda: run(call.args),
+                replayed_as=call.name,
+                client=Client(step=step),
+            )
+        finally:
+            self._reads = outer_reads
+
     def _run_procedure(
         self,
         service: str,
@@ -80,6 +98,8 @@ class ProcedureNode(AtomicNode):
         rounds: list[tuple[list[bytes], Requested | None]] = []
 
         def advance(results: list[bytes]) -> Requested | None:
+            if client and client.step and not client.step.is_awaited:
+                raise Error("the step was aborted", "CANCELLED")
             with self._guest_code(context):
                 rounds.append((results, run.advance(context, results)))
             if requested := rounds[-1][1]:
@@ -166,6 +186,8 @@ class ProcedureNode(AtomicNode):
                 if key not in self.secrets:
                     raise Error(f"there is no secret {key}; pass it to TestNode", "FETCHDENIED")
                 value = lead + encode(self.secrets[key]).decode()
+            elif is_instruction(name):
+                continue
             headers[name.removeprefix("vnode-secret-")] = value
         self.fetches.append(sent := replace(request, headers=headers))
         return self.endpoint(sent)

@@ -256,11 +256,14 @@ class WorkflowNode(CommandNode):
         elif isinstance(action, CommandCall):
             service, call = action.service or run.service, Call(action.command, *action.args)
             try:
-                reply = self._deliver(service, call, run.log.user)
+                reply = self._take_step(service, call, run.log.user, logged)
             except Error as error:
                 self._fail(run, logged, error, logged.step.retry or Retry(1))
             else:
                 self._finish(run, logged, resp(reply))
+
+    def _take_step(self, service: str, call: Call, user: User | None, _step: Logged, /) -> Any:
+        return self._deliver(service, call, user)
 
     def _respond(
         self,

@@ -27,7 +27,7 @@ export type Action =
   | { name: 'respond'; status: number; headers: [string, string][]; body: number }
   | { name: 'read'; body: number; all: boolean }
   | { name: 'write' | 'close'; body: number }
-  | { name: 'open' | 'disconnected' }
+  | { name: 'open' | 'disconnected' | 'attempt' }
   | { name: 'sleep'; ms: number }
   | { name: 'part'; body: number; content_type: string }
   | FileAction

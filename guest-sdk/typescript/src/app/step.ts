@@ -6,11 +6,13 @@ import { wholeNumber } from '../check.ts';
 import { httpRequest, invocation, type HttpRequest } from '../invocation.ts';
 import type { PendingCall } from './call.ts';
 import type { WorkflowEvent } from './event.ts';
+import type { Procedure } from './procedure.ts';
 import { abandon } from './promise.ts';
 import { Response } from './response.ts';
 import { fromResp, type Decode } from './results.ts';
 import type { Output, Schema } from './schema.ts';
-import { decodeArgument } from './values.ts';
+import { encodeArgs } from './signature.ts';
+import { decodeArgument, decodeReply } from './values.ts';
 import { CONTINUE, WorkflowRun, type Action, type Retry } from './workflow-run.ts';
 
 export interface Options {
@@ -48,6 +50,22 @@ function begin<T>(name: string, action: Action, options: RetryOptions, decode: D
 export function call<T>(name: string, call: PendingCall<T>, options: RetryOptions = {}) {
   const val = { service: call.service, ...invocation(call) };
   return begin(name, { tag: 'call', val }, options, call.decode);
+}
+
+/**
+ * Runs a procedure, which may fetch, stream and compute for an hour. If its node fails, it starts
+ * again as another attempt, and an entity that has heard from that takes no more writes from the
+ * earlier one. Cancelling the workflow aborts it. Needs host 0.1.3.
+ */
+export function run<A extends [args?: Record<string, unknown>], T>(
+  name: string,
+  { signature }: Procedure & ((...args: A) => Promise<T>),
+  args: NoInfer<A>[0],
+  options: RetryOptions = {},
+): Promise<T> {
+  const val = { service: undefined, command: signature.name, args: encodeArgs(signature, args) };
+  const decode = (result: Binary) => decodeReply(signature.returns, result) as T;
+  return begin(name, { tag: 'call', val }, options, decode);
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import { fromData, toText, type Binary, type Data } from '../binary.ts';
 import type { HttpRequest } from '../host.ts';
+import { isInstruction } from '../invocation.ts';
 
 export interface HttpCall {
   method: string;
@@ -24,9 +25,12 @@ export function show(binary: Binary): string {
   return toText(binary) ?? binary;
 }
 
+/** The headers of a client or an endpoint, as a host passes them to a guest. */
 export function headerPairs(headers: Record<string, string> | [string, string][] = []) {
   const pairs = Array.isArray(headers) ? headers : Object.entries(headers);
-  return pairs.map(([name, value]) => [name.toLowerCase(), value]);
+  return pairs
+    .filter(([name]) => !isInstruction(name))
+    .map(([name, value]): [string, string] => [name.toLowerCase(), value]);
 }
 
 /** The `parts` of a response are its body, and its headers if the request asks for them. */

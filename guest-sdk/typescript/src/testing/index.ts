@@ -1,6 +1,6 @@
 // The test kit: runs a guest natively, without a host.
 
-import type { HostCall } from '../app/procedure-run.ts';
+import type { Addressed, HostCall } from '../app/procedure-run.ts';
 import type { Response } from '../app/response.ts';
 import type { Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
@@ -22,6 +22,7 @@ import type { Client, FetchAnswer, Fetched, Outside } from './operations.ts';
 import { runProcedure } from './procedures.ts';
 import type { Sender, Stored } from './transaction.ts';
 import { serve, type Backend, type RequestOptions } from './web.ts';
+import type { Attempt } from './workflows.ts';
 
 export type { HttpCall } from './http.ts';
 export type { FetchAnswer, Fetched, Pending, RequestOptions };
@@ -170,6 +171,17 @@ export class TestNode extends CommandNode {
   private reach(service: Deployed, sender: Sender): Reach {
     const run: Reach['run'] = (name, args) => this.execute(service, name, args, sender).reply();
     return { service, now: this.now, run, deliver: () => this.advance() };
+  }
+
+  protected takeStep(from: Deployed, call: Addressed, sender: Sender, step: Attempt): Reply {
+    const service = call.service === undefined ? from : this.find(call.service);
+    const procedure = service?.guest.app?.procedures.get(call.command.toUpperCase());
+    if (!service || !procedure) return this.invoke(from, call, sender).reply();
+    if (call.args.length !== procedure.signature.params.length) {
+      throw new CommandError(`wrong number of arguments for ${call.command}`);
+    }
+    const body = () => procedure.handle(call.args);
+    return this.limits.checkedReply(this.runProcedure(service, sender, body, true, { step }));
   }
 
   private startAs(sender: Sender, command: string, args: (Data | number)[]): Pending {

@@ -16,7 +16,7 @@ import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
 import type { Limits } from './limits.ts';
 import { MemoryTransaction, type Effect, type Sender, type Stored } from './transaction.ts';
-import { Workflows } from './workflows.ts';
+import { Workflows, type Attempt } from './workflows.ts';
 
 /** A command that may be waiting. */
 export interface Pending {
@@ -101,7 +101,8 @@ export abstract class CommandNode {
       for (let steps = 0; this.step(); steps++) {
         if (steps > MOST_STEPS_AT_ONE_TIME) throw new Error('messages or timers form a cycle');
       }
-      if (this.clock === end) return;
+      // A step's procedure may have slept beyond the end.
+      if (this.clock >= end) return;
       this.clock = Math.min(this.nextDue(), end);
     }
   }
@@ -170,6 +171,8 @@ export abstract class CommandNode {
     return { done: true, reply: () => replies };
   }
 
+  protected abstract takeStep(from: Deployed, call: Addressed, by: Sender, step: Attempt): Reply;
+
   protected initialize(service: Deployed): void {
     this.attempt(service, undefined, undefined, service.guest.init);
   }
@@ -179,7 +182,7 @@ export abstract class CommandNode {
       ...this.surroundings,
       now: () => this.clock,
       declared: (name) => service.guest.app?.workflows.get(name),
-      invoke: (call, user) => this.invoke(service, call, { user }).reply(),
+      invoke: (call, user, attempt) => this.takeStep(service, call, { user }, attempt),
       isSensitive: (call) => {
         const policies = this.find(call.service ?? guest.name)?.guest.app?.policies;
         return commandsOf(call).some(({ command }) => policies?.get(command)?.sensitive);
@@ -226,7 +229,7 @@ export abstract class CommandNode {
     for (let waiter = next(); waiter; waiter = next()) waiter.run();
   }
 
-  private find(name: string): Deployed | undefined {
+  protected find(name: string): Deployed | undefined {
     return this.services.find(({ guest }) => guest.name.toUpperCase() === name.toUpperCase());
   }
 

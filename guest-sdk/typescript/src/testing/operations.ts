@@ -5,21 +5,26 @@ import type { Action, Begun } from '../app/procedure-run.ts';
 import { Response } from '../app/response.ts';
 import { fromBytes, fromData, toBytes, type Binary, type Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
+import type { HttpRequest } from '../host.ts';
+import { isInstruction } from '../invocation.ts';
 import type { Reply } from '../reply.ts';
 import type { FileStore } from './files.ts';
 import { headerPairs, show, type HttpCall } from './http.ts';
 import { atMost, sizeOf } from './limits.ts';
+import { batches, nextHop } from './transport.ts';
+import type { Attempt } from './workflows.ts';
 
 const CHUNKS = /.{1,65536}/gs;
 const WHOLE_BYTES_MAX = 8 << 20;
 const BODIES_MAX = 256;
+const REDIRECTS_MAX = 20;
 const TIMEOUT_MS = 300_000;
 
 /** A request as its endpoint sees it, with the values of secrets. */
 export type Fetched = Omit<HttpCall, 'respond'>;
 
 export interface FetchAnswer {
-  /** Defaults to 200. 0 is a network error. The kit does not follow redirects. */
+  /** Defaults to 200. 0 is a network error. */
   status?: number;
   headers?: Record<string, string> | [string, string][];
   /** The guest reads an array chunk by chunk. */
@@ -34,8 +39,9 @@ export interface Outside {
   fetch(request: Fetched): FetchAnswer;
 }
 
-/** The HTTP client of a route. */
+/** The HTTP client of a route, or the step that runs a procedure. */
 export interface Client {
+  step?: Attempt;
   upload?: Uint8Array;
   disconnectAfter?: number;
   /** Whether a streamed response has begun. */
@@ -73,6 +79,11 @@ export class Operations {
     if (client.upload) this.add(0, { chunks: chunksOf(client.upload), isClosed: true });
   }
 
+  /** Throws if the procedure is a step that its workflow no longer waits for. */
+  checkStep(): void {
+    if (this.client.step?.isAwaited() === false) throw aborted();
+  }
+
   *perform({ id, action, data }: Begun): Work {
     switch (action.name) {
       case 'fetch':
@@ -85,6 +96,8 @@ export class Operations {
       case 'sleep':
         yield* this.sleep(id, action.ms);
         return this.outside.now();
+      case 'attempt':
+        return this.client.step?.number ?? 1;
       case 'open':
         this.add(id, { chunks: [] });
         break;
@@ -142,15 +155,14 @@ export class Operations {
   }
 
   private *fetch(id: number, action: Action & { name: 'fetch' }, data: Uint8Array): Work {
-    const { method, url } = action;
     const option = (name: string) => new Map(action.headers).get(`vnode-${name}`);
     const body: Body = { chunks: [], needsClient: !option('keepalive') };
     this.add(id, body);
     try {
       const sent = action.body === undefined ? fromBytes(data) : yield* this.readAll(action.body);
       this.body(id);
-      const headers = Object.fromEntries(action.headers.flatMap((pair) => this.outgoing(...pair)));
-      const answer = this.outside.fetch({ method, url, headers, body: show(sent) });
+      const isStreamed = action.body !== undefined;
+      const [answer, url, redirected] = this.exchange({ ...action, body: sent }, isStreamed);
       const { status = 200, delayMs = 0 } = answer;
       const timeout = Number(option('timeout-ms') ?? TIMEOUT_MS);
       yield* this.sleep(id, Math.min(delayMs, timeout));
@@ -160,18 +172,36 @@ export class Operations {
       body.isClosed = true;
       const bytesMax = Number(option('response-bytes') ?? Infinity);
       atMost('the response', sizeOf(body.chunks), bytesMax, 'FETCHTOOBIG');
-      const head = { status, url, redirected: false, headers: headerPairs(answer.headers) };
-      return JSON.stringify(head);
+      const headers = headerPairs(answer.headers);
+      const type = new Map(headers).get('content-type');
+      if (option('batched')) body.chunks = batches(body.chunks, type);
+      return JSON.stringify({ status, url, redirected, headers });
     } catch (error) {
       this.bodies.delete(id);
       throw error;
     }
   }
 
+  /** The answer and the URL of a request's last hop, and whether there was another before. */
+  private exchange(request: HttpRequest, isStreamed: boolean): [FetchAnswer, string, boolean] {
+    const mode = new Map(request.headers).get('vnode-redirect');
+    for (let hop = 0; hop <= REDIRECTS_MAX; hop++) {
+      const { method, url, body } = request;
+      const headers = Object.fromEntries(request.headers.flatMap((pair) => this.outgoing(...pair)));
+      const answer = this.outside.fetch({ method, url, headers, body: show(body) });
+      const location = new Map(headerPairs(answer.headers)).get('location');
+      const next = nextHop(request, answer.status ?? 200, location);
+      if (!next || mode === 'manual') return [answer, url, hop > 0];
+      if (mode === 'error' || (isStreamed && next.method !== 'GET')) break;
+      request = next;
+    }
+    throw new CommandError('the request cannot follow its redirect', 'FETCHFAILED');
+  }
+
   /** What the endpoint gets for one of the guest's headers. */
   private outgoing(name: string, value: string): [string, string][] {
     const [, target] = /^vnode-secret-(.*)/.exec(name) ?? [];
-    if (!target) return name.startsWith('vnode-') ? [] : [[name, value]];
+    if (!target) return isInstruction(name) ? [] : [[name, value]];
     const [key = '', ...lead] = value.split(' ');
     const secret = this.outside.secrets[key];
     if (secret === undefined) throw new CommandError(`there is no secret ${key}`, 'FETCHDENIED');

@@ -136,6 +136,7 @@ export function runProcedure<T>(body: () => T | PromiseLike<T>, scope: Procedure
   let round = step();
   while ('calls' in round) {
     const results = entries.results(round);
+    scope.operations.checkStep();
     rounds.push({ round, results });
     round = step(results);
   }

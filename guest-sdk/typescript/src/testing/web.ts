@@ -11,6 +11,7 @@ import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
 import { URL_PREFIX, type FileStore } from './files.ts';
+import { headerPairs } from './http.ts';
 import { atMost } from './limits.ts';
 import type { Client } from './operations.ts';
 
@@ -79,7 +80,7 @@ function rawRequest(method: string, target: string, options: RequestOptions): In
     path,
     params: [],
     query: query.join('?'),
-    headers: headers.map(([name, value]) => [name.toLowerCase(), value]),
+    headers: headerPairs(headers),
     body: toBytes(fromData(body)),
     client: '127.0.0.1',
     disconnectAfter: options.disconnectAfter,

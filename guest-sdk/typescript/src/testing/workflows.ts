@@ -18,10 +18,16 @@ import { checkName, isAttempted, Usage } from './workflow-usage.ts';
 
 const HTTP_ATTEMPTS = 12;
 
+/** One attempt of a step that calls a command or a procedure. */
+export interface Attempt {
+  number: number;
+  isAwaited(): boolean;
+}
+
 /** What workflows need from the test's host. */
 export interface Backend extends Pick<Surroundings, 'now' | 'config' | 'log'> {
   declared(name: string): Workflow | undefined;
-  invoke(call: Addressed, user: VerifiedUser | undefined): Reply;
+  invoke(call: Addressed, user: VerifiedUser | undefined, attempt: Attempt): Reply;
   isSensitive(call: Addressed): boolean;
   limits: Limits;
   httpCalls: HttpCall[];
@@ -194,8 +200,15 @@ export class Workflows {
     logged.due = Infinity;
     if (action.tag !== 'http') {
       const { user } = instance;
-      const run = () => (action.tag === 'call' ? this.backend.invoke(action.val, user) : null);
-      return end(resultOf(run), 1);
+      const { deadline } = logged;
+      const attempt = { number: logged.attempts + 1, isAwaited: () => logged.isAwaited };
+      // A procedure may move the clock, but an attempt that has begun is awaited.
+      logged.deadline = Infinity;
+      const result = resultOf(() =>
+        action.tag === 'call' ? this.backend.invoke(action.val, user, attempt) : null,
+      );
+      logged.deadline = deadline;
+      return end(result, 1);
     }
     const onResponse = (status: number, parts: Binary[]) => {
       const result = isTransient(status)

@@ -1,7 +1,7 @@
 // The standard `fetch`.
 
 import { fromBytes, toJson } from '../binary.ts';
-import { hostHeaders } from '../invocation.ts';
+import { hostHeaders, isInstruction } from '../invocation.ts';
 import { Body } from './body.ts';
 import { send, streamOf } from './host-body.ts';
 import { abort, activeRun, begin, NO_BYTES } from './operation.ts';
@@ -15,13 +15,12 @@ interface Head {
   headers: [string, string][];
 }
 
-const OPTION_HEADER = /^vnode-(secret-|response-|timeout-ms$|redirect$|keepalive$)/;
-
 function headersOf({ headers, redirect, keepalive, vnode }: Request): [string, string][] {
   // `Headers` trims its values, so a secret's prefix `Bearer ` would lose its space.
-  const option = [...headers.keys()].find((name) => OPTION_HEADER.test(name));
+  const option = [...headers.keys()].find(isInstruction);
   if (option) throw new TypeError(`the header ${option} is reserved; use the option \`vnode\``);
   for (const name of Object.keys(vnode.secrets ?? {})) headers.delete(name);
+  if (vnode.batched) headers.set('vnode-batched', 'true');
   if (keepalive) headers.set('vnode-keepalive', 'true');
   return [...headers, ...hostHeaders({ ...vnode, headers: vnode.secrets, redirect })];
 }

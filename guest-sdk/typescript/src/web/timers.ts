@@ -74,3 +74,8 @@ export function sleep(ms: number): Promise<void> {
 export function disconnected(): Promise<void> {
   return begin({ name: 'disconnected' }).result.then(() => {});
 }
+
+/** The number of the attempt, if a workflow runs the procedure with `step.run`, or else 1. */
+export function attempt(): Promise<number> {
+  return begin({ name: 'attempt' }).result.then((digits) => Number(fromBytes(digits)));
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use guest_sdk::app::prelude::*;
 use guest_sdk::effects::{Call, Http};
-use guest_sdk::procedure::{Winner, disconnected, race, sleep};
+use guest_sdk::procedure::{Winner, attempt, disconnected, race, sleep};
 use guest_sdk::web::{fetch, fetch_with};
 use serde_json::json;
 
@@ -43,6 +43,13 @@ entity! {
             store::put(self.key(), text)
         }
 
+        /// Add to the text
+        #[write]
+        fn add(&self, text: String) -> Result<()> {
+            let old = store::get(self.key())?;
+            store::put(self.key(), [old.as_deref().unwrap_or_default(), text.as_bytes()].concat())
+        }
+
         /// Send a request as an effect
         #[write]
         fn ask(&self, url: String) -> Result<()> {
@@ -65,6 +72,31 @@ procedures! {
     async fn load(url: String) -> Result<String> {
         fetch(Http::new("GET", url)).await?.body.text().await
     }
+
+    /// Add each batch of a response to a note, after the attempt's number
+    #[procedure(internal)]
+    async fn copy(note: String, url: String) -> Result<String> {
+        let attempt = attempt().await?;
+        let mut answer = fetch(Http::new("GET", url).batched()).await?;
+        while let Some(batch) = answer.body.chunk().await? {
+            let text = format!("[{attempt}:{}]", String::from_utf8_lossy(&batch));
+            Note(note.clone()).add(text).await?;
+        }
+        Ok("done".into())
+    }
+
+    /// Compute
+    #[procedure]
+    async fn spin(turns: u64) -> Result<String> {
+        (0..turns).fold(1_u64, |mix, turn| std::hint::black_box(mix.wrapping_mul(31) ^ turn));
+        Ok("spun".into())
+    }
+
+    /// Fetch with a header that the caller names
+    #[procedure]
+    async fn forward(url: String, name: String) -> Result<u16> {
+        Ok(fetch(Http::new("GET", url).header(name, "KEY")).await?.status)
+    }
 }
 
 workflows! {
@@ -79,6 +111,22 @@ workflows! {
         };
         workflow::step("keep", Note(id).keep(text)).await
     }
+
+    /// Stream a response into a note, and add how that has ended
+    #[workflow]
+    async fn record(id: String, url: String) -> Result<()> {
+        let copying = workflow::run!("copy", copy(id.clone(), url));
+        let end = copying.await.unwrap_or_else(|error| error.code().to_owned());
+        workflow::step("end", Note(id).add(end)).await
+    }
+
+    /// Compute in a step, and keep how that has ended
+    #[workflow]
+    async fn crunch(id: String, turns: u64) -> Result<()> {
+        let end = workflow::run!("spin", spin(turns)).await;
+        let end = end.unwrap_or_else(|error| error.code().to_owned());
+        workflow::step("end", Note(id).keep(end)).await
+    }
 }
 
 fn stored(url: String) -> Http {
@@ -89,7 +137,7 @@ fn outgoing(request: &Request) -> Http {
     let mut http = Http::new(request.method(), request.header("to").unwrap_or_default());
     for option in ["timeout-ms", "response-bytes", "redirect", "secret-key"] {
         if let Some(value) = request.header(&format!("x-{option}")) {
-            http = http.header(format!("vnode-{option}"), value);
+            http.headers.push((format!("vnode-{option}"), value.into()));
         }
     }
     http
