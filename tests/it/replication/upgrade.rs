@@ -286,6 +286,16 @@ fn nodes_join_under_load_in_a_cluster_that_mixes_the_first_release_and_this_buil
 fn nodes_join_under_load_in_a_cluster_that_mixes_release_0_1_2_and_this_build() {
     let cluster = mixed_cluster(&Release::third());
     assert_eq!(cluster.node(3).client().run("SET k v EX 100"), Reply::ok());
+
+    // A released node could take the request over, and would send its option as a header.
+    let (node, endpoint) = (cluster.node(3), tests::peer::Listener::bind());
+    crate::strong::deploy(node, "courier", &[]);
+    node.must(&["service", "set", "courier", "--allow-http", &endpoint.url]);
+    let is_on_new_node =
+        |key: &i32| crate::web::primary_of(&cluster, "courier", &key.to_string()) == 3;
+    let key = eventually("a key of the new node", || (0..100).find(is_on_new_node));
+    let reply = crate::strong::retry(node, &format!("HOOK {key} {}/a?follow", endpoint.url));
+    crate::web::assert_has(&format!("{reply:?}"), "needs feature level 4");
 }
 
 /// Runs a scan that alternates between two nodes, so that each must accept the other's cursors.

@@ -79,7 +79,10 @@ impl Vnode for Courier {
             "CANCEL" => effects::cancel_timer(command.bytes(2)?)?,
             "TELL" => effects::send_to(command.text(2)?, call_from(3)?)?,
             "HOOK" => {
-                let request = Http::new("POST", command.text(2)?).header("X-From", key);
+                let mut request = Http::new("POST", command.text(2)?).header("X-From", key);
+                if request.url.ends_with("?follow") {
+                    request = request.follow_redirects(true);
+                }
                 effects::call_http(request.body("ping").then(Call::new("NOTE").arg(key)))?;
             }
             "SAY" => {
