@@ -15,6 +15,7 @@ mod procedures;
 pub(crate) mod projects;
 mod rollouts;
 mod secrets;
+mod steps;
 
 use std::io::Write;
 use std::process::{Output, Stdio};
@@ -43,6 +44,20 @@ pub(crate) fn cluster_of(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
     deploy(cluster.node(1), name, &[]);
     await_in_sync(&cluster);
     cluster
+}
+
+/// The number of the node that runs the commands of a key.
+pub(crate) fn primary_of(cluster: &Cluster, service: &str, key: &str) -> usize {
+    let preflist = cluster
+        .node(1)
+        .client()
+        .call(&["VNODE.PREFLIST", key, "SERVICE", service]);
+    let first = crate::redis::shown(preflist.items().remove(0));
+    cluster
+        .nodes()
+        .position(|node| first.contains(&node.name))
+        .unwrap()
+        + 1
 }
 
 /// Runs a `host` command, given as one line.

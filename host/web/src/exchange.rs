@@ -252,6 +252,15 @@ mod tests {
     }
 
     #[test]
+    fn cookies_that_http2_has_split_reach_the_guest_as_one_header() {
+        let request = http::Request::builder()
+            .header("cookie", "a=1")
+            .header("cookie", "b=2");
+        let headers = headers_of(&request.body(()).unwrap().into_parts().0);
+        assert_eq!(headers, [("cookie".to_owned(), "a=1; b=2".to_owned())]);
+    }
+
+    #[test]
     fn arguments_keep_their_exact_text() {
         let body = br#"{"args": ["a\n", 1.10, {"base64": "/w=="}, {"a": [null]}]}"#;
         let expected: [&[u8]; 4] = [b"a\n", b"1.10", b"\xff", br#"{"a": [null]}"#];

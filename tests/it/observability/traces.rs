@@ -135,3 +135,34 @@ fn one_trace_follows_a_request_through_every_stage() {
     }
     assert_has(&host(node, "node slowlog"), "replication");
 }
+
+#[test]
+fn web_clients_cannot_sample_more_traces_than_the_nodes_rate() {
+    let [collector, provider] = [(); 2].map(|()| Endpoint::start(|_, _| 200));
+    let flags = [
+        "--otlp-endpoint",
+        &collector.url,
+        "--otlp-traces-per-second",
+        "1",
+    ];
+    let cluster = cluster_of(1, "relay", &[SMALL, &flags].concat());
+    host(
+        cluster.node(1),
+        &format!("service set relay --allow-http {}", provider.url),
+    );
+    let site = Site::of(cluster.node(1)).with("traceparent", &format!("00-{TRACE}-{CALLER}-01"));
+    let begun = std::time::Instant::now();
+    for _ in 0..40 {
+        assert_eq!(site.call("relay/LOAD", &json!([provider.url])).status, 200);
+    }
+    let requests = provider.requests();
+    assert!(requests.iter().all(|one| one.traceparent.contains(TRACE)));
+    let sampled = requests
+        .iter()
+        .filter(|one| one.traceparent.ends_with("-01"))
+        .count();
+    assert!(
+        (1..=2 + begun.elapsed().as_secs()).contains(&(sampled as u64)),
+        "{sampled}"
+    );
+}
