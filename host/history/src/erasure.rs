@@ -48,6 +48,7 @@ pub async fn erase(
         {}
         return entity.erase_records().await;
     }
+    history.settle(BucketSpan::of_hash(hash)).await?;
     // If a workflow cannot record its reply, this fails before any row is deleted.
     entity.erase_step_replies().await?;
     let intent = Intent {

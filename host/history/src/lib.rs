@@ -90,7 +90,7 @@ impl<'a> History<'a> {
         span: BucketSpan,
         request: HistoryRequest,
     ) -> Result<T, Failure> {
-        let (hash, _) = span.hashes();
+        let hash = request.entity().unwrap_or(span.hashes().0);
         let writes = matches!(request, HistoryRequest::Restore(..));
         let request = encode(&(self.era, span, request));
         answer_of(&call_history(self.runtime, self.service, hash, &request, writes).await?)

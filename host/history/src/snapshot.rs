@@ -1,20 +1,25 @@
 //! Reads a service's rows so that they have each transaction whole or not at all.
 //!
-//! Like a backup, a snapshot scans the rows while the ranges track their changes, and reads the last
-//! changes during a hold. Here the node takes and ends that hold within one request, so a slow or
+//! Like a backup, a snapshot scans the rows while the ranges track their changes, and reads the
+//! last changes during a hold. The node takes and ends that hold within one request, so a slow or
 //! dead client pauses nothing. The service needs no history.
 
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use tokio::time::{Instant, sleep_until, timeout};
+use vnode::history::HistoryRequest;
+use vnode_replica::history::BucketSpan;
+use vnode_replica::{RowPage, cursor};
 use vnode_ring::HashId;
 use vnode_runtime::backup::changes::Tracking;
 use vnode_runtime::backup::read::{self, ReadError, Walk};
 use vnode_runtime::backup::{HoldStep, hold};
 use vnode_store::{Batch, Change, Changes};
 
+use crate::History;
 use crate::intents::settle;
+use crate::past::Rows;
 
 const PAGE_BYTES: usize = 1 << 20;
 /// The changes are read after this many pages, so that the ranges do not lose track of them.
@@ -53,7 +58,7 @@ pub struct Origin {
 /// How far a snapshot has been read. The client keeps it.
 #[derive(Debug, Encode, Decode)]
 pub struct Position {
-    /// The position of the scan, until it has ended.
+    /// The cursor of the scan, until it has ended.
     scan: Option<Vec<u8>>,
     /// The watches of a strong service's ranges.
     tracking: Option<Vec<u8>>,
@@ -92,14 +97,16 @@ pub async fn page(
         },
     };
     let corrects = at.tracking.is_some() && (at.scan.is_none() || at.pages >= PAGES_PER_PASS);
-    let rows = match corrects {
+    let mut rows = Batch::new();
+    if corrects {
         // This step cannot be repeated, because some ranges may have handed out changes.
-        true => match correct(walk, &mut at).await {
-            Ok(rows) => visible(&rows, is_visible),
-            Err(_) => return Err(ReadError::Interrupted),
-        },
-        false => scan(walk, &mut at, is_visible).await?,
-    };
+        let changed = correct(walk, &mut at)
+            .await
+            .or(Err(ReadError::Interrupted))?;
+        add_visible(&mut rows, &changed, is_visible);
+    } else {
+        rows = scan(walk, &mut at, is_visible).await?;
+    }
     Ok(Page {
         rows: rows.as_bytes().to_vec(),
         corrects,
@@ -107,8 +114,7 @@ pub async fn page(
     })
 }
 
-fn visible(rows: &[u8], is_visible: &dyn Fn(&Change<'_>) -> bool) -> Batch {
-    let mut kept = Batch::new();
+fn add_visible(kept: &mut Batch, rows: &[u8], is_visible: &dyn Fn(&Change<'_>) -> bool) {
     for Change { row, object, .. } in Changes::new(rows).filter(is_visible) {
         match object {
             Some(object) => kept.pass_on(row, object),
@@ -116,38 +122,56 @@ fn visible(rows: &[u8], is_visible: &dyn Fn(&Change<'_>) -> bool) -> Batch {
             None => drop(kept.remove(row, false)),
         }
     }
-    kept
 }
 
-/// Scans until it has some visible rows. A position contains a key, so it is taken from one of them.
+/// Scans until it has some visible rows. The next cursor reveals a key, so it is one of theirs.
 async fn scan(
     walk: &Walk<'_>,
     at: &mut Position,
     is_visible: &(dyn Fn(&Change<'_>) -> bool + Sync),
 ) -> Result<Batch, ReadError> {
-    let walk = Walk {
-        reader: None,
-        ..*walk
-    };
-    let from = at
-        .scan
-        .take()
-        .and_then(|bytes| read::Position::from_bytes(&bytes));
-    let mut from = from.ok_or(ReadError::Interrupted)?;
+    let (mut rows, mut scanned) = (Batch::new(), 0);
     at.pages = at.pages.saturating_add(1);
-    loop {
-        let page = walk.page(from, PAGE_BYTES).await?;
-        let rows = visible(page.rows.as_bytes(), is_visible);
-        match (page.next, rows.changes().last()) {
-            (Some(next), None) => from = next,
-            (next, last) => {
-                at.scan = next
-                    .and(last)
-                    .map(|one| read::Position::after(one.row).to_bytes());
-                return Ok(rows);
-            }
+    while let Some(from) = at.scan.take() {
+        let page = rows_from(walk, from).await?;
+        add_visible(&mut rows, &page.rows, is_visible);
+        (at.scan, scanned) = (page.next, scanned + page.rows.len());
+        if scanned >= PAGE_BYTES
+            && at.scan.is_some()
+            && let Some(Change { row, .. }) = rows.changes().last()
+        {
+            at.scan = Some(cursor::encode(row.hash, &[row.key, &[0]].concat()));
+            break;
         }
     }
+    Ok(rows)
+}
+
+async fn rows_from(walk: &Walk<'_>, from: Vec<u8>) -> Result<Rows, ReadError> {
+    let (runtime, service) = (walk.runtime, walk.service);
+    if !service.is_strong() || !runtime.is_at_level_4() {
+        let walk = Walk {
+            reader: None,
+            ..*walk
+        };
+        let page = walk
+            .page(read::Position::of_cursor(from), PAGE_BYTES)
+            .await?;
+        return Ok(Rows {
+            rows: page.rows.as_bytes().to_vec(),
+            next: page.next.map(read::Position::into_cursor),
+        });
+    }
+    let (history, size) = (History::even_if_off(runtime, service), runtime.ring_size());
+    let span = BucketSpan::of_range(size, size.range_of(cursor::row(&from).hash));
+    let page: RowPage = history.call(span, HistoryRequest::Rows(from)).await?;
+    let next_range = span.hashes().1.checked_add(1);
+    Ok(Rows {
+        rows: page.rows,
+        next: page
+            .next
+            .or(next_range.map(|hash| cursor::encode(hash, b""))),
+    })
 }
 
 /// Reads the next changed rows. Once the scan and a pass have ended, these are the last ones.

@@ -11,7 +11,7 @@ use std::ops::{Bound, ControlFlow};
 use bincode::{Decode, Encode};
 use tokio::time::Instant;
 use vnode_ring::ObjectRef;
-use vnode_store::{Batch, RowKey, Scan, StoreError};
+use vnode_store::{Batch, Page, RowKey, Scan, StoreError, Visit};
 
 use self::watch::Watch;
 use crate::internal::is_internal;
@@ -20,7 +20,7 @@ use crate::tasks::NodeState;
 use crate::{cursor, erasure, ledger, memo, tasks};
 
 /// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
-const PAGE_BYTES: usize = 64 * 1024;
+pub(crate) const PAGE_BYTES: usize = 64 * 1024;
 /// A page of a watched span grows up to this size with the writes since the last page. Each page
 /// waits behind those writes, so small ones would let the writers starve the backup.
 const BUSY_PAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -169,14 +169,26 @@ fn read_watched(
 }
 
 fn scan_rows(store: &mut RowStore, read: &Read, page_bytes: usize) -> Result<RowPage, StoreError> {
+    let span = (read.from.as_slice(), read.to_hash);
+    page_of(span, page_bytes, |scan, visit| {
+        store.scan_with_chunks(scan, visit)
+    })
+}
+
+/// Reads a page from a cursor up to a hash, with the rows that `run` visits.
+pub(crate) fn page_of(
+    (from, to_hash): (&[u8], u64),
+    page_bytes: usize,
+    run: impl FnOnce(&Scan<'_>, &mut Visit<'_>) -> Result<Page, StoreError>,
+) -> Result<RowPage, StoreError> {
     let scan = Scan {
-        from: Bound::Included(cursor::row(&read.from)),
-        to_hash: read.to_hash,
+        from: Bound::Included(cursor::row(from)),
+        to_hash,
         max_rows: usize::MAX,
         max_bytes: usize::MAX,
     };
     let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
-    store.scan_with_chunks(&scan, &mut |row, object| {
+    run(&scan, &mut |row, object| {
         if bytes >= page_bytes {
             next = Some(cursor::encode(row.hash, row.key));
             return ControlFlow::Break(());

@@ -67,6 +67,14 @@ pub(crate) fn serve(
                 BackupRequest::Read(_) | BackupRequest::Unwatch(_)
             )
     });
+    if let Some(BackupRequest::Import(rows)) = &operation {
+        let replica = runner.try_replica()?;
+        if Changes::new(rows).any(|change| replica.has_intent(change.row.hash)) {
+            return Err(Failure::NotActive(
+                "a transaction has locked an imported key".into(),
+            ));
+        }
+    }
     if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
         // Stop the guest instance, because it may have cached rows that are about to change.
         runner.rest();

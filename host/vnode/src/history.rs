@@ -55,6 +55,25 @@ pub enum HistoryRequest {
     EraseStep(u64, Erase),
     /// Returns the ids of the transactions that have an intent in the range. Needs feature level 4.
     Intents,
+    /// Returns a [`RowPage`](vnode_replica::RowPage) from a cursor on. Unlike a backup's, it skips
+    /// the contents of files. Needs feature level 4.
+    Rows(Vec<u8>),
+}
+
+impl HistoryRequest {
+    /// The entity that the request changes. It is sent with that hash, and waits for its lock.
+    pub fn entity(&self) -> Option<u64> {
+        match self {
+            HistoryRequest::Restore(Rewind { hash, .. }, _)
+            | HistoryRequest::EraseStep(hash, _) => Some(*hash),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a request names an entity. All others have the first hash of a bucket.
+pub(crate) fn changes_entity(request: &Request) -> bool {
+    request.hash != BucketSpan::of_hash(request.hash).hashes().0
 }
 
 /// The rows that restore an entity to an earlier time.
@@ -105,8 +124,11 @@ pub(crate) fn serve(
         HistoryRequest::Erase(hash, _) | HistoryRequest::EraseStep(hash, _) => Some(hash),
         _ => None,
     };
-    let needs_era =
-        erased.is_none() && !matches!(operation, HistoryRequest::Sweep | HistoryRequest::Intents);
+    let needs_era = erased.is_none()
+        && !matches!(
+            operation,
+            HistoryRequest::Sweep | HistoryRequest::Intents | HistoryRequest::Rows(_)
+        );
     if era != runner.service().timeline.era() || needs_era && era == 0 {
         let why = "the history of the service has just been turned on or off";
         return Err(Failure::NotActive(why.into()));
@@ -130,6 +152,7 @@ pub(crate) fn serve(
             history.prune((before_ms, bytes), at).map(encoded_answer)
         }
         HistoryRequest::Intents => Ok(encoded_answer(runner.try_replica()?.intents())),
+        HistoryRequest::Rows(from) => history.rows((&from, span.hashes().1)).map(encoded_answer),
         HistoryRequest::Starts => history.starts(at).map(encoded_answer),
         HistoryRequest::Sweep => history.sweep(era).map(encoded_answer),
         HistoryRequest::Restore(rewind, call) => {

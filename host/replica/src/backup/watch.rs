@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use vnode_store::{Batch, Change, StoreError};
 
 use crate::changes::ChangedRows;
-use crate::cursor;
 use crate::history::keys::is_history;
 use crate::rows::RowStore;
+use crate::{cursor, is_internal, ledger};
 
 /// The size of one page of changed rows, in bytes.
 const CHANGED_BYTES: usize = 1024 * 1024;
@@ -82,7 +82,11 @@ impl Watch {
     /// Records the rows that a batch changes. Returns false if the watch must be dropped.
     pub(super) fn note_batch(&mut self, batch: &Batch) -> bool {
         for change in batch.changes() {
-            if self.span.contains(&change.row.hash) && !is_history(change.row) {
+            let Change { row, object, .. } = change;
+            // Each transaction adds and deletes rows of its own, which would fill the watch.
+            let is_of_ledger = row.key.starts_with(ledger::rows::PREFIX)
+                && object.is_none_or(|object| is_internal(row.key, object));
+            if self.span.contains(&row.hash) && !is_history(row) && !is_of_ledger {
                 self.note(&change);
             }
         }

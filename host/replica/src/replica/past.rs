@@ -8,6 +8,7 @@ use vnode_ring::strong::Position;
 use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, Commit, RowKey, StoreError};
 
+use crate::backup::{PAGE_BYTES, RowPage, page_of};
 use crate::entities::shared::Updates;
 use crate::erasure::{self, Erase};
 use crate::history::{
@@ -186,6 +187,13 @@ impl History<'_> {
         }
         self.recorder.timeline.observe(time_ms);
         self.with_buckets((era, time_ms), |_, _| Ok(()))
+    }
+
+    /// Reads a page of the current rows from a cursor up to a hash, without the chunks of files.
+    pub fn rows(&mut self, span: (&[u8], u64)) -> Result<RowPage, StoreError> {
+        page_of(span, PAGE_BYTES, |scan, visit| {
+            self.rows.scan_current(scan, visit)
+        })
     }
 
     /// What the range's history holds.

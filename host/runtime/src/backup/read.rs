@@ -20,7 +20,7 @@ use vnode_replica::{Read, RowPage, cursor};
 use vnode_ring::service::Mode;
 use vnode_ring::strong::encode;
 use vnode_ring::{HashId, MemberStatus, NodeName, ObjectError, ObjectRef, PartitionId, Role, View};
-use vnode_store::{Batch, RowKey};
+use vnode_store::Batch;
 
 use super::call_range;
 use super::merge::{append, merge};
@@ -75,13 +75,16 @@ impl Position {
         (read == bytes.len()).then_some(position)
     }
 
-    /// The position that follows a row, in a scan without a reader.
+    /// The position at a cursor, in a scan without a reader.
     #[doc(hidden)]
-    pub fn after(row: RowKey<'_>) -> Position {
-        Position {
-            from: cursor::encode(row.hash, &[row.key, &[0]].concat()),
-            open: None,
-        }
+    pub fn of_cursor(from: Vec<u8>) -> Position {
+        Position { from, open: None }
+    }
+
+    /// The reverse of [`Position::of_cursor`].
+    #[doc(hidden)]
+    pub fn into_cursor(self) -> Vec<u8> {
+        self.from
     }
 
     fn at(hash: u64) -> Position {

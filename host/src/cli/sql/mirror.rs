@@ -1,5 +1,5 @@
-//! Fills the copy from a snapshot, and keeps it current from the change feed. A page of the feed has
-//! whole transactions, and is committed together with its cursor.
+//! Fills the copy from a snapshot, and keeps it current from the change feed. A page of the feed
+//! has whole transactions, and is committed together with its cursor.
 
 use std::time::{Duration, SystemTime};
 

@@ -8,6 +8,7 @@ use vnode_ring::atomic::{Access, Claim, Queue};
 
 use crate::atomic::{Answer, claim_of, entity_of};
 use crate::failure::Failure;
+use crate::history::changes_entity;
 use crate::op::{Body, Invocation, Op, Serial};
 use crate::request::{Replies, Request};
 use crate::runner::{GuestRunner, Site};
@@ -149,6 +150,7 @@ fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
                 .is_none_or(|spec| spec.writes()),
         ),
         Op::Serial(Serial::Watch { .. }) => Some(false),
+        Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
         _ => None,
     };
     (claim.owner, claim.floor) = Default::default();
