@@ -245,3 +245,16 @@ def test_stored_requests_have_options(body: str, heard: bytes, result: str) -> N
 
 def test_only_a_guest_that_imports_the_module_gets_the_interface() -> None:
     assert features_of({"vnode.app", "vnode.fetch"}) - features_of({"vnode.app"}) == {"fetch"}
+
+
+def test_a_step_refuses_a_response_of_over_1_mib_by_default() -> None:
+    app = App("stored", version="1")
+
+    @app.workflow
+    async def ask(id: str) -> None:
+        await workflow.http("get", "GET", URL)
+
+    node = TestNode(app)
+    node.call("ASK a")
+    node.http_calls.pop().respond(200, bytes((1 << 20) + 1))
+    assert node.run(workflow.status("a", str)).state == "failed"

@@ -62,7 +62,8 @@ def is_transient(status: int) -> bool:
 
 
 def is_oversized(request: HttpRequest, body: Data) -> bool:
-    return len(encode(body)) > float(request.headers.get("vnode-response-bytes", "inf"))
+    wanted = int(request.headers.get("vnode-response-bytes", 1 << 20))
+    return len(encode(body)) > min(wanted, 8 << 20)
 
 
 class Pending:
