@@ -12,6 +12,7 @@ use crate::{ReplicaError, cursor, internal};
 
 /// The number of rows that one scan step adds to an incomplete hash tree.
 const STEP_ROWS: usize = 256;
+const STEP_BYTES: usize = 2 << 20;
 
 /// The trees of the ranges that have been compared with another replica.
 pub(crate) struct Trees {
@@ -117,7 +118,7 @@ impl RangeTree {
             from: cursor::resume(&self.reached, first),
             to_hash: last,
             max_rows: STEP_ROWS,
-            max_bytes: usize::MAX,
+            max_bytes: STEP_BYTES,
         };
         let (rows, page) = scan_tree_rows(store, &scan)?;
         if let Some((at, _)) = rows.last() {
