@@ -9,7 +9,7 @@ A request is sent once, and only to a URL that the operator has allowed. One tha
 crash is an effect or a workflow's step. A live query can use nothing of this module.
 """
 
-from collections.abc import AsyncIterable, Iterable, Mapping
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass
 from datetime import timedelta
@@ -18,7 +18,7 @@ from typing import Any, Self, TypedDict, Unpack
 from . import _json
 from ._body import Body, Content, take_if_in_host, write_all
 from ._calls import ProcedureRun, running_procedure
-from ._runtime import Headers, HttpRequest, http_request
+from ._runtime import Headers, HttpRequest, Secret, http_request
 from ._values import Data, FixedError, milliseconds
 from .web import Response, _Head
 
@@ -35,6 +35,7 @@ __all__ = [
     "attempt",
     "disconnected",
     "fetch",
+    "secret_auth",
     "sleep",
     "stream",
 ]
@@ -161,6 +162,18 @@ async def stream(method: str, url: str, **options: Unpack[FetchOptions]) -> Inco
         raise upload.error or error from None
     headers = [(name, value) for name, value in head["headers"]]
     return Incoming(head["status"], headers, head["url"], Body(run.operations, fetching.id))
+
+
+def secret_auth(
+    name: str, prefix: str = "Bearer ", *, header: str = "authorization"
+) -> Callable[[Any], Any]:
+    """An `auth` for httpx, with which the host sets a header to `prefix` and the named secret."""
+
+    def authorize(request: Any) -> Any:
+        request.extensions["vnode.secret"] = request.url, {header.lower(): Secret(name, prefix)}
+        return request
+
+    return authorize
 
 
 async def sleep(time: timedelta) -> None:

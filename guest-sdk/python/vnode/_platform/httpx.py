@@ -12,7 +12,6 @@ from ..fetch import Body, FetchDenied, FetchFailed, FetchTimeout, stream
 T = TypeVar("T")
 
 MODULES = ("httpx", "httpx2")
-_SECRET = "vnode-secret-"
 
 
 def install(modules: Iterable[str], is_guest: Callable[[], bool]) -> None:
@@ -53,15 +52,16 @@ class _Sender:
         httpx = self._httpx
         if getattr(transport, "_has_proxy", False) and not httpx._utils.get_environment_proxies():
             raise httpx.ProxyError("the host makes a guest's connections; remove the proxy")
-        # A client may insist on a key, for which a secret then stands in.
-        headers = {k: v for k, v in request.headers.items() if _SECRET + k not in request.headers}
+        headers = dict(request.headers)
+        # httpx passes extensions on to a redirect, which may lead to another origin.
+        first_url, secrets = request.extensions.get("vnode.secret", (request.url, {}))
+        if (first_url.scheme, first_url.netloc) == (request.url.scheme, request.url.netloc):
+            headers |= secrets
         is_whole = isinstance(request.stream, httpx.ByteStream)
         body = await request.aread() if is_whole else request.stream
         url = str(request.url.copy_with(userinfo=b""))
         sending = stream(request.method, url, headers=headers, body=body, follow_redirects=False)
         answer = await self.wait(request, sending, httpx.ConnectError)
-        if 300 <= answer.status < 400:
-            _keep_secrets_within_origin(request, answer.headers)
         received = [(name.encode(), value.encode()) for name, value in answer.headers]
         content = self._stream(self, request, answer.body)
         return httpx.Response(answer.status, headers=received, stream=content)
@@ -84,15 +84,6 @@ class _Sender:
             raise
         except FetchFailed as error:
             raise failure(str(error)) from error
-
-
-def _keep_secrets_within_origin(request: Any, headers: list[tuple[str, str]]) -> None:
-    """httpx follows a redirect with the request's headers, and does not know the secret ones."""
-    location = ", ".join(value for name, value in headers if name == "location")
-    target = request.url.join(location)
-    if (target.scheme, target.netloc) != (request.url.scheme, request.url.netloc):
-        for name in [one for one in request.headers if one.startswith(_SECRET)]:
-            del request.headers[name]
 
 
 class _Stream:

@@ -21,12 +21,12 @@ import jinja2
 import markdown
 import yaml
 from dateutil import parser, tz
-from openai import AsyncOpenAI
+from openai import AsyncOpenAI, DefaultAsyncHttpxClient
 from pydantic import BaseModel, Field, HttpUrl
 
 from vnode import config
 from vnode.app import App, gather, race
-from vnode.fetch import StreamingResponse, sleep
+from vnode.fetch import StreamingResponse, secret_auth, sleep
 from vnode.web import Response
 
 service = App("libraries", version="0.1.0")
@@ -99,14 +99,14 @@ async def requests() -> list[str]:
         await asyncio.sleep(0.001)
         yield b"b"
 
-    secret = {"vnode-secret-authorization": "KEY Bearer "}
+    secret = secret_auth("KEY")
     async with httpx.AsyncClient(base_url=config.get("url"), timeout=60) as client:
         answers = await asyncio.gather(
             client.post("/echo", data={"a": "b c"}),
             client.post("/echo", content=pieces()),
             client.get("/gzip"),
-            client.get("/here", headers=secret, follow_redirects=True),
-            client.get("/elsewhere", headers=secret, follow_redirects=True),
+            client.get("/here", auth=secret, follow_redirects=True),
+            client.get("/elsewhere", auth=secret, follow_redirects=True),
             client.get("/silent", timeout=0.05),
             race(client.get("/silent"), sleep(timedelta(milliseconds=50))),
             return_exceptions=True,
@@ -115,8 +115,8 @@ async def requests() -> list[str]:
 
 
 def model() -> AsyncOpenAI:
-    secret = {"vnode-secret-authorization": "KEY Bearer "}
-    return AsyncOpenAI(base_url=config.get("url"), api_key="unused", default_headers=secret)
+    http = DefaultAsyncHttpxClient(auth=secret_auth("KEY"))
+    return AsyncOpenAI(base_url=config.get("url"), api_key="unused", http_client=http)
 
 
 @service.get("/openai/stream", anonymous=True)
@@ -136,3 +136,11 @@ async def parse() -> list[Line]:
             ask(model="busy", messages=messages, response_format=Line),
         )
     return [answer.choices[0].message.parsed for answer in answers]
+
+
+@service.get("/openai/responses", anonymous=True)
+async def responses() -> list[str]:
+    client = model()
+    whole = await client.responses.create(model="m", input="tea")
+    events = await client.responses.create(model="m", input="milk", stream=True)
+    return [whole.output_text, *[event.type async for event in events]]

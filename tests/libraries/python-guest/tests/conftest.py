@@ -39,7 +39,22 @@ def answer(request: HttpRequest, elsewhere: str) -> Chunked:
             return Chunked(['{"total": "7.90", "currency": "EUR"}'])
         case "/silent":
             return Chunked([timedelta(minutes=1)])
+        case "/responses":
+            return respond(**json.loads(request.body))
     return complete(request)
+
+
+def respond(model: str, input: str, stream: bool = False) -> Chunked:
+    content = [{"type": "output_text", "text": input, "annotations": []}]
+    message = {"type": "message", "id": "1", "role": "assistant", "status": "completed"}
+    response = {"model": model, "output": [message | {"content": content}]}
+    if not stream:
+        return Chunked([json.dumps(response)], 200, {"content-type": "application/json"})
+    events = [
+        {"type": "response.output_text.delta", "delta": input},
+        {"type": "response.completed", "response": response},
+    ]
+    return Chunked([f"data: {json.dumps(event)}\n\n" for event in events])
 
 
 def complete(request: HttpRequest) -> Chunked:

@@ -27,6 +27,7 @@ ANSWERS = {
     "/use/blocking": "RuntimeError",
     "/httpx": ["a=b+c", "ab", "unpacked", "Bearer sesame", "nobody", "ReadTimeout", "NoneType"],
     "/openai/parse": [LINE, LINE],
+    "/openai/responses": ["tea", "response.output_text.delta", "response.completed"],
 }
 
 
