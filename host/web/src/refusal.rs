@@ -156,9 +156,10 @@ impl Refusal {
         let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
         let text = text.trim_end();
         let (code, message) = text.split_once(' ').unwrap_or((text, ""));
-        // This names only the route or the procedure, and what has taken effect.
-        if code == "TIMEOUT" && message.contains(" exceeded its time limit (command_budget); ") {
-            return Refusal::new(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", message.to_owned());
+        // A client may know the route and what has taken effect. The rest advises the operator.
+        if code == "TIMEOUT" && message.contains(" exceeded its time limit (") {
+            let shown = message.split("; `host ").next().unwrap_or(message);
+            return Refusal::new(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", shown.to_owned());
         }
         if let Some((_, status, shown)) = HOST_ERRORS.iter().find(|one| one.0.contains(&code)) {
             return Refusal::new(*status, code.to_owned(), *shown).because(text.to_owned());
@@ -277,6 +278,14 @@ pub(crate) fn json_response(status: StatusCode, body: String) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_exceeded_budget_shows_the_route_and_one_outcome() {
+        let shown = "WEB.A exceeded its time limit (command_budget); it has changed nothing";
+        let reply = format!("-TIMEOUT {shown}; `host quota compute a` can give it more\r\n");
+        let refusal = Refusal::of_reply(reply.as_bytes(), &Manifest::default());
+        assert_eq!(refusal.0.message, shown);
+    }
 
     #[test]
     fn only_the_guests_own_errors_show_their_message() {

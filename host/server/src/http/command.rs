@@ -314,9 +314,9 @@ fn refused(code: String, message: String) -> Problem {
              cause",
         ),
         // The message says what has taken effect.
-        "TIMEOUT" if message.contains("(command_budget);") => (
+        "TIMEOUT" if message.contains(" exceeded its time limit ") => (
             StatusCode::GATEWAY_TIMEOUT,
-            "do less work in one call, or raise --command-budget",
+            "do less work in one call, or raise that limit",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
