@@ -81,6 +81,7 @@ def _preload() -> Iterator[str]:
             # The guest has loaded without it, and may never need it.
             yield f"`import {module}` fails in a guest: {exception}"
     packing.preload({*_PLAN["attributes"]})
+    packing.warm_openai()
 
 
 def _pack() -> None:

@@ -9,6 +9,7 @@ import warnings
 import zlib
 from collections.abc import Iterator, Set
 from contextlib import suppress
+from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from importlib.util import source_hash
 from types import CodeType, FunctionType
@@ -17,6 +18,8 @@ from .bundle import BYTECODE, COMPRESSED, Bundle
 
 STANDARD_LIBRARY, PACKAGES, _CACHE = "/python/", "/3/", "/4/"
 _TZDATA, _TIME_ZONES = PACKAGES + "tzdata/zoneinfo/", "/usr/share/zoneinfo/"
+# These have megabytes of docstrings, and unlike some packages never read them.
+_WITHOUT_DOCSTRINGS = (STANDARD_LIBRARY, PACKAGES + "openai/")
 _get_code = SourceFileLoader.get_code
 
 
@@ -78,6 +81,18 @@ def preload(names: Set[str]) -> None:
                             getattr(module, member)
 
 
+def warm_openai() -> None:
+    """Builds the validators of the Responses API, which takes longer than a call may."""
+    if "openai.resources.responses" not in sys.modules:
+        return
+    # This uses a private function, without which the first call is only slower.
+    with suppress(ImportError, AttributeError, TypeError):
+        response = {"output": [{"type": "message"}], "tools": [{"type": "function"}]}
+        event = {"type": "response.completed", "response": response}
+        kind = import_module("openai.types.responses").ResponseStreamEvent
+        import_module("openai._models").construct_type(type_=kind, value=event)
+
+
 def _functions(names: Set[str]) -> Iterator[FunctionType]:
     named = (one for one in gc.get_objects() if type(one) is FunctionType and one.__name__ in names)
     return (one for one in named if one.__code__.co_filename.startswith(PACKAGES))
@@ -109,12 +124,11 @@ def _read(path: str) -> bytes:
 
 def _bytecode(path: str) -> bytes:
     source = _read(path)
-    cached = _CACHE + source_hash(path.encode() + source).hex()
+    level = 2 if path.startswith(_WITHOUT_DOCSTRINGS) else 0
+    cached = _CACHE + source_hash(f"{level}{path}".encode() + source).hex()
     with suppress(OSError):
         if content := _read(cached):
             return content
-    # Level 2 drops docstrings, which some packages need.
-    level = 2 if path.startswith(STANDARD_LIBRARY) else 0
     with warnings.catch_warnings(action="ignore"):
         code = compile(source, path, "exec", dont_inherit=True, optimize=level)
     content = zlib.compress(marshal.dumps(code))
