@@ -78,7 +78,7 @@ fn a_listing_has_each_entity_once_through_writes_and_a_resize() {
             .map(|key| format!("FILE {key} 1 60 nobody")),
     );
     run_all(node, keys[20..].iter().map(|key| format!("FUND {key} 1")));
-    retry(node, "ASSIGN 1 1 ann");
+    await_reply(node, "ASSIGN 1 1 ann", "project:1#1");
     let resize = || {
         host(node, "cluster resize 8");
         cluster.commit();
@@ -167,6 +167,12 @@ fn a_job_reports_its_failures_and_can_be_cancelled_or_started_by_a_procedure() {
 fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
     const PROJECTS: usize = 1500;
     let mut cluster = cluster_of(3, "tracker", SMALL);
+    // A transaction answers before its entities have applied it.
+    await_reply(cluster.node(1), "ASSIGNED ann", "");
+    for n in 1..=10 {
+        let counts = retry(cluster.node(1), &format!("FOUND n{n}-")).items();
+        assert_eq!(counts, [2 * n, 2].map(Reply::Int));
+    }
     let fund = |node: &Node| run_all(node, (0..PROJECTS).map(|n| format!("FUND project:{n} 0")));
     fund(cluster.node(1));
     let (victim, survivor) = (cluster.claimant(), cluster.claimant() % 3 + 1);
@@ -187,7 +193,7 @@ fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
     cluster.commit();
     for id in others.iter().chain([&first]) {
         let job = await_job(node, id, |job| job["state"] == "completed");
-        assert_eq!(job["done"], PROJECTS, "{job}");
+        assert_eq!(job["done"], PROJECTS + 20, "{job}");
     }
     await_in_sync(&cluster);
     assert_eq!(

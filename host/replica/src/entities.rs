@@ -24,6 +24,7 @@ use self::jobs::JobList;
 pub(crate) use self::spans::EmptySpans;
 pub use self::walk::{EntityPage, Position};
 use crate::ReplicaError;
+use crate::ledger::Ledger;
 use crate::rows::RowStore;
 use crate::tables::value_of;
 
@@ -53,6 +54,7 @@ pub type Rows = (Vec<(Vec<u8>, Vec<u8>)>, Option<Vec<u8>>);
 pub struct Entities<'a> {
     pub(crate) store: &'a mut RowStore,
     pub(crate) spans: &'a mut EmptySpans,
+    pub(crate) ledger: Option<&'a Ledger>,
 }
 
 impl Entities<'_> {
@@ -79,7 +81,7 @@ impl Entities<'_> {
                 encode(&is_next)
             }
             EntityRequest::List(filter, key, limit) => {
-                let (_, last_hash) = self.store.ring_size().hash_range(range);
+                let last_hash = self.last_listed(range, hash);
                 let rows = reader::Reader::new(self.store, last_hash, now_ms);
                 let from = Position { hash, key };
                 encode(&walk::page(rows, self.spans, &filter, from, limit)?)
@@ -87,6 +89,17 @@ impl Entities<'_> {
             EntityRequest::Rows(from, end, limit) => encode(&self.rows(hash, &from, &end, limit)?),
             EntityRequest::Unindexed(last) => encode(&shared::unindexed(self.store, hash, last)?),
         })
+    }
+
+    /// A page ends before an intent, whose transaction may have created an entity and been answered.
+    /// The request for the next page then waits for that lock.
+    fn last_listed(&self, range: PartitionId, from: u64) -> u64 {
+        let (_, last) = self.store.ring_size().hash_range(range);
+        let later = (Bound::Excluded(from), Bound::Included(last));
+        let intent = self
+            .ledger
+            .and_then(|ledger| ledger.intents.range(later).next());
+        intent.map_or(last, |(hash, _)| hash - 1)
     }
 
     fn rows(

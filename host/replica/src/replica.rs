@@ -83,6 +83,7 @@ impl Replica {
         Entities {
             store: &mut self.rows,
             spans: &mut self.indexes.empty_spans,
+            ledger: self.ledger.as_deref(),
         }
     }
 

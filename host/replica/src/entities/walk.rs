@@ -74,7 +74,7 @@ impl Walk<'_, '_> {
                 break Some(from);
             }
             let (last, found) = match spans.around(from.hash) {
-                Some((_, last)) => (last, BTreeSet::new()),
+                Some((_, last)) => (last.min(self.rows.last_hash), BTreeSet::new()),
                 None => self.next_tag(&from, limit - keys.len())?,
             };
             // A tag that was entered midway may have entities before that.

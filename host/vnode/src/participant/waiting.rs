@@ -143,13 +143,14 @@ fn encoded_claim(request: &Request) -> Option<&[u8]> {
 
 /// Overwrites `claim` with that of a request outside transactions, reusing its buffer.
 fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
+    let entity = entity_of(&site.service.placement, request.hash);
     let writes = match Op::of(request) {
         Op::Invoke(_) => Some(
             site.version
                 .command(request.command)
                 .is_none_or(|spec| spec.writes()),
         ),
-        Op::Serial(Serial::Watch { .. }) => Some(false),
+        Op::Serial(Serial::Watch { .. } | Serial::Entities(_)) => Some(false),
         Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
         _ => None,
     };

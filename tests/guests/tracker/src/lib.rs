@@ -100,6 +100,18 @@ procedures! {
         assigned(owner).await
     }
 
+    /// Create two projects in one transaction, and count all projects and the owner's issues
+    #[procedure]
+    async fn found(owner: String) -> Result<(usize, u64)> {
+        let both = [1, 2].map(|nth| Project(format!("{owner}{nth}")));
+        atomic((both[0].file(1, 1, &owner), both[1].file(1, 1, &owner))).await?;
+        let indexed = async {
+            while join_all(both.iter().map(Project::indexed)).await?.contains(&false) {}
+            Ok(ASSIGNED.of(&owner).page().await?.count)
+        };
+        join(projects(), indexed).await
+    }
+
     /// Count the projects
     #[procedure(anonymous)]
     async fn projects() -> Result<usize> {
