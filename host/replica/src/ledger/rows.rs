@@ -158,3 +158,46 @@ pub(crate) fn load(
     })?;
     is_whole.then_some(()).ok_or_else(unreadable)
 }
+
+#[cfg(test)]
+mod tests {
+    use vnode_ring::atomic::Fence;
+
+    use super::*;
+
+    #[test]
+    fn rows_have_a_fixed_format() {
+        let id = TransactionId {
+            number: 1,
+            nonce: 2,
+            home: 3,
+        };
+        let changes = EntityChanges {
+            rows: vec![5],
+            now_ms: 6,
+            ..EntityChanges::default()
+        };
+        let intent = Intent {
+            id,
+            entity: 4,
+            rank: Rank::new(0, 0),
+            changes: Some(encode(&changes)),
+        };
+        assert_eq!(encode(&intent), [1, 2, 3, 4, 1, 1, 6, 1, 5, 0, 0, 6, 0]);
+        assert_eq!(Place::of_intent(4).1, b"\xffhost:txn:i\0\0\0\0\0\0\0\x04");
+        let link = Link::default();
+        let decision = Decision {
+            id,
+            prepared: vec![4],
+            link,
+            reply: vec![7],
+        };
+        assert_eq!(
+            encode(&decision),
+            [vec![1, 2, 3, 1, 4], encode(&link), vec![1, 7]].concat()
+        );
+        let mut fence = Fence::default();
+        assert!(fence.close(id));
+        assert_eq!(encode(&fence), [1, 0]);
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 use vnode_replica::Replica;
-use vnode_ring::atomic::{Access, Claim, Queue};
+use vnode_ring::atomic::{Access, Claim, Queue, bucket_of};
 
 use crate::atomic::{Answer, claim_of, entity_of};
 use crate::failure::Failure;
@@ -143,13 +143,18 @@ fn encoded_claim(request: &Request) -> Option<&[u8]> {
 
 /// Overwrites `claim` with that of a request outside transactions, reusing its buffer.
 fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
-    let entity = entity_of(&site.service.placement, request.hash);
+    let mut entity = entity_of(&site.service.placement, request.hash);
     let writes = match Op::of(request) {
         Op::Invoke(_) => Some(
             site.version
                 .command(request.command)
                 .is_none_or(|spec| spec.writes()),
         ),
+        // A listing must have the entities that an acknowledged transaction has created.
+        Op::Serial(Serial::Entities { .. }) => {
+            entity = bucket_of(entity);
+            Some(false)
+        }
         Op::Serial(Serial::Watch { .. } | Serial::Entities(_)) => Some(false),
         Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
         _ => None,
@@ -157,7 +162,5 @@ fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
     (claim.owner, claim.floor) = Default::default();
     claim.writes = writes == Some(true);
     claim.entities.clear();
-    claim
-        .entities
-        .extend(writes.map(|_| entity_of(&site.service.placement, request.hash)));
+    claim.entities.extend(writes.map(|_| entity));
 }

@@ -59,17 +59,12 @@ impl Atomic<'_> {
     /// Commits the transaction, or only checks its reads if it has no commands. A failure has had
     /// no effect, unless it is `TIMEOUT`.
     pub(crate) async fn commit(&self) -> Result<Outcome, Failure> {
-        let mut outcome = match self.commands.is_empty() {
-            true => Outcome::Committed(Vec::new()),
-            false => self.attempt_until_decided(None).await?,
+        let check = || Box::pin(self.ranges.are_unchanged(&self.reads, self.owner));
+        let outcome = match self.commands.is_empty() {
+            true if !check().await? => Outcome::Changed,
+            true if self.anchor.is_none() => Outcome::Committed(Vec::new()),
+            _ => self.attempt_until_decided(None).await?,
         };
-        // A refusal can come before some reads were checked, and may be due to them.
-        let is_unchecked = self.commands.is_empty() || matches!(outcome, Outcome::Refused(_));
-        if is_unchecked && !Box::pin(self.ranges.are_unchanged(&self.reads, self.owner)).await? {
-            outcome = Outcome::Changed;
-        } else if self.commands.is_empty() && self.anchor.is_some() {
-            outcome = self.attempt_until_decided(None).await?;
-        }
         let tally = &self.ranges.service.transactions;
         match outcome {
             Outcome::Committed(_) if !self.commands.is_empty() => tally.count(Ending::Committed),
@@ -157,59 +152,98 @@ impl Atomic<'_> {
         at_once: bool,
         error: Option<&[u8]>,
     ) -> Result<Outcome, Setback> {
-        let (ranges, mut replies) = (self.ranges, vec![None; self.commands.len()]);
-        let mut intents = Intents {
-            ranges,
+        let step = self.anchor.as_ref().and_then(|one| one.step);
+        let mut attempt = Attempt {
+            ranges: self.ranges,
             id,
-            entities: Vec::new(),
+            floor: if at_once { Rank::MAX } else { Rank::default() },
+            replies: vec![None; self.commands.len()],
+            checked: Vec::new(),
+            prepared: Vec::new(),
+            written: Vec::new(),
+            time_ms: step.map_or(0, |(_, at_ms)| at_ms),
             fate: Fate::Aborted,
         };
-        let mut proposal = Box::<Proposal>::default();
-        let mut floor = if at_once { Rank::MAX } else { Rank::default() };
         for stops in others.chunks(if at_once { usize::MAX } else { 1 }) {
-            let mut sent = Vec::new();
-            for stop in stops {
-                let request =
-                    self.request((id, stop, floor), |part| Visit::Prepare(part, stop.rank))?;
-                intents.entities.extend(&stop.entities);
-                sent.push(request.send(&ranges.runtime, true));
-                floor = floor.max(stop.rank);
-            }
-            let answers = join_all(sent).await;
-            for (stop, answer) in stops.iter().zip(answers) {
-                let (reply, written, time_ms) = match Answer::of_reply(&answer?)? {
-                    Answer::Prepared {
-                        reply,
-                        written,
-                        time_ms,
-                    } => (reply, written, time_ms),
-                    other => return self.without_commit(other),
-                };
-                let slots = replies.iter_mut().zip(&self.commands);
-                let own = slots.filter(|(_, command)| stop.has(command.entity));
-                own.zip(wire::each_member(&reply))
-                    .for_each(|((slot, _), one)| *slot = Some(one.to_vec()));
-                intents
-                    .entities
-                    .extend(written.iter().filter(|one| !stop.has(**one)));
-                proposal.written.extend(written);
-                proposal.time_ms = proposal.time_ms.max(time_ms);
-                failpoint("txn-prepared");
-            }
+            let Some(objection) = self.prepare(&mut attempt, stops).await? else {
+                continue;
+            };
+            // A command may have failed because of a stale read in a range that was not reached.
+            let mut reads = self.reads.clone();
+            reads.retain(|entity, _| !attempt.checked.contains(entity));
+            drop(attempt);
+            let is_stale = matches!(objection, Answer::Refused(_))
+                && !Box::pin(self.ranges.are_unchanged(&reads, self.owner)).await?;
+            return self.without_commit(if is_stale { Answer::Changed } else { objection });
         }
-        proposal.prepared.clone_from(&intents.entities);
-        proposal.time_ms = proposal.time_ms.max(
-            self.anchor
-                .as_ref()
-                .and_then(|one| one.step)
-                .map_or(0, |(_, at_ms)| at_ms),
-        );
+        self.decide(attempt, last, error).await
+    }
+
+    /// Prepares parts at once. Returns the first answer that ends the attempt.
+    async fn prepare(
+        &self,
+        attempt: &mut Attempt<'_>,
+        stops: &[Stop],
+    ) -> Result<Option<Answer>, Failure> {
+        let (mut sent, mut objection) = (Vec::new(), None);
+        for stop in stops {
+            let visit = |part| Visit::Prepare(part, stop.rank);
+            let request = self.request((attempt.id, stop, attempt.floor), visit)?;
+            sent.push(request.send(&self.ranges.runtime, true));
+            attempt.prepared.extend(&stop.entities);
+            attempt.floor = attempt.floor.max(stop.rank);
+        }
+        let answers = join_all(sent).await;
+        for (stop, answer) in stops.iter().zip(answers) {
+            let answer = Answer::of_reply(&answer?)?;
+            if matches!(answer, Answer::Prepared { .. } | Answer::Refused(_)) {
+                attempt.checked.extend(&stop.entities);
+            }
+            let Answer::Prepared {
+                reply,
+                written,
+                time_ms,
+            } = answer
+            else {
+                objection.get_or_insert(answer);
+                continue;
+            };
+            let slots = attempt.replies.iter_mut().zip(&self.commands);
+            let own = slots.filter(|(_, command)| stop.has(command.entity));
+            for ((slot, _), one) in own.zip(wire::each_member(&reply)) {
+                *slot = Some(one.to_vec());
+            }
+            attempt
+                .prepared
+                .extend(written.iter().filter(|one| !stop.has(**one)));
+            attempt.written.extend(written);
+            attempt.time_ms = attempt.time_ms.max(time_ms);
+            failpoint("txn-prepared");
+        }
+        Ok(objection)
+    }
+
+    /// Sends the last part, once. If its answer is lost, asks for the decision (rule 4).
+    async fn decide(
+        &self,
+        mut attempt: Attempt<'_>,
+        last: &Stop,
+        error: Option<&[u8]>,
+    ) -> Result<Outcome, Setback> {
+        let (ranges, id, floor) = (self.ranges, attempt.id, attempt.floor);
+        let replies = mem::take(&mut attempt.replies);
+        let mut proposal = Box::new(Proposal {
+            prepared: attempt.prepared.clone(),
+            written: mem::take(&mut attempt.written),
+            time_ms: attempt.time_ms,
+            once: None,
+        });
         proposal.once = self.anchor.as_ref().map(|anchor| {
             let kept = || encode(&(COMMITTED, &anchor.note, &replies));
             (anchor.once, error.map_or_else(kept, <[u8]>::to_vec))
         });
         let request = self.request((id, last, floor), |part| Visit::Decide(part, proposal))?;
-        intents.fate = Fate::Unknown;
+        attempt.fate = Fate::Unknown;
         let sent = request.send(&ranges.runtime, true).await;
         let answer = match sent.and_then(|reply| Answer::of_reply(&reply)) {
             Err(failure) if !retry::invites_retry(&reply::encode(&failure)) => {
@@ -222,11 +256,11 @@ impl Atomic<'_> {
             answer => answer,
         };
         let Ok(Answer::Committed(decision)) = answer else {
-            intents.fate = Fate::Aborted;
+            attempt.fate = Fate::Aborted;
             return self.without_commit(answer?);
         };
         failpoint("txn-decided");
-        intents.fate = Fate::Committed(decision.link);
+        attempt.fate = Fate::Committed(decision.link);
         ranges.service.timeline.observe(decision.link.time_ms);
         Ok(Outcome::Committed(complete(replies, &decision.reply)))
     }
@@ -276,21 +310,30 @@ enum Fate {
     Committed(Link),
 }
 
-/// The intents that an attempt may have stored. They are resolved however the attempt ends, even if
-/// its future is dropped. If that fails, their ranges recover them.
-struct Intents<'a> {
+/// One attempt to commit. Its intents are resolved however it ends, even if its future is dropped.
+/// If that fails, their ranges recover them.
+struct Attempt<'a> {
     ranges: &'a Ranges,
     id: TransactionId,
-    entities: Vec<u64>,
+    /// The highest rank of its locks.
+    floor: Rank,
+    replies: Replies,
+    /// The entities that were found as they had been read.
+    checked: Vec<u64>,
+    /// The entities that may have an intent, and those of them that change.
+    prepared: Vec<u64>,
+    written: Vec<u64>,
+    /// The latest time of their histories.
+    time_ms: u64,
     fate: Fate,
 }
 
-impl Drop for Intents<'_> {
+impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let Ok(tasks) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        let (ranges, entities) = (self.ranges.clone(), mem::take(&mut self.entities));
+        let (ranges, entities) = (self.ranges.clone(), mem::take(&mut self.prepared));
         let (id, fate) = (self.id, self.fate);
         tasks.spawn(async move {
             let _guard = ranges.runtime.router.begin_call();
