@@ -1,20 +1,14 @@
-//! The data, in three kinds of entity.
-//!
-//! A command changes one entity. Where another entity keeps a copy, the command sends it a message,
-//! which arrives whatever fails. A route then calls an `await_` command of that entity, so that its
-//! client sees its own write.
+//! The data and its rules. Where two entities keep one fact, a transaction changes both.
 
 pub(crate) mod accounts;
 pub(crate) mod author;
 pub(crate) mod list;
 
-use std::time::Duration;
-
 use guest_sdk::app::prelude::*;
 
 pub(crate) use self::accounts::Accounts;
 pub(crate) use self::author::Author;
-pub(crate) use self::list::List;
+pub(crate) use self::list::{Favorites, List, Tags};
 
 pub(crate) type UserId = u64;
 
@@ -28,13 +22,10 @@ pub(crate) fn me() -> Result<UserId> {
     viewer()?.ok_or_else(|| Error::unauthorized("sign in first"))
 }
 
-/// Runs the command again when its entity changes, until a message `has_arrived`. It gives up after
-/// two seconds, since a later message may have undone that one.
-fn wait_until(has_arrived: bool) -> Result<()> {
-    match has_arrived {
-        true => Ok(()),
-        false => effects::wait(Duration::from_secs(2)),
-    }
+/// Adds a record to its table or removes it. Returns whether it was there.
+fn set_member<R: Record>(entity: &impl Entity, record: &R, is_member: bool) -> Result<bool> {
+    let table = entity.table()?;
+    Ok(if is_member { table.put(record)? } else { table.delete(&record.key())? }.is_some())
 }
 
 /// Refuses a field that is blank or longer than `max` bytes.

@@ -9,12 +9,14 @@ use guest_sdk::app::prelude::*;
 use serde_json::json;
 
 use crate::api::{articles, comments, profiles, users};
-use crate::entities::{Accounts, Author, List};
+use crate::entities::author::Article;
+use crate::entities::{Accounts, Author, Favorites, Tags};
 
 app! {
     /// The service.
     pub struct Conduit as "conduit" = App::new()
-        .entities(&[Accounts::COMMANDS, Author::COMMANDS, List::COMMANDS])
+        .entities(&[Accounts::COMMANDS, Author::COMMANDS, Favorites::COMMANDS, Tags::COMMANDS])
+        .indexes(indexes![Article])
         .routes(routes![
             POST "/api/users" => users::register for anyone,
             POST "/api/users/login" => users::login for anyone,
@@ -49,7 +51,7 @@ app! {
         .statuses(&[("CONFLICT", 422)])
         .error_page(error_page);
 
-    const WAITS: &'static [&'static str] = &["AWAIT_PROFILE", "AWAIT_FOLLOWER", "AWAIT_ENTRY"];
+    const WAITS: &'static [&'static str] = &["AWAIT_TAG"];
 }
 
 /// Gives the host's own refusals, such as that of a missing token, the API's format too.

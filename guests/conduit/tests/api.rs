@@ -154,6 +154,8 @@ fn lists_and_feeds_are_filtered_paged_and_newest_first() {
     for (path, titles, count) in [
         ("/articles", "4321", 4),
         ("/articles?limit=2&offset=1", "32", 4),
+        ("/articles?limit=0", "", 4),
+        ("/articles/feed?offset=10000&limit=100", "", 3),
         ("/articles?tag=y", "21", 2),
         ("/articles?author=ada", "41", 2),
         ("/articles?author=nobody", "", 0),

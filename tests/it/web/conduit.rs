@@ -163,6 +163,48 @@ fn no_article_or_comment_is_lost_or_doubled_through_a_kill_and_a_rollout() {
     }
 }
 
+/// tests/upgrade/record-conduit.sh recorded the rows, and the answers that eve got.
+#[test]
+fn the_rows_of_release_0_1_2_give_the_same_answers_and_can_be_changed() {
+    let node =
+        Starter::new(&[&["--vnode", arg(&guest("conduit"))], &in_memory()[..]].concat()).start();
+    let folder = tests::root().join("tests/upgrade/conduit-0.1.2");
+    node.must(&["import", arg(&folder.join("export.jsonl"))]);
+    let site = Site::of(&node);
+    let [ada, eve] = ["ada@example.com", "eve@example.com"].map(|email| {
+        let user = json!({"user": {"email": email, "password": "a password"}});
+        let answer = site.send("POST /api/users/login", &user.to_string()).json();
+        site.signed_in(answer["user"]["token"].as_str().unwrap())
+    });
+    for line in std::fs::read_to_string(folder.join("answers.txt"))
+        .unwrap()
+        .lines()
+    {
+        let (path, recorded) = line.split_once(' ').unwrap();
+        let answer = eventually("the index", || {
+            Some(eve.get(path)).filter(|one| one.status != 503)
+        });
+        assert_eq!(answer.text, recorded, "{path}");
+    }
+    assert_eq!(register(&site, "bob", "new@example.com").status, 422);
+    for (user, request, list, count) in [
+        (
+            &eve,
+            "DELETE /api/articles/two-2-1/favorite",
+            "?favorited=eve",
+            1,
+        ),
+        (&ada, "DELETE /api/articles/one-1-1", "?tag=sun", 1),
+        (&eve, "DELETE /api/profiles/ada/follow", "/feed", 0),
+    ] {
+        assert!(user.send(request, "").status < 300, "{request}");
+        assert_eq!(
+            eve.get(&format!("/api/articles{list}")).json()["articlesCount"],
+            count
+        );
+    }
+}
+
 #[test]
 fn the_page_signs_up_publishes_and_shows_markup_as_text() {
     let node =

@@ -5,8 +5,9 @@ use serde::Deserialize;
 
 use super::listing::{self, Paging};
 use super::{article_of, unwrap, wrap};
-use crate::entities::author::{Draft, Saved};
-use crate::entities::{Accounts, Author, List, UserId, me};
+use crate::entities::author::Draft;
+use crate::entities::author::views::ArticleView;
+use crate::entities::{Accounts, Author, Favorites, List, Tags, UserId, me};
 
 pub(crate) async fn list(request: Request) -> Result<Response> {
     #[derive(Deserialize)]
@@ -18,9 +19,9 @@ pub(crate) async fn list(request: Request) -> Result<Response> {
     let Filters { tag, author, favorited } = request.query()?;
     let (author, favorited) = join(id_of(author), id_of(favorited)).await?;
     let lists = [
-        tag.as_deref().filter(|tag| !tag.is_empty()).map(List::of_tag),
-        author.map(List::of_author),
-        favorited.map(List::favorites_of),
+        tag.filter(|tag| !tag.is_empty()).map(List::Tag),
+        author.map(List::Author),
+        favorited.map(List::Favorites),
     ];
     let lists = Vec::from_iter(lists.into_iter().flatten());
     listing::respond(listing::in_all(lists, Paging::of(&request)?).await?).await
@@ -35,12 +36,12 @@ async fn id_of(username: Option<String>) -> Result<Option<UserId>> {
 }
 
 pub(crate) async fn feed(request: Request) -> Result<Response> {
-    let lists = Author(me()?).followed().await?.into_iter().map(List::of_author);
+    let lists = Author(me()?).followed().await?.into_iter().map(List::Author);
     listing::respond(listing::in_any(lists.collect(), Paging::of(&request)?).await?).await
 }
 
 pub(crate) async fn tags(_: Request) -> Result<Response> {
-    wrap("tags", List::all().popular_tags().await?)
+    wrap("tags", Tags.popular_tags().await?)
 }
 
 pub(crate) async fn show(request: Request) -> Result<Response> {
@@ -49,32 +50,33 @@ pub(crate) async fn show(request: Request) -> Result<Response> {
 }
 
 pub(crate) async fn create(request: Request) -> Result<Response> {
-    let saved = Author(me()?).publish(unwrap::<Draft>(&request, "article")?).await?;
-    Ok(listed(saved).await?.with_status(201))
+    let author = Author(me()?);
+    let article = author.publish(unwrap::<Draft>(&request, "article")?).await?;
+    Ok(listed(&author, article).await?.with_status(201))
 }
 
 pub(crate) async fn update(request: Request) -> Result<Response> {
     let (author, slug) = article_of(&request)?;
-    listed(author.edit(slug, unwrap::<Draft>(&request, "article")?).await?).await
+    listed(&author, author.edit(slug, unwrap::<Draft>(&request, "article")?).await?).await
 }
 
-/// Answers with an article once the lists show it.
-async fn listed(Saved { before, after, view }: Saved) -> Result<Response> {
-    List::catch_up(before.as_ref(), Some(&after)).await?;
-    wrap("article", view)
+/// Answers with an article once the lists and the tags show it.
+async fn listed(author: &Author, article: ArticleView) -> Result<Response> {
+    let tags = join_all(article.tag_list.iter().map(|tag| Tags.await_tag(tag)));
+    join(author.indexed(), tags).await?;
+    wrap("article", article)
 }
 
 pub(crate) async fn delete(request: Request) -> Result<Response> {
     let (author, slug) = article_of(&request)?;
-    let article = author.unpublish(slug).await?;
-    List::catch_up(Some(&article), None).await?;
+    author.unpublish(slug).await?;
+    author.indexed().await?;
     Ok(Response::empty())
 }
 
 /// `POST` adds an article to the user's favorites, and `DELETE` takes it out.
 pub(crate) async fn favorite(request: Request) -> Result<Response> {
     let ((author, slug), likes) = (article_of(&request)?, request.method() == "POST");
-    let (entry, view) = author.favorite(slug, likes).await?;
-    List::favorites_of(me()?).await_entry(entry, likes).await?;
-    wrap("article", view)
+    let listed = Favorites(me()?).set_entry(author.entry(&slug).await?, likes);
+    wrap("article", atomic((author.favorite(slug, likes), listed)).await?.0)
 }

@@ -51,7 +51,7 @@ impl Paging {
 /// A page of the articles that are in every list.
 pub(super) async fn in_all(lists: Vec<List>, paging: Paging) -> Result<Listing> {
     if lists.len() <= 1 {
-        let list = lists.into_iter().next().unwrap_or_else(List::all);
+        let list = lists.into_iter().next().unwrap_or(List::All);
         return list.entries(paging.offset, paging.limit).await;
     }
     let mut listings = join_all(lists.iter().map(|list| list.entries(0, COMBINED_MAX))).await?;

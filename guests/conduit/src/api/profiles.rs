@@ -12,9 +12,9 @@ pub(crate) async fn show(request: Request) -> Result<Response> {
 /// `POST` follows, and `DELETE` stops following.
 pub(crate) async fn follow(request: Request) -> Result<Response> {
     let (author, follows) = (author_of(&request).await?, request.method() == "POST");
-    Author(me()?).follow(author.0, follows).await?;
-    author.await_follower(follows).await?;
-    wrap("profile", author.profile().await?)
+    let following = Author(me()?).follow(author.0, follows);
+    let calls = (following, author.set_follower(me()?, follows), author.profile());
+    wrap("profile", atomic(calls).await?.2)
 }
 
 async fn author_of(request: &Request) -> Result<Author> {

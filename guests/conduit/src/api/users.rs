@@ -23,9 +23,8 @@ struct Credentials {
 pub(crate) async fn register(request: Request) -> Result<Response> {
     let Credentials { username, email, password } = unwrap(&request, "user")?;
     let hash = identity::hash_password(password).await?;
-    let account = Accounts.register(username, email, hash).await?;
-    let (token, ()) =
-        join(identity::sign_token(account.id, SIGNED_IN_FOR), account.await_profile()).await?;
+    let account = Account::open(username, email, hash).await?;
+    let token = identity::sign_token(account.id, SIGNED_IN_FOR).await?;
     Ok(respond(account, &token)?.with_status(201))
 }
 
@@ -58,9 +57,7 @@ pub(crate) async fn update(request: Request) -> Result<Response> {
     // A settings form sends a blank password to keep the old one.
     let password = password.filter(|password| !password.is_empty());
     let hash = join_all(password.map(identity::hash_password)).await?.pop();
-    let account = Accounts.change_account(change, hash).await?;
-    account.await_profile().await?;
-    respond(account, token_of(&request))
+    respond(Accounts.own_account().await?.change(change, hash).await?, token_of(&request))
 }
 
 /// The request's own token. Answering with a new one would let a stolen token live forever.

@@ -31,13 +31,13 @@ impl Record for Account {
 }
 
 /// A change of an account. A missing field stays as it is, and `null` clears the bio or the image.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(crate) struct Change {
     username: Option<String>,
     email: Option<String>,
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
     bio: Option<Option<String>>,
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
     image: Option<Option<String>>,
 }
 
@@ -50,31 +50,23 @@ entity! {
     pub(crate) struct Accounts;
 
     impl Accounts {
-        /// Open an account
-        #[write(internal)]
-        fn register(&self, username: String, email: String, hash: String) -> Result<Account> {
-            let id = self.table::<Account>()?.count()? + 1;
-            let profile = Profile { username, ..Profile::default() };
-            self.save(Account { id, email, password_hash: hash, profile })
+        /// The id for a new account
+        #[read(internal)]
+        fn next_user_id(&self) -> Result<UserId> {
+            Ok(self.table::<Account>()?.count()? + 1)
         }
 
-        /// Change the signed-in user's account
+        /// Store an account
         #[write(internal)]
-        fn change_account(&self, change: Change, hash: Option<String>) -> Result<Account> {
-            let mut account = self.own()?;
-            let profile = &mut account.profile;
-            profile.username = change.username.unwrap_or(profile.username.clone());
-            profile.bio = change.bio.unwrap_or(profile.bio.take());
-            profile.image = change.image.unwrap_or(profile.image.take());
-            account.email = change.email.unwrap_or(account.email);
-            account.password_hash = hash.unwrap_or(account.password_hash);
-            self.save(account)
+        fn set_account(&self, account: Account) -> Result<()> {
+            self.table()?.put(&account).map(drop)
         }
 
         /// The signed-in user's account
         #[read(internal)]
         fn own_account(&self) -> Result<Account> {
-            self.own()
+            let account = self.table()?.get(&me()?)?;
+            account.ok_or_else(|| Error::unauthorized("the account does not exist"))
         }
 
         /// The account with an email address
@@ -96,39 +88,41 @@ entity! {
     }
 }
 
-impl Accounts {
-    fn own(&self) -> Result<Account> {
-        self.table()?.get(&me()?)?.ok_or_else(|| Error::unauthorized("the account does not exist"))
+impl Account {
+    pub(crate) async fn open(username: String, email: String, hash: String) -> Result<Account> {
+        let profile = Profile { username, ..Profile::default() };
+        let id = Accounts.next_user_id().await?;
+        Account { id, email, password_hash: hash, profile }.save().await
     }
 
-    fn save(&self, mut account: Account) -> Result<Account> {
+    pub(crate) async fn change(mut self, change: Change, hash: Option<String>) -> Result<Account> {
+        self.profile.username = change.username.unwrap_or(self.profile.username);
+        self.profile.bio = change.bio.unwrap_or(self.profile.bio);
+        self.profile.image = change.image.unwrap_or(self.profile.image);
+        self.email = change.email.unwrap_or(self.email);
+        self.password_hash = hash.unwrap_or(self.password_hash);
+        self.save().await
+    }
+
+    /// Commits only if the accounts are as the route has read them.
+    async fn save(mut self) -> Result<Account> {
         // A phone's keyboard adds a space, which must not make a second account.
-        account.email = account.email.trim().to_owned();
-        account.profile.username =
-            Vec::from_iter(account.profile.username.split_whitespace()).join(" ");
-        let Profile { username, bio, image, .. } = &account.profile;
+        self.email = self.email.trim().to_owned();
+        self.profile.username = Vec::from_iter(self.profile.username.split_whitespace()).join(" ");
+        let Profile { username, bio, image } = &self.profile;
         check("username", username, 64)?;
         // The name is part of its profile's URL.
         let is_relative = username.split(['/', '\\']).any(|part| matches!(part, "." | ".."));
         if is_relative || username.contains(char::is_control) {
             return Err(Error::invalid("username is invalid"));
         }
-        check("email", &account.email, 254)?;
+        check("email", &self.email, 254)?;
         check_length("bio", bio.as_deref().unwrap_or_default(), 2000)?;
         check_length("image", image.as_deref().unwrap_or_default(), 2000)?;
-        if !account.email.contains('@') || account.email.contains(char::is_control) {
+        if !self.email.contains('@') || self.email.contains(char::is_control) {
             return Err(Error::invalid("email is invalid"));
         }
-        account.profile.revision += 1;
-        self.table()?.put(&account)?;
-        Author(account.id).set_profile(&account.profile).send()?;
-        Ok(account)
-    }
-}
-
-impl Account {
-    /// Waits until the user's articles show the current profile.
-    pub(crate) fn await_profile(&self) -> Pending<()> {
-        Author(self.id).await_profile(self.profile.revision)
+        atomic((Accounts.set_account(&self), Author(self.id).set_profile(&self.profile))).await?;
+        Ok(self)
     }
 }

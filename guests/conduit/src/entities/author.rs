@@ -11,7 +11,7 @@ pub(crate) use self::records::{Article, Comment, Profile, Slug};
 use self::records::{Body, Favorite, Followed, Follower, Sequence};
 use self::views::{ArticleView, ProfileView};
 use super::list::Entry;
-use super::{List, UserId, check, me, viewer, wait_until};
+use super::{Favorites, Tags, UserId, check, me, set_member, viewer};
 
 /// A feed asks every followed author, so their number is limited.
 const FOLLOWED_MAX: u64 = 1000;
@@ -31,14 +31,6 @@ pub(crate) struct Draft {
     tag_list: Option<Vec<String>>,
 }
 
-/// An article that has changed, with its earlier version, if it had one.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Saved {
-    pub(crate) before: Option<Article>,
-    pub(crate) after: Article,
-    pub(crate) view: ArticleView,
-}
-
 entity! {
     #[key = "author:"]
     pub(crate) struct Author(pub(crate) UserId);
@@ -48,12 +40,6 @@ entity! {
         #[write(internal)]
         fn set_profile(&self, profile: Profile) -> Result<()> {
             self.table()?.put(&profile).map(drop)
-        }
-
-        /// Wait for a revision of the profile
-        #[read(internal)]
-        fn await_profile(&self, revision: u64) -> Result<()> {
-            wait_until(self.table::<Profile>()?.get(&())?.is_some_and(|one| one.revision >= revision))
         }
 
         /// The profile, as the viewer sees it
@@ -66,31 +52,17 @@ entity! {
         #[write(internal)]
         fn follow(&self, author: UserId, follows: bool) -> Result<()> {
             self.require_owner()?;
-            let followed = self.table::<Followed>()?;
-            match follows {
-                true => followed.put(&Followed(author))?,
-                false => followed.delete(&author)?,
-            };
-            if followed.count()? > FOLLOWED_MAX {
+            set_member(self, &Followed(author), follows)?;
+            if self.table::<Followed>()?.count()? > FOLLOWED_MAX {
                 return Err(Error::invalid(format!("you can follow {FOLLOWED_MAX} authors")));
             }
-            Author(author).set_follower(self.0, follows).send()
+            Ok(())
         }
 
         /// Store a copy of whether a user follows this author
         #[write(internal)]
         fn set_follower(&self, user: UserId, follows: bool) -> Result<()> {
-            let followers = self.table::<Follower>()?;
-            match follows {
-                true => followers.put(&Follower(user)).map(drop),
-                false => followers.delete(&user).map(drop),
-            }
-        }
-
-        /// Wait until the signed-in user follows this author, or no longer does
-        #[read(internal)]
-        fn await_follower(&self, follows: bool) -> Result<()> {
-            wait_until(self.table::<Follower>()?.contains(&me()?)? == follows)
+            set_member(self, &Follower(user), follows).map(drop)
         }
 
         /// The authors whom this user follows
@@ -102,31 +74,30 @@ entity! {
 
         /// Publish an article
         #[write(internal)]
-        fn publish(&self, draft: Draft) -> Result<Saved> {
+        fn publish(&self, draft: Draft) -> Result<ArticleView> {
             self.require_owner()?;
             check("body", draft.body.as_deref().unwrap_or_default(), usize::MAX)?;
             let (author, id, created_ms) = (self.0, self.next_id()?, context::now_ms());
-            self.save(None, Article { author, id, created_ms, ..Article::default() }, draft)
+            self.save(Article { author, id, created_ms, ..Article::default() }, draft)
         }
 
         /// Change an article
         #[write(internal)]
-        fn edit(&self, slug: Slug, draft: Draft) -> Result<Saved> {
+        fn edit(&self, slug: Slug, draft: Draft) -> Result<ArticleView> {
             let article = self.find(&slug)?;
             self.require_owner()?;
-            self.save(Some(article.clone()), article, draft)
+            self.save(article, draft)
         }
 
         /// Delete an article
         #[write(internal)]
-        fn unpublish(&self, slug: Slug) -> Result<Article> {
+        fn unpublish(&self, slug: Slug) -> Result<()> {
             let article = self.find(&slug)?;
             self.require_owner()?;
             self.table::<Article>()?.delete(&article.id)?;
             self.table::<Body>()?.delete(&article.id)?;
-            List::announce(Some(&article), None)?;
-            self.sweep(&article).send()?;
-            Ok(article)
+            article.tags.iter().try_for_each(|tag| Tags.count_tag(tag, -1).send())?;
+            self.sweep(article).send()
         }
 
         /// Remove some of the comments and favorites of a deleted article, and repeat
@@ -139,7 +110,7 @@ entity! {
             }
             for favorite in favorites.all().equal(article.id).limit(SWEPT_AT_ONCE).rows()? {
                 has_more |= favorites.delete(&favorite.key())?.is_some();
-                List::favorites_of(favorite.user).set_entry(article.entry(), false).send()?;
+                Favorites(favorite.user).set_entry(article.entry(), false).send()?;
             }
             if has_more { self.sweep(article).send() } else { Ok(()) }
         }
@@ -148,6 +119,12 @@ entity! {
         #[read(internal)]
         fn article(&self, slug: Slug) -> Result<ArticleView> {
             self.view_whole(self.find(&slug)?)
+        }
+
+        /// An article's place in lists
+        #[read(internal)]
+        fn entry(&self, slug: Slug) -> Result<Entry> {
+            Ok(self.find(&slug)?.entry())
         }
 
         /// Articles without their bodies; null for one that was deleted
@@ -161,17 +138,12 @@ entity! {
 
         /// Add an article to the signed-in user's favorites, or take it out
         #[write(internal)]
-        fn favorite(&self, slug: Slug, likes: bool) -> Result<(Entry, ArticleView)> {
-            let (mut article, user) = (self.find(&slug)?, me()?);
-            let (favorites, favorite) = (self.table()?, Favorite { article: article.id, user });
-            let liked = match likes {
-                true => favorites.put(&favorite)?.is_some(),
-                false => favorites.delete(&favorite.key())?.is_some(),
-            };
+        fn favorite(&self, slug: Slug, likes: bool) -> Result<ArticleView> {
+            let mut article = self.find(&slug)?;
+            let liked = set_member(self, &Favorite { article: article.id, user: me()? }, likes)?;
             article.favorites = article.favorites + u64::from(likes) - u64::from(liked);
             self.table()?.put(&article)?;
-            List::favorites_of(user).set_entry(article.entry(), likes).send()?;
-            Ok((article.entry(), self.view_whole(article)?))
+            self.view_whole(article)
         }
 
         /// Comment on an article
@@ -227,7 +199,7 @@ impl Author {
         Ok(id)
     }
 
-    fn save(&self, before: Option<Article>, mut article: Article, draft: Draft) -> Result<Saved> {
+    fn save(&self, mut article: Article, draft: Draft) -> Result<ArticleView> {
         article.title = draft.title.unwrap_or(article.title);
         article.description = draft.description.unwrap_or(article.description);
         article.tags = draft.tag_list.map_or(article.tags, FromIterator::from_iter);
@@ -242,8 +214,10 @@ impl Author {
             check("body", &text, 256 << 10)?;
             self.table()?.put(&Body { article: article.id, text })?;
         }
-        self.table()?.put(&article)?;
-        List::announce(before.as_ref(), Some(&article))?;
-        Ok(Saved { before, view: self.view_whole(article.clone())?, after: article })
+        let before = self.table()?.put(&article)?.unwrap_or_default();
+        for tag in before.tags.symmetric_difference(&article.tags) {
+            Tags.count_tag(tag, if before.tags.contains(tag) { -1 } else { 1 }).send()?;
+        }
+        self.view_whole(article)
     }
 }

@@ -8,15 +8,13 @@ use guest_sdk::app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::entities::UserId;
-use crate::entities::list::Entry;
+use crate::entities::list::{BY_LIST, Entry};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Profile {
     pub(crate) username: String,
     pub(crate) bio: Option<String>,
     pub(crate) image: Option<String>,
-    /// Counts the changes, so that a route can wait for its own.
-    pub(crate) revision: u64,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -29,6 +27,16 @@ pub(crate) struct Article {
     pub(crate) created_ms: u64,
     pub(crate) updated_ms: u64,
     pub(crate) favorites: u64,
+}
+
+impl Record for Article {
+    const TABLE: &'static str = "articles";
+    const SHARED: &'static [&'static dyn AnySharedIndex<Self>] = &[&BY_LIST];
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
 }
 
 /// Kept apart from its article, because lists do not show it.
@@ -66,7 +74,6 @@ pub(super) struct Follower(pub(super) UserId);
 pub(super) struct Sequence(pub(super) u64);
 
 record!(Profile in "profile", (), |_profile| ());
-record!(Article in "articles", u64, |article| article.id);
 record!(Body in "bodies", u64, |body| body.article);
 record!(Comment in "comments", (u64, u64), |comment| (comment.article, comment.id));
 record!(Favorite in "favorites", (u64, UserId), |favorite| (favorite.article, favorite.user));

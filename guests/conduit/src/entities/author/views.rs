@@ -26,7 +26,7 @@ pub(crate) struct ArticleView {
     description: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<String>,
-    tag_list: BTreeSet<String>,
+    pub(crate) tag_list: BTreeSet<String>,
     created_at: String,
     updated_at: String,
     favorited: bool,
