@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::TestVnode;
-use crate::app_bindings::exports::vnode::host::app::Call;
+use crate::app_bindings::exports::vnode::host::app::{Call, Invocation};
 use crate::memory::{at_most, hash};
 use crate::procedure::ATOMIC;
 use crate::{Consistency, Error, Reply, Result, Vnode};
@@ -17,6 +17,10 @@ pub(super) struct Reads {
     tags: BTreeSet<u64>,
     /// Why a transaction cannot cover these reads.
     obstacle: Option<&'static str>,
+}
+
+fn uncovered(why: &str) -> Error {
+    format!("the transaction cannot cover the procedure's reads, because {why}").into()
 }
 
 /// The words of each command in the arguments of [`ATOMIC`].
@@ -50,46 +54,42 @@ impl<T: Vnode> TestVnode<T> {
         reads: &mut Reads,
         is_concurrent: bool,
     ) -> Vec<Result<Reply>> {
-        let (mut results, mut has_written) = (Vec::new(), false);
-        for call in calls {
-            let own = match call {
-                Call::Command(own) if own.service.is_none() => own,
-                _ => {
-                    results.push(self.carry_out(call));
-                    continue;
-                }
-            };
-            if own.command == ATOMIC {
-                let mut reads = std::mem::take(reads);
-                if calls.len() > 1 {
-                    reads.obstacle = Some("a transaction must be awaited alone");
-                } else if is_concurrent && !reads.tags.is_empty() {
-                    reads.obstacle =
-                        Some("a transaction cannot cover reads after a fetch or sleep");
-                }
-                results.push(self.call_atomic(&own.args, reads));
-                continue;
-            }
-            let words = [&[own.command.clone().into_bytes()], &own.args[..]].concat();
+        let own = |call: &Call| match call {
+            Call::Command(own) if own.service.is_none() => Some(own.clone()),
+            _ => None,
+        };
+        let mut has_written = false;
+        for Invocation { command, args, .. } in calls.iter().filter_map(own) {
+            let may_wait = T::WAITS
+                .iter()
+                .any(|name| name.eq_ignore_ascii_case(&command));
+            let words = [vec![command.into_bytes()], args].concat();
+            let is_wide = may_wait || Self::spec(&words).is_ok_and(|spec| spec.covers());
             match Self::footprint(&words) {
                 Ok((_, true)) => has_written = true,
-                Ok((tags, false)) if tags.len() == 1 => reads.tags.extend(tags),
-                Ok(_) => reads.obstacle = Some("a transaction covers only reads of one entity"),
+                Ok((tags, _)) if tags.len() <= 1 && !is_wide => reads.tags.extend(tags),
+                Ok(_) => reads.obstacle = Some("one of them may wait or has several keys"),
                 Err(_) => {}
             }
-            results.push(self.carry_out(call));
         }
         if has_written && !reads.tags.is_empty() {
-            reads.obstacle = Some("a transaction cannot cover a read that a write has followed");
+            reads.obstacle = Some("it has written since");
         }
-        results
+        let run = |call| match own(call).filter(|own| own.command == ATOMIC) {
+            Some(_) if (is_concurrent || calls.len() > 1) && !reads.tags.is_empty() => Err(
+                uncovered("it runs beside other calls, or after a fetch or a sleep"),
+            ),
+            Some(atomic) => self.call_atomic(&atomic.args, std::mem::take(reads)),
+            None => self.carry_out(call),
+        };
+        calls.iter().map(run).collect()
     }
 
     pub(super) fn call_atomic(&mut self, args: &[Vec<u8>], mut reads: Reads) -> Result<Reply> {
         if T::CONSISTENCY != Consistency::Strong {
             return Err("a transaction needs a strong service".into());
         }
-        reads.obstacle.map_or(Ok(()), Err)?;
+        reads.obstacle.map(uncovered).map_or(Ok(()), Err)?;
         let commands = commands_of(args)?;
         at_most(
             "the number of a transaction's commands",

@@ -4,7 +4,7 @@ use tests::resp::encode;
 
 use super::in_doubt::{DECIDED, Doubt, PREPARED};
 use super::{persist, transact};
-use crate::strong::in_memory;
+use crate::strong::{await_in_sync, deploy, in_memory};
 use crate::web::cluster_of;
 
 /// The first transaction is interrupted at a failpoint, and the second begins meanwhile.
@@ -57,6 +57,8 @@ fn unfinished_writes_are_neither_seen_nor_overtaken() {
 fn a_transaction_whose_reads_are_outdated_runs_again() {
     let cluster = cluster_of(2, "teller", &in_memory());
     let node = cluster.node(1);
+    deploy(node, "teller", &["--as", "gates"]);
+    await_in_sync(&cluster);
     // A procedure's first call on a node runs twice in any case.
     assert_eq!(transact(node, "ITEMS a; ITEMS b"), "[[], []]");
     for (anomaly, first, second, serial, anomalous) in [
@@ -105,7 +107,7 @@ fn a_transaction_whose_reads_are_outdated_runs_again() {
             let mut client = node.client();
             client.send(&encode(&[procedure, &first]));
             tests::eventually("the pause", || {
-                node.must(&["logs", "teller"])
+                node.must(&["logs", "gates"])
                     .contains(&format!("waiting at {run}."))
                     .then_some(())
             });
@@ -114,7 +116,7 @@ fn a_transaction_whose_reads_are_outdated_runs_again() {
                 seen.chars().all(|letter| "[], ".contains(letter)),
                 "{run}: {seen}"
             );
-            node.client().run(&format!("PUSH {run} 0"));
+            node.client().run(&format!("gates.PUSH {run} 0"));
             assert_eq!(client.reply().text(), expected, "{run}");
         }
     }

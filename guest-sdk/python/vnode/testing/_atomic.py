@@ -28,13 +28,12 @@ class Reads:
     def cover(self) -> set[bytes]:
         """Hands the tags to a transaction, unless that cannot cover them."""
         tags, obstacle = self.tags, self.obstacle
-        self.tags, self.obstacle = set(), None
-        if not self.is_alone:
-            raise Error("a transaction must be awaited alone")
+        if tags and (self.is_concurrent or not self.is_alone):
+            obstacle = "it runs beside other calls, or after a fetch or a sleep"
+        else:
+            self.tags, self.obstacle = set(), None
         if obstacle:
-            raise Error(obstacle)
-        if self.is_concurrent and tags:
-            raise Error("a transaction cannot cover reads after a fetch or sleep")
+            raise Error(f"the transaction cannot cover the procedure's reads, because {obstacle}")
         return tags
 
 
@@ -56,15 +55,16 @@ class AtomicNode(WorkflowNode):
         for call in calls:
             if not isinstance(call, CommandCall) or call.service is not None:
                 continue
+            command = self._service(service).commands.get(call.command)
             match self._footprint(service, Call(call.command, *call.args)):
                 case (_, True):
                     has_written = True
-                case (tags, _) if len(tags) == 1:
+                case (tags, _) if len(tags) <= 1 and not (command and command.waits):
                     reads.tags |= tags
                 case (_, _):
-                    reads.obstacle = "a transaction covers only reads of one entity"
+                    reads.obstacle = "one of them may wait or has several keys"
         if has_written and reads.tags:
-            reads.obstacle = "a transaction cannot cover a read that a write has followed"
+            reads.obstacle = "it has written since"
 
     def _footprint(self, service: str, call: Call) -> tuple[set[bytes], bool] | None:
         """The tags of a known command, and whether it writes."""

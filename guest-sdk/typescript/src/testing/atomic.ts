@@ -36,7 +36,7 @@ function footprint({ guest, workflows }: Deployed, { command, args }: Invocation
   const spec = guest.specs.find((one) => one.name === name);
   if (!spec) return undefined;
   const tags = new Set(keyIndexes(spec, args.length).map((index) => tagOf(args[index]!)));
-  return { tags: [...tags], writes: spec.kind === 'write' };
+  return { tags: [...tags], writes: spec.kind === 'write', waits: spec.waits };
 }
 
 /** Throws if a host would not begin the transaction. Adds its entities to those that were `read`. */
@@ -67,26 +67,27 @@ export class Reads {
       const own = isOwn(call) && footprint(this.service, call.val);
       if (!own) continue;
       if (own.writes) hasWritten = true;
-      else if (own.tags.length === 1) this.tags.add(own.tags[0]!);
-      else this.obstacle = 'a transaction covers only reads of one entity';
+      else if (own.tags.length <= 1 && !own.waits) own.tags.forEach((tag) => this.tags.add(tag));
+      else this.obstacle = 'one of them may wait or has several keys';
     }
-    if (hasWritten && this.tags.size > 0) {
-      this.obstacle = 'a transaction cannot cover a read that a write has followed';
-    }
+    if (hasWritten && this.tags.size > 0) this.obstacle = 'it has written since';
   }
 
   /** Throws if the call is a transaction that cannot cover the reads. */
-  cover(call: HostCall, isAlone: boolean, isConcurrent: boolean): void {
+  cover(call: HostCall, isAlone: boolean): void {
     if (!isOwn(call) || call.val.command !== ATOMIC) return;
     const { tags, obstacle } = this;
-    [this.tags, this.obstacle] = [new Set(), undefined];
-    if (!isAlone) throw new CommandError('a transaction must be awaited alone');
-    if (obstacle) throw new CommandError(obstacle);
-    if (isConcurrent && tags.size > 0) {
-      throw new CommandError('a transaction cannot cover reads after a fetch or sleep');
+    if (!isAlone && tags.size > 0) {
+      throw uncovered('it runs beside other calls, or after a fetch or a sleep');
     }
+    [this.tags, this.obstacle] = [new Set(), undefined];
+    if (obstacle) throw uncovered(obstacle);
     checkAtomic(this.service, commandsOf(call.val), tags);
   }
+}
+
+function uncovered(why: string): CommandError {
+  return new CommandError(`the transaction cannot cover the procedure's reads, because ${why}`);
 }
 
 function isOwn(call: HostCall): call is HostCall & { tag: 'command' } {

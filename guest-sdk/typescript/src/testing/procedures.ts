@@ -85,7 +85,7 @@ class OpenEntries {
   }
 
   private *call(call: HostCall, isAlone: boolean): Work {
-    this.scope.reads.cover(call, isAlone, this.isConcurrent);
+    this.scope.reads.cover(call, isAlone && !this.isConcurrent);
     const pending = this.scope.carryOut(call);
     while (this.isConcurrent && !pending.done) yield Infinity;
     return pending.reply();

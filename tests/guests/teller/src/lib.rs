@@ -117,6 +117,8 @@ async fn perform(script: &str) -> Result<String> {
     for statement in script.split("; ") {
         match statement.strip_prefix("atomic ") {
             Some(all) => replies.extend(atomic(Vec::from_iter(all.split(", ").map(call))).await?),
+            // No transaction covers a read that waits, unless it is of another service.
+            None if statement.starts_with("AWAIT") => drop(call(statement).on("gates").await?),
             None => replies.push(call(statement).await?),
         }
     }
