@@ -11,6 +11,8 @@ use vnode_ring::service::Endpoints;
 use crate::{Mount, check_issuer, parse_origin};
 
 const SECTION: &str = "vnode-settings";
+/// An SDK whose builds are not reproducible appends a digest of their inputs under this name.
+const INPUTS: &[u8] = b"vnode-inputs";
 const SECTION_BYTES_MAX: usize = 128 << 10;
 
 /// Appends settings to a component.
@@ -38,6 +40,17 @@ pub fn settings_of(component: &[u8]) -> Result<BTreeMap<Setting, String>, String
         .into_iter()
         .map(|(setting, value)| normalize(setting, value))
         .collect()
+}
+
+/// The digest of a component's inputs together with its pages and settings, if it has such a
+/// digest. Components for which these are equal are the same version.
+#[must_use]
+pub fn recipe_of(component: &[u8]) -> Option<&[u8]> {
+    let appended = component.get(sections::code_of(component).len()..)?;
+    let is_inputs = |one: Section<'_>| one.custom().is_some_and(|(name, _)| name == INPUTS);
+    let from_inputs = sections::of(component).skip_while(|one| !is_inputs(*one));
+    let length: usize = from_inputs.map(|one| one.whole.len()).sum();
+    (1..=appended.len()).contains(&length).then_some(appended)
 }
 
 /// A setting and its value, as the cluster map keeps them.
@@ -94,5 +107,28 @@ pub fn check_endpoint(url: &str) -> Result<(), String> {
     match has_address {
         true => Ok(()),
         false => Err(format!("{url:.128} has no valid host and port")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recipe_ignores_only_the_code_before_the_digest_of_its_inputs() {
+        let recipe = |names: &str| {
+            let mut component = vec![0; sections::PREAMBLE_BYTES];
+            names
+                .split(' ')
+                .for_each(|name| sections::append(&mut component, name, b""));
+            recipe_of(&component).map(<[u8]>::to_vec)
+        };
+        assert_eq!(recipe("a vnode-inputs"), recipe("b vnode-inputs"));
+        assert_ne!(
+            recipe("a vnode-inputs"),
+            recipe("a vnode-inputs vnode-file:/")
+        );
+        assert_eq!(recipe("a vnode-settings"), None);
+        assert_eq!(recipe("vnode-inputs a vnode-settings"), None);
     }
 }

@@ -8,15 +8,16 @@ use vnode_access::{Resource, Role};
 use vnode_api::project::{ProjectDeploy, SettingChange};
 use vnode_api::rollout::RolloutQuery;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::Versions;
 use vnode_ring::map::project::{Declaration, Difference, Setting};
+use vnode_ring::{ClusterMap, Release};
 use vnode_rollout::project::{Checked, Code};
-use vnode_web::project::settings_of;
+use vnode_web::project::{recipe_of, settings_of};
 
 use super::access::Identity;
 use super::backups::leases::require_unleased;
 use super::problem::{OrHint, Problem};
 use super::{Node, deploys, rollouts, services, web};
+use crate::shared::Shared;
 
 pub(super) async fn deploy_project(
     State(node): Node,
@@ -33,6 +34,7 @@ pub(super) async fn deploy_project(
         settings: settings_of(&bytes).map_err(Problem::invalid)?,
         by_admin: false,
     };
+    let bytes = earlier_build(&node, &name, &bytes).await.unwrap_or(bytes);
     let guest = deploys::compile(&node, &identity, Some(&name), bytes.clone()).await?;
     let (view, known) = (
         node.runtime().view(),
@@ -58,9 +60,12 @@ pub(super) async fn deploy_project(
         settings: differences.into_iter().map(describe).collect(),
         ..ProjectDeploy::default()
     };
-    let versions = view.map().versions().get(&name);
-    let under_way = versions.and_then(Versions::under_way).map(|one| &one.to);
-    let newest = under_way.or(versions.map(Versions::current));
+    let under_way = view
+        .map()
+        .versions()
+        .get(&name)
+        .and_then(|all| all.under_way());
+    let newest = newest(view.map(), &name);
     let code = match &serving {
         None => {
             known.map_or(Ok(()), |removed| deploys::check_same_guest(removed, &guest))?;
@@ -98,6 +103,27 @@ pub(super) async fn deploy_project(
         deploy.rollout = Some(rollouts::rollout_report(&node, &service).await?);
     }
     Ok(Json(deploy))
+}
+
+/// The version that a service is rolling out, or else the one that it runs.
+fn newest<'a>(map: &'a ClusterMap, service: &str) -> Option<&'a Release> {
+    let versions = map.versions().get(service)?;
+    Some(
+        versions
+            .under_way()
+            .map_or(versions.current(), |one| &one.to),
+    )
+}
+
+/// The service's newest component, if that was built from the same inputs as this one.
+async fn earlier_build(node: &Shared, service: &str, component: &[u8]) -> Option<Bytes> {
+    let (recipe, view) = (recipe_of(component)?, node.runtime().view());
+    let earlier = node
+        .rollouts()
+        .component_bytes(newest(view.map(), service)?)
+        .await
+        .ok()?;
+    (recipe_of(&earlier) == Some(recipe)).then(|| earlier.into())
 }
 
 fn describe(Difference { setting, from, to }: Difference) -> SettingChange {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::map::apps::AppEvent;
+use crate::map::apps::{AppEvent, check_compute_ms};
 use crate::map::error::refused;
 use crate::map::history::{BYTES_DEFAULT, RetentionChange};
 use crate::map::http_limits::HttpLimits;
@@ -87,6 +87,7 @@ limits! {
     HttpTimeout "quota.http_timeout" Milliseconds,
     HttpResponse "quota.http_response" Bytes,
     HttpConcurrency "quota.http_concurrency" Count,
+    Compute "quota.compute" Milliseconds,
 }
 
 impl fmt::Display for Setting {
@@ -210,6 +211,7 @@ impl Limit {
             Limit::HttpTimeout => http.timeout_ms,
             Limit::HttpResponse => http.response_bytes,
             Limit::HttpConcurrency => http.concurrency,
+            Limit::Compute => map.compute_ms(service),
         }
     }
 
@@ -231,6 +233,10 @@ impl Limit {
             Limit::HttpTimeout => http.timeout_ms = value,
             Limit::HttpResponse => http.response_bytes = value,
             Limit::HttpConcurrency => http.concurrency = value,
+            Limit::Compute => {
+                check_compute_ms(number).map_err(refused)?;
+                map.apply_app_event(service, AppEvent::ComputeLimited(number))?;
+            }
         }
         if keep_ms.or(bytes_max).is_some() {
             let (change, epoch) = (RetentionChange { keep_ms, bytes_max }, map.epoch());
