@@ -25,8 +25,8 @@ export function toBytes(binary: Binary): Uint8Array {
 }
 
 /** Replaces lone surrogates, which have no UTF-8 form. Passing one to the host would trap. */
-export function wellFormed(text: string): string {
-  return text.replace(LONE_SURROGATES, '\ufffd');
+export function wellFormed(text: string & { toWellFormed?: () => string }): string {
+  return text.toWellFormed?.() ?? text.replace(LONE_SURROGATES, '\ufffd');
 }
 
 // ASCII needs no conversion, but the test for it is the slowest step of a simple command. Most

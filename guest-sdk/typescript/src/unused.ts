@@ -35,7 +35,7 @@ export function track<T>(unused: UnusedCalls, action: () => T): T {
 }
 
 export function warnOfUnused({ calls }: UnusedCalls): void {
-  const call = calls?.values().next().value;
+  const call = calls?.size ? calls.values().next().value : undefined;
   if (!call) return;
   log.warn(
     `the call of ${call.command} was never made: a command must .send() it, a procedure await ` +

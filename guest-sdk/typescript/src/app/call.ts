@@ -6,6 +6,7 @@ import type { Invocation } from '../host.ts';
 import { invocation, type Call } from '../invocation.ts';
 import { expectUse, markUsed } from '../unused.ts';
 import { ProcedureRun } from './procedure-run.ts';
+import { AS_PROMISE } from './promise.ts';
 import { fromResp, type Decode } from './results.ts';
 
 /** A call that has not been made yet. It does nothing until it is awaited or sent. */
@@ -35,9 +36,13 @@ export class PendingCall<T> implements PromiseLike<T> {
     onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
     onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    const val = { service: this.service, ...markUsed(this.invocation) };
-    const result = ProcedureRun.request({ tag: 'command', val }, this.decode, this);
-    return result.then(onFulfilled, onRejected);
+    return this[AS_PROMISE]().then(onFulfilled, onRejected);
+  }
+
+  [AS_PROMISE](): Promise<T> {
+    const { command, args } = markUsed(this.invocation);
+    const val = { service: this.service, command, args };
+    return ProcedureRun.request({ tag: 'command', val }, this.decode, this);
   }
 
   catch<B>(onRejected: (reason: unknown) => B | PromiseLike<B>): Promise<T | B> {

@@ -55,11 +55,12 @@ type Locate = (key: string) => Self | undefined;
 function specOf(signature: Signature, command: EntityCommand, example: string, locate: Locate) {
   const { name, summary, params, returns, visibility } = signature;
   const syntax = ['key', ...params.map(([param]) => param)].join(' ');
-  const run = ([key = '', ...words]: readonly Binary[]) => {
+  const run = (all: readonly Binary[]) => {
+    const words = all.slice(1);
     if (words.length !== params.length) {
       throw new CommandError(`wrong number of arguments; usage: ${name} ${syntax}`);
     }
-    const self = locate(toText(key) ?? '');
+    const self = locate(toText(all[0] ?? '') ?? '');
     if (!self) throw new CommandError(`the key of ${name} must be like ${example}`, 'INVALID');
     const value = command.run(self, decodeArgs(signature, words) as never);
     if (value instanceof Promise || value instanceof PendingCall) {
@@ -97,7 +98,7 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
     }
     const decode = (result: Binary) => decodeReply(signature.returns, result);
     methods[method] = function (this: { [KEY]: Binary }, args?: Record<string, unknown>) {
-      const words = [this[KEY], ...encodeArgs(signature, args)];
+      const words = [this[KEY]].concat(encodeArgs(signature, args));
       const call = { command: signature.name, args: words };
       return new PendingCall(command.kind === 'write' ? expectUse(call) : call, decode);
     };

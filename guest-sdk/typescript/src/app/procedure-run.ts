@@ -4,8 +4,9 @@
 import { fromBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Invocation } from '../host.ts';
 import type { FileAction } from './file-actions.ts';
+import { complete, pending } from './promise.ts';
 import type { Decode } from './results.ts';
-import { activeTask, expectResult, Task, type Outcome } from './task.ts';
+import { activeTask, decodeResult, Task, type Outcome } from './task.ts';
 
 /** A command of this service, or of the named one. */
 export interface Addressed extends Invocation {
@@ -111,13 +112,13 @@ export class ProcedureRun<T> extends Task<T> {
     }
     const earlier = run.made.get(same);
     if (earlier) return earlier as Promise<R>;
-    const [promise, deliver] = expectResult(decode);
+    const promise = pending<R>();
     run.made.set(same, promise);
     run.added.calls.push(call);
     run.openCalls++;
     run.open.push((result) => {
       run.openCalls--;
-      deliver(fromBytes(result));
+      complete(promise, () => decodeResult(fromBytes(result), decode));
     });
     return promise;
   }

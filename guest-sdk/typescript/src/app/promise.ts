@@ -10,9 +10,9 @@ type Handler = ((value: unknown) => unknown) | null | undefined;
 
 /** The jobs of one task. They never run in another task, which has another user and clock. */
 export class Jobs {
-  /** Results of `then` whose source has settled. */
+  /** The promises whose source has settled. */
   readonly ready: Cell[] = [];
-  /** How many of the task's `then` calls wait for a promise of another task. */
+  /** How many of the task's promises wait for one of another task. */
   borrowed = 0;
 }
 
@@ -29,12 +29,15 @@ interface Cell {
   value: unknown;
   /** Those of the task that has made it. */
   jobs: Jobs;
-  /** The results of its `then` calls, while it is pending. */
-  followers?: Cell[];
-  /** The `then` call that has returned it. */
-  reaction?: { source: Cell; onFulfilled: Handler; onRejected: Handler; owner: Cell | undefined };
-  /** The pending results of the `then` calls of its executor or async function. */
-  awaited?: Set<Cell>;
+  /** The promise that it waits for, and those that wait for it. */
+  source: Cell | undefined;
+  followers: Cell[] | undefined;
+  /** What turns the source's outcome into its own. Without either, that is passed on. */
+  handlers?: [onFulfilled: Handler, onRejected: Handler];
+  body?: Generator;
+  /** The promise whose code has made it with `then`, and the pending ones that it has so made. */
+  owner?: Cell;
+  owned?: Set<Cell>;
   onAbandon?: () => void;
 }
 
@@ -44,14 +47,33 @@ class TaskPromise {
   declare readonly [CELL]: Cell;
 
   constructor(executor?: (resolve: Resolve, reject: Resolve) => void) {
-    const cell = (this[CELL] = { state: 'pending', value: undefined, jobs: current });
-    if (executor) execute(cell, executor);
+    this[CELL] = {
+      state: 'pending',
+      value: undefined,
+      jobs: current,
+      source: undefined,
+      followers: undefined,
+    };
+    if (executor) execute(this[CELL], executor);
   }
 
   static resolve(this: typeof TaskPromise | undefined, value?: unknown): TaskPromise {
-    const type = this ?? TaskPromise;
-    if (value instanceof TaskPromise && value.constructor === type) return value;
-    return new type((resolve) => resolve(value));
+    if (this && this !== TaskPromise) return new this((resolve) => resolve(value));
+    if (isPlain(value)) return value;
+    const promise = new TaskPromise();
+    follow(promise[CELL], value);
+    return promise;
+  }
+
+  /**
+   * Runs an async function in its compiled form. `tools/engine.js` prefers it to esbuild's helper,
+   * which is slower and leaves cycles to the garbage collector.
+   */
+  static fromGenerator(body: Generator): TaskPromise {
+    const promise = new TaskPromise();
+    promise[CELL].body = body;
+    proceed(promise[CELL], 'fulfilled', undefined);
+    return promise;
   }
 
   get [Symbol.toStringTag](): string {
@@ -60,16 +82,10 @@ class TaskPromise {
 
   then(onFulfilled?: Handler, onRejected?: Handler): TaskPromise {
     const promise = new TaskPromise();
-    const source = this[CELL];
     const result = promise[CELL];
-    result.reaction = { source, onFulfilled, onRejected, owner };
-    if (owner) (owner.awaited ??= new Set()).add(result);
-    if (source.state === 'pending') {
-      (source.followers ??= []).push(result);
-      if (source.jobs !== current) current.borrowed++;
-    } else {
-      current.ready.push(result);
-    }
+    result.handlers = [onFulfilled, onRejected];
+    if (owner) ((result.owner = owner).owned ??= new Set()).add(result);
+    waitFor(result, this[CELL]);
     return promise;
   }
 
@@ -81,6 +97,22 @@ class TaskPromise {
     const after = () => TaskPromise.resolve(cleanUp?.()).then(() => this);
     return this.then(after, after);
   }
+}
+
+/** A subclass may have its own `then`. */
+const isPlain = (value: unknown): value is TaskPromise => value?.constructor === TaskPromise;
+
+/** A method of the SDK's own thenables that returns their promise, which saves two others. */
+export const AS_PROMISE = Symbol('as promise');
+
+type Awaitable = Partial<PromiseLike<unknown> & { [AS_PROMISE](): unknown }> | null | undefined;
+
+function waitFor(cell: Cell, source: Cell): void {
+  cell.source = source;
+  if (source.state !== 'pending') return void current.ready.push(cell);
+  if (source.followers) source.followers.push(cell);
+  else source.followers = [cell];
+  if (source.jobs !== cell.jobs) cell.jobs.borrowed++;
 }
 
 function execute(cell: Cell, executor: (resolve: Resolve, reject: Resolve) => void): void {
@@ -106,9 +138,11 @@ function execute(cell: Cell, executor: (resolve: Resolve, reject: Resolve) => vo
 
 function follow(cell: Cell, value: unknown): void {
   try {
-    const then = (value as Partial<PromiseLike<unknown>> | null | undefined)?.then;
-    if (typeof then === 'function') execute(cell, then.bind(value) as () => void);
-    else settle(cell, 'fulfilled', value);
+    const then = (value as Awaitable)?.then;
+    if (typeof then !== 'function') return settle(cell, 'fulfilled', value);
+    const promise = (value as Awaitable)![AS_PROMISE]?.() ?? value;
+    if (isPlain(promise)) waitFor(cell, promise[CELL]);
+    else execute(cell, then.bind(value) as () => void);
   } catch (thrown) {
     settle(cell, 'rejected', thrown);
   }
@@ -116,34 +150,51 @@ function follow(cell: Cell, value: unknown): void {
 
 function settle(cell: Cell, state: Cell['state'], value: unknown): void {
   if (cell.state !== 'pending') return;
+  const { followers } = cell;
   cell.state = state;
   cell.value = value;
-  const { followers, reaction } = cell;
-  if (reaction) {
-    // Otherwise a long loop would keep every value.
-    reaction.owner?.awaited?.delete(cell);
-    cell.reaction = undefined;
-  }
-  if (!followers) return;
-  cell.followers = undefined;
-  for (let i = 0; i < followers.length; i++) {
-    const { jobs } = followers[i]!;
+  // Otherwise a long loop would keep every value.
+  cell.source = cell.followers = undefined;
+  if (cell.owner?.owned!.delete(cell)) cell.owner = undefined;
+  for (let i = 0; followers && i < followers.length; i++) {
+    const follower = followers[i]!;
+    const { jobs } = follower;
     if (jobs !== cell.jobs) jobs.borrowed--;
-    (jobs === TOP_LEVEL ? current : jobs).ready.push(followers[i]!);
+    const runsAnywhere = jobs === TOP_LEVEL || !(follower.handlers ?? follower.body);
+    (runsAnywhere ? current : jobs).ready.push(follower);
   }
 }
 
-function react(result: Cell): void {
-  const { reaction } = result;
-  if (!reaction) return;
-  const { state, value } = reaction.source;
-  const handler = state === 'fulfilled' ? reaction.onFulfilled : reaction.onRejected;
-  if (typeof handler !== 'function') return settle(result, state, value);
-  owner = reaction.owner;
+/** Runs an async function up to its next `await`. */
+function proceed(cell: Cell, state: Cell['state'], input: unknown): void {
+  const outer = owner;
+  owner = cell;
   try {
-    follow(result, handler(value));
+    const next = state === 'fulfilled' ? cell.body!.next(input) : cell.body!.throw(input);
+    if (next.done) {
+      cell.body = undefined;
+      follow(cell, next.value);
+    } else {
+      waitFor(cell, TaskPromise.resolve(next.value)[CELL]);
+    }
   } catch (thrown) {
-    settle(result, 'rejected', thrown);
+    settle(cell, 'rejected', thrown);
+  }
+  owner = outer;
+}
+
+function react(cell: Cell): void {
+  if (cell.state !== 'pending') return;
+  const { state, value } = cell.source!;
+  if (cell.body) return proceed(cell, state, value);
+  const handler = cell.handlers?.[state === 'fulfilled' ? 0 : 1];
+  if (typeof handler !== 'function') return settle(cell, state, value);
+  cell.handlers = undefined;
+  owner = cell.owner;
+  try {
+    follow(cell, handler(value));
+  } catch (thrown) {
+    settle(cell, 'rejected', thrown);
   }
   owner = undefined;
 }
@@ -151,10 +202,10 @@ function react(result: Cell): void {
 /** Stops the code that would settle a promise, and whatever only that code waits for. */
 function stop(cell: Cell): void {
   if (cell.state !== 'pending' || cell.jobs !== current) return;
-  const source = cell.reaction?.source;
+  const { source } = cell;
   settle(cell, 'rejected', new Error('this promise has lost a race, so it cannot be awaited'));
   cell.onAbandon?.();
-  cell.awaited?.forEach(stop);
+  cell.owned?.forEach(stop);
   if (source?.followers?.every(({ state }) => state !== 'pending')) stop(source);
 }
 
@@ -176,9 +227,10 @@ export function runToRest<T>(action: () => T, jobs = TOP_LEVEL): T {
   globalThis.Promise = TaskPromise as unknown as PromiseConstructor;
   try {
     const value = action();
-    while (ready.length > 0) ready.splice(0).forEach(react);
+    for (let i = 0; i < ready.length; i++) react(ready[i]!);
     return value;
   } finally {
+    ready.length = 0;
     current = outerJobs;
     globalThis.Promise = outerPromise;
   }
@@ -192,6 +244,19 @@ export function beginTopLevel(): () => void {
     globalThis.Promise = outer;
     if (outer === NativePromise) runToRest(() => {});
   };
+}
+
+/** A promise for `complete`, without the cost of an executor. */
+export const pending = <T>() => new TaskPromise() as unknown as Promise<T>;
+
+/** Settles a `pending` promise with what `produce` returns or throws. */
+export function complete<T>(promise: Promise<T>, produce: () => T | PromiseLike<T>): void {
+  const cell = (promise as unknown as TaskPromise)[CELL];
+  try {
+    follow(cell, produce());
+  } catch (thrown) {
+    settle(cell, 'rejected', thrown);
+  }
 }
 
 /** Gives up a promise that was made inside `runToRest`. */

@@ -10,9 +10,11 @@ export interface ResponseOptions {
   headers?: Record<string, string>;
 }
 
-function withType(type: string, { status, headers }: ResponseOptions): ResponseOptions {
-  const isGiven = Object.keys(headers ?? {}).some((name) => name.toLowerCase() === 'content-type');
-  return { status, headers: isGiven ? headers : { 'content-type': type, ...headers } };
+function typed(body: string | undefined, type: string, options?: ResponseOptions): Response {
+  const response = new Response(body, options);
+  const isGiven = options?.headers && response.header('content-type') !== undefined;
+  if (!isGiven) response.headers.unshift(['content-type', type]);
+  return response;
 }
 
 export class Response {
@@ -23,7 +25,7 @@ export class Response {
   declare readonly stream?: ReadableStream<Uint8Array>;
 
   constructor(body?: Data | ReadableStream | null, options: ResponseOptions = {}) {
-    const { status = body === undefined ? 204 : 200, headers = {} } = options;
+    const { status = body === undefined ? 204 : 200, headers } = options;
     if (!Number.isInteger(status) || status < 200 || status > 599) {
       throw new RangeError(`a status must be from 200 to 599, not ${status}`);
     }
@@ -33,16 +35,16 @@ export class Response {
       body = '';
     }
     this.body = body instanceof Uint8Array ? body : toBytes(fromText(body ?? ''));
+    if (!headers) return;
     for (const [name, value] of Object.entries(headers)) this.withHeader(name, value);
   }
 
-  static json(value: unknown, options: ResponseOptions = {}): Response {
-    const json = stringify(value ?? null);
-    return new Response(json, withType('application/json; charset=utf-8', options));
+  static json(value: unknown, options?: ResponseOptions): Response {
+    return typed(stringify(value ?? null), 'application/json; charset=utf-8', options);
   }
 
-  static text(text: string, options: ResponseOptions = {}): Response {
-    return new Response(text, withType('text/plain; charset=utf-8', options));
+  static text(text: string, options?: ResponseOptions): Response {
+    return typed(text, 'text/plain; charset=utf-8', options);
   }
 
   /** Status 303, which sends a browser to `location`. */

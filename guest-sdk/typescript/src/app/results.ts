@@ -25,10 +25,12 @@ function fieldName(bulk: Binary): string {
 
 /** Maps become objects, and `bulk` converts the bulk strings that are not the names of fields. */
 export function fromResp(resp: Binary, bulk: Decode<unknown> = textOrBytes): unknown {
+  if (resp[0] === ':' && resp.length < 18) return +resp.slice(1);
   let at = 0;
   const take = (length: number) => resp.slice(at, (at += length + 2) - 2);
 
-  function next(convert: Decode<unknown>): unknown {
+  // As an expression it can call itself without a cycle, which only the collector would free.
+  const read = function next(convert: Decode<unknown>): unknown {
     const kind = resp[at++];
     const line = take(resp.indexOf('\r\n', at) - at);
     switch (kind) {
@@ -59,6 +61,6 @@ export function fromResp(resp: Binary, bulk: Decode<unknown> = textOrBytes): unk
       default:
         throw new TypeError('a result is not valid RESP3');
     }
-  }
-  return next(bulk);
+  };
+  return read(bulk);
 }

@@ -68,13 +68,14 @@ export function signatureOf(name: string, declared: Declared<Params, Returns>): 
   return { name, summary, visibility, sensitive, params: Object.entries(params), returns };
 }
 
+// An array pattern would make an iterator, which the engine does not optimise away.
 export function encodeArgs({ params }: Signature, args: Record<string, unknown> = {}): Binary[] {
-  return params.map(([name, schema]) => encodeArgument(name, schema, args[name]));
+  return params.map(({ 0: name, 1: schema }) => encodeArgument(name, schema, args[name]));
 }
 
 export function decodeArgs<P extends Params>({ params }: Signature, words: Binary[]): Args<P> {
   const args: Record<string, unknown> = {};
-  params.forEach(([name, schema], i) => {
+  params.forEach(({ 0: name, 1: schema }, i) => {
     args[name] = decodeArgument(name, schema, words[i] ?? '');
   });
   return args as Args<P>;

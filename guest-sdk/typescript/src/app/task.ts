@@ -4,7 +4,7 @@ import type { Binary } from '../binary.ts';
 import { unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
-import { Jobs, runToRest } from './promise.ts';
+import { complete, Jobs, pending, runToRest } from './promise.ts';
 import { toError, type Decode } from './results.ts';
 
 /** What code without rows can ask its host. The answers are the same in every replay. */
@@ -61,7 +61,9 @@ export abstract class Task<T> {
 
   protected begin(): void {
     this.advance(() => {
-      new Promise<T>((resolve) => resolve(this.body())).then(
+      const result = pending<T>();
+      complete(result, this.body);
+      result.then(
         (value) => {
           this.outcome ??= { value };
           warnOfUnused(this.unused);
@@ -92,9 +94,10 @@ function activate(task: Task<unknown> | undefined): void {
 export function expectResult<T>(decode: Decode<T>): [Promise<T>, Deliver] {
   let deliver: Deliver;
   const result = new Promise<Binary>((resolve) => (deliver = resolve));
-  const value = result.then((resp) => {
-    if (resp.startsWith('-')) throw toError(resp);
-    return decode(resp);
-  });
-  return [value, deliver!];
+  return [result.then((resp) => decodeResult(resp, decode)), deliver!];
+}
+
+export function decodeResult<T>(resp: Binary, decode: Decode<T>): T {
+  if (resp[0] === '-') throw toError(resp);
+  return decode(resp);
 }

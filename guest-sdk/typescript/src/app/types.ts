@@ -1,5 +1,6 @@
 // Describes the types of an application as JSON Schema; see `wit/signatures.wit`.
 
+import { hasNativeTypes } from './native.ts';
 import { jsonSchemaOf, type JsonSchema, type Schema } from './schema.ts';
 import type { Signature } from './signature.ts';
 
@@ -50,6 +51,8 @@ class Definitions {
 
 function convert(place: string, schema: Schema): JsonSchema {
   try {
+    // The snapshot keeps the answer, so no instance has to find it.
+    hasNativeTypes(schema);
     return jsonSchemaOf(schema);
   } catch (cause) {
     const { message } = cause as Error;
