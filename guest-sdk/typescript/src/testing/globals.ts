@@ -1,8 +1,19 @@
 // Makes Node's globals behave as in a component while a guest's code runs.
 
 import { beginTopLevel } from '../app/promise.ts';
+import { CryptoKey } from '../crypto/key.ts';
+import * as publicKeys from '../crypto/public-keys.ts';
+import { subtle } from '../crypto/subtle.ts';
 import { getRandomValues, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
+import * as casing from '../intl/casing.ts';
+import * as collator from '../intl/collator.ts';
+import type { Source } from '../intl/data.ts';
+import * as dates from '../intl/date-format.ts';
+import { intlMembers } from '../intl/globals.ts';
+import { liveSource } from '../intl/icu/tables.ts';
+import * as numbers from '../intl/number-format.ts';
+import * as phrases from '../intl/phrases.ts';
 import * as blobs from '../web/blob.ts';
 import { structuredClone } from '../web/clone.ts';
 import * as compression from '../web/compression.ts';
@@ -24,48 +35,63 @@ const source = () => (running.transaction === NO_TRANSACTION ? system : guest);
 
 export function replaceGlobals(): void {
   replaceClockAndRandom();
+  // A package that a test has imported first may have kept Node's object.
   Object.assign(crypto, {
     getRandomValues: (array: ArrayBufferView) => source().getRandomValues(array),
     randomUUID: () => source().randomUUID(),
   });
+  // A guest's local time is UTC.
+  process.env.TZ = 'UTC';
 }
 
+publicKeys.install();
 legacyText.install();
 
 /** `tools/test-bundle.js` keeps Node's own globals here, for the tests and the kit. */
 const NODE_ONLY = Object.keys((Reflect.get(globalThis, '__node') ?? {}) as object);
 
 const GLOBALS = {
-  ...Object.fromEntries(NODE_ONLY.map((name) => [name, undefined])),
   ...webGlobals(),
   ...blobs,
   ...compression,
   ...events,
   ...{ FormData, structuredClone, TextDecoder, TextEncoder, URL, URLSearchParams },
+  crypto: { getRandomValues, randomUUID, subtle },
+  CryptoKey,
   self: globalThis,
 };
 
-type Property = [target: object, name: string, descriptor: PropertyDescriptor | undefined];
+/** What the build would include. */
+const { locales, tables } = (Reflect.get(globalThis, '__intl') ?? {}) as Partial<Source>;
+const INTL = intlMembers(liveSource(locales, tables), [casing, collator, dates, numbers, phrases]);
 
-const propertiesOf = ([target, members]: [object, object]) =>
-  Object.entries(members).map(([name, value]: [string, unknown]): Property => {
-    return [target, name, value ? { value, writable: true, configurable: true } : undefined];
-  });
+type Target = Record<string, unknown>;
 
-const PROPERTIES = propertiesOf([globalThis, GLOBALS]);
-
-/** Sets or deletes a property, and returns its old state. */
-function swap([target, name, descriptor]: Property): Property {
-  const old = Object.getOwnPropertyDescriptor(target, name);
-  if (descriptor) Object.defineProperty(target, name, descriptor);
-  else Reflect.deleteProperty(target, name);
-  return [target, name, old];
-}
+/** Every command swaps them, so they become plain properties, which are quick to assign. */
+const PROPERTIES = [[globalThis, GLOBALS] as const, ...INTL].flatMap(([target, members]) =>
+  Object.entries(members as Target).map(([name, ours]) => {
+    const value = (target as Target)[name];
+    Object.defineProperty(target, name, { value, writable: true, configurable: true });
+    return { target: target as Target, name, ours };
+  }),
+);
 
 /** Returns a function that restores Node's. */
 function useGuestGlobals(): () => void {
-  const saved = PROPERTIES.map(swap);
-  return () => saved.forEach(swap);
+  const global = globalThis as Target;
+  const hidden = NODE_ONLY.filter((name) => name in global).map((name) => {
+    const value = global[name];
+    delete global[name];
+    return { target: global, name, value };
+  });
+  const replaced = PROPERTIES.map(({ target, name, ours }) => {
+    const value = target[name];
+    target[name] = ours;
+    return { target, name, value };
+  });
+  return () => {
+    for (const { target, name, value } of hidden.concat(replaced)) target[name] = value;
+  };
 }
 
 /** Precedes the top-level code of a guest's module. Returns the function to call after that. */

@@ -48,7 +48,11 @@ function requestOf(raw: RawRequest, upload: ByteStream | undefined): globalThis.
   const { method, headers, path, query, params } = raw;
   const hasBody = method !== 'GET' && method !== 'HEAD' && (upload ?? raw.body.length > 0);
   const url = `${new Map(params).get('origin')}${path}${query && `?${query}`}`;
-  const request = new Request(url, { method, headers, body: hasBody ? (upload ?? raw.body) : null });
+  const request = new Request(url, {
+    method,
+    headers,
+    body: hasBody ? (upload ?? raw.body) : null,
+  });
   let departure: AbortController | undefined;
   // Watching the client is an operation, so only a handler that asks for the signal does it.
   const get = () => {
@@ -61,7 +65,9 @@ function requestOf(raw: RawRequest, upload: ByteStream | undefined): globalThis.
 /** The result belongs in the `routes` of `app`. */
 export function mount(name: string, handler: FetchHandler, options: MountOptions = {}): Route {
   if (typeof handler?.fetch !== 'function') {
-    throw new TypeError(`the handler of ${name} needs a method fetch; for a function, use { fetch }`);
+    throw new TypeError(
+      `the handler of ${name} needs a method fetch; for a function, use { fetch }`,
+    );
   }
   const { path = '/', cors = 'host', ...rest } = options;
   let hasWarned = false;

@@ -25,7 +25,7 @@ interface Standard {
   setThePassword(url: UrlRecord, password: string): void;
 }
 
-/** Its tables of international domain names are built on first use. */
+/** It is loaded on first use. */
 // eslint-disable-next-line @typescript-eslint/no-require-imports
 export const standard = () => require('whatwg-url/lib/url-state-machine.js') as Standard;
 

@@ -1,0 +1,49 @@
+// `Intl.PluralRules`.
+
+import * as categories from 'make-plural/pluralCategories';
+import * as rules from 'make-plural/plurals';
+
+import { resolveLocale, type Locales } from './data.ts';
+import { decimalOf, precisionOf, round, written, type Precision } from './decimal.ts';
+import { choice, lacking, type Options } from './options.ts';
+
+/** What to write for each category, or for an exact number. */
+export type Forms<T> = [category: string, form: T][];
+
+function languageOf(locale: string): keyof typeof rules {
+  const language = locale.startsWith('pt-PT') ? 'pt_PT' : locale.split('-')[0]!;
+  return language in rules ? (language as keyof typeof rules) : lacking(`plurals in ${locale}`);
+}
+
+/** `number` is as it is written, since 1 and 1.0 may differ. */
+export function formFor<T>(forms: Forms<T>, locale: string, number: string): T {
+  if (forms.length === 1) return forms[0]![1];
+  const named = new Map(forms);
+  const category = rules[languageOf(locale)](number);
+  return named.get(`${+number}`) ?? named.get(category) ?? named.get('other') ?? forms[0]![1];
+}
+
+export class PluralRules {
+  readonly #options: Precision & { locale: string; type: 'cardinal' | 'ordinal' };
+
+  constructor(locales?: Locales, options: Options = {}) {
+    const type = choice(options, 'type', ['cardinal', 'ordinal']) ?? 'cardinal';
+    this.#options = { locale: resolveLocale(locales), type, ...precisionOf(options, 0, 3) };
+  }
+
+  select(value: number): string {
+    if (!Number.isFinite(Number(value))) return 'other';
+    const options = this.#options;
+    const number = written(round(decimalOf(value), options), options);
+    return rules[languageOf(options.locale)](number, options.type === 'ordinal');
+  }
+
+  selectRange(): never {
+    lacking('selectRange');
+  }
+
+  resolvedOptions(): Options {
+    const { locale, type } = this.#options;
+    return { ...this.#options, pluralCategories: [...categories[languageOf(locale)][type]] };
+  }
+}
