@@ -7,8 +7,24 @@ import { dirname, join, relative, sep } from 'node:path';
 import { bundle, ENTRY } from './bundle.js';
 import { QUALIFIED } from './globals.js';
 import { interpreted } from './interpreter.js';
+import { packageOf } from './packages.js';
 import { snapshot } from './snapshot.js';
 import { worldOf } from './world.js';
+
+/** The default of the host's `--component-bytes-max`. */
+const BYTES_MAX = 32 << 20;
+
+function sizeWarning(bytes, { inputs }) {
+  const sizes = new Map();
+  for (const [file, { bytesInOutput }] of Object.entries(inputs)) {
+    const name = packageOf(file) ?? 'the project';
+    sizes.set(name, (sizes.get(name) ?? 0) + bytesInOutput);
+  }
+  const largest = [...sizes].sort(([, a], [, b]) => b - a).slice(0, 5);
+  return `warning: the component has ${Math.ceil(bytes / 2 ** 20)} MiB, and a node accepts 32
+  most code: ${largest.map(([name, size]) => `${name} (${size >> 10} KiB)`).join(', ')}
+  next: remove packages, locales or static files, or raise --component-bytes-max`;
+}
 
 /** The files of a folder in Base64, by the path at which they are served. */
 async function staticFiles(folder) {
@@ -34,22 +50,22 @@ function asScript() {
   return wholeGuest({ ...options, logLevel: 'silent' }).catch(() => undefined);
 }
 
-export async function build({ out, static: folder }) {
+export async function build({ out, static: folder, strict }) {
   const { name, version = '0.0.0' } = JSON.parse(await readFile('package.json', 'utf8'));
   if (!existsSync(ENTRY)) {
     throw new Error(`${ENTRY} is missing; it must have \`export default service({ ... })\``);
   }
   const script = process.env.VNODE_DEV === '1' ? await asScript() : undefined;
-  const world = worldOf(script ?? (await wholeGuest()));
+  const whole = script ?? (await wholeGuest());
+  const world = worldOf(whole);
   if (folder && !world.exports.includes('app')) {
     throw new Error('--static needs an application; declare the service with `app({ ... })`');
   }
-  // It needs the type checker, which is too slow for a save in `host dev`.
-  if (!script && world.exports.includes('app')) {
-    (await import('./dropped-calls.js')).refuseDroppedCalls();
-  }
+  // The type checker is too slow for a save in `host dev`.
+  if (!script) (await import('./check.js')).check(strict);
   const extras = { version, files: folder ? await staticFiles(folder) : {} };
   const component = await (script ? interpreted(script, world, extras) : snapshot(world, extras));
+  if (component.length > BYTES_MAX) console.error(sizeWarning(component.length, whole.output));
 
   // `host dev` watches the file, and must not see half of it.
   const output = out ?? `target/${name}.wasm`;

@@ -40,14 +40,20 @@ function lint() {
   node(program('eslint', 'bin/eslint.js'), '--max-warnings=0', '.');
 }
 
+const BUILD_OPTIONS = {
+  out: { type: 'string' },
+  static: { type: 'string' },
+  strict: { type: 'boolean' },
+};
+
 const commands = { build, lint, test };
 const name = process.argv[2];
 if (!Object.hasOwn(commands, name)) {
-  console.error('usage: vnode-sdk build [--out FILE] [--static DIR] | lint | test');
+  console.error('usage: vnode-sdk build [--out FILE] [--static DIR] [--strict] | lint | test');
   process.exit(2);
 }
 try {
-  const options = name === 'build' ? { out: { type: 'string' }, static: { type: 'string' } } : {};
+  const options = name === 'build' ? BUILD_OPTIONS : {};
   await commands[name](parseArgs({ args: process.argv.slice(3), options }).values);
 } catch (error) {
   // esbuild has already printed its errors, with their source lines.

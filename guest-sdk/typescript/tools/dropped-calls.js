@@ -4,9 +4,9 @@
 // guest may have sent the call that it returns. Neither is reported.
 
 import { createRequire } from 'node:module';
-import { join, relative, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 
-import { ENTRY, SDK } from './bundle.js';
+import { SDK } from './bundle.js';
 
 const ts = createRequire(import.meta.url)('typescript');
 
@@ -33,33 +33,12 @@ function mayWrite(checker, node) {
   return name === 'on' ? mayWrite(checker, node.expression.expression) : WRITERS.includes(name);
 }
 
-function compile() {
-  const file = ts.sys.fileExists('tsconfig.json') ? 'tsconfig.json' : join(SDK, 'tsconfig.json');
-  const { options } = ts.getParsedCommandLineOfConfigFile(file, {}, ts.sys);
-  return ts.createProgram([ENTRY], options);
+export function isDroppedCall(checker, node) {
+  const value = ts.isExpressionStatement(node) && node.expression;
+  if (!mayWrite(checker, value)) return false;
+  return checker.getTypeAtLocation(value).symbol?.name === 'PendingCall';
 }
 
-/** Throws if the project has such a statement. */
-export function refuseDroppedCalls() {
-  const program = compile();
-  const checker = program.getTypeChecker();
-  const isCall = (node) => checker.getTypeAtLocation(node).symbol?.name === 'PendingCall';
-  const places = [];
-  const visit = (node) => {
-    const value = ts.isExpressionStatement(node) && node.expression;
-    if (mayWrite(checker, value) && isCall(value)) {
-      const file = node.getSourceFile();
-      const { line } = file.getLineAndCharacterOfPosition(node.getStart());
-      places.push(`\n  in: ${relative('.', file.fileName)}:${line + 1}`);
-    }
-    ts.forEachChild(node, visit);
-  };
-  for (const file of program.getSourceFiles()) {
-    if (!file.isDeclarationFile && !isInSdk(file)) visit(file);
-  }
-  if (places.length === 0) return;
-  throw new Error(
-    'a call is never made: a command must .send() it, a procedure await it, and a workflow pass ' +
-      `it to step.call${places.join('')}`,
-  );
-}
+export const DROPPED_CALL =
+  'a call is never made: a command must .send() it, a procedure await it, and a workflow pass it ' +
+  'to step.call';

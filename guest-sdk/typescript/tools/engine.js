@@ -1,7 +1,7 @@
 // Compiles a bundle to a component with componentize-qjs.
 
 import { existsSync } from 'node:fs';
-import { cp, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { ENTRY, SDK } from './bundle.js';
@@ -27,14 +27,44 @@ async function writeWit(folder, world) {
   await writeFile(join(folder, 'world.wit'), witOf(world));
 }
 
+/**
+ * Routes async functions to `fromGenerator` in `src/app/promise.ts`. esbuild's helper remains for
+ * commands, under a name of the same length, so that no column moves.
+ */
+export function withOwnAsync(code) {
+  const renamed = code.replace(/\bvar __async(?=\s*=)/, 'var __plain');
+  if (renamed === code) return code;
+  return `${renamed}
+    function __async(self, args, start) {
+      if (!Promise.fromGenerator) return __plain(self, args, start);
+      try { return Promise.fromGenerator(start.apply(self, args)); }
+      catch (thrown) { return Promise.reject(thrown); }
+    }`;
+}
+
+/**
+ * Lays out the bundle with an entry module that imports it. The engine has then freed its copies of
+ * the bundle's text, and the entry overwrites them with zeros, which a snapshot leaves out.
+ */
+async function writeModules(moduleRoot, code) {
+  const jsPath = join(moduleRoot, 'entry.js');
+  const jsSource = `export * from './${SCRIPT}';
+    Array.from({ length: ${code.length >> 13} }, () => new Uint8Array(1 << 14));`;
+  await mkdir(moduleRoot, { recursive: true });
+  await writeFile(join(moduleRoot, SCRIPT), code);
+  await writeFile(jsPath, jsSource);
+  return { moduleRoot, jsPath, jsSource };
+}
+
 /** Runs the bundle's top-level code, and takes a snapshot of the engine. */
-export async function compile(jsSource, lines, world) {
+export async function compile(code, lines, world) {
   // Imported here, because a development build rarely needs it.
   const { componentize } = await import('componentize-qjs');
   const witPath = 'target/wit';
   await writeWit(witPath, world);
+  const modules = await writeModules('target/bundle', withOwnAsync(code));
   try {
-    return (await componentize({ witPath, jsSource, sync: true })).component;
+    return (await componentize({ witPath, ...modules, sync: true })).component;
   } catch (error) {
     const [, thrown] = /module evaluation: (.*)/.exec(error.message) ?? [];
     if (!thrown) throw error;

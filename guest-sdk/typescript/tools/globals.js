@@ -27,9 +27,13 @@ const EXPORTED = {
   'web/url.ts': ['URL'],
 };
 
+const SUBTLE = /\.subtle\b|\bsubtle( \}|[,:])|\bCryptoKey\b/;
+
 /** The modules whose `install` extends a global, with the code that needs them. */
 const INSTALLED = {
-  'web/legacy-text.ts': /\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i,
+  'crypto/subtle.ts': [SUBTLE],
+  'crypto/public-keys.ts': [SUBTLE, /["`](ECD|RSA|Ed25519|X25519)/i],
+  'web/legacy-text.ts': [/\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i],
 };
 
 /** Node's types declare these for the tests, but a guest does not have them. */
@@ -65,7 +69,7 @@ export function platformOf(code) {
       import { ${names} } from ${source(file)};
       Object.assign(globalThis, { ${names} });`);
   const installed = Object.entries(INSTALLED)
-    .filter(([, use]) => use.test(code))
+    .filter(([, uses]) => uses.every((use) => use.test(code)))
     .map(([file], i) => `import { install as install${i} } from ${source(file)}; install${i}();`);
   return [...exported, ...installed].join('\n');
 }

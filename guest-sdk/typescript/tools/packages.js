@@ -1,7 +1,6 @@
 // Resolves a guest's packages as a worker does, without Node's modules.
 
-import { readFile } from 'node:fs/promises';
-import { builtinModules } from 'node:module';
+import { builtinModules, createRequire } from 'node:module';
 
 export const AS_WORKER = { platform: 'browser', conditions: ['workerd', 'worker', 'module'] };
 
@@ -41,12 +40,36 @@ export const nativeModules = {
   },
 };
 
-/** As text, the table of international domain names is a fraction of its size as bytecode. */
-export const tablesAsText = {
-  name: 'tables as text',
+const resolveFrom = (importer, name) => createRequire(importer).resolve(name);
+const DOMAIN_RULES = resolveFrom(resolveFrom(import.meta.url, 'whatwg-url'), 'tr46');
+
+/** For a name in ASCII, the options of a URL leave only the change to lower case. */
+const lazyDomainRules = (code) => `
+  const rules = {};
+  const load = (text) => (rules.exports ?? Function('module', text)(rules), rules.exports);
+  const text = ${JSON.stringify(code)};
+  exports.toUnicode = (name, options) => load(text).toUnicode(name, options);
+  exports.toASCII = (name, options) =>
+    options?.verifyDNSLength === false && !/[^ -~]|xn--/i.test(name)
+      ? name.toLowerCase()
+      : load(text).toASCII(name, options);`;
+
+/** Fits the packages behind `TextDecoder` and `URL` to the engine. */
+export const platformPackages = {
+  name: 'platform packages',
   setup(build) {
-    build.onLoad({ filter: /tr46.lib.mappingTable\.json$/ }, async ({ path }) => ({
-      contents: `module.exports = JSON.parse(${JSON.stringify(await readFile(path, 'utf8'))});`,
-    }));
+    // Its variants for browsers and Node need what it implements here, or `Buffer`.
+    build.onResolve({ filter: /\/(platform|utf16|utf8|utf8\.auto)\.js$/ }, ({ path, importer }) => {
+      if (packageOf(importer) !== '@exodus/bytes') return undefined;
+      return { path: resolveFrom(importer, path).replace(/\.node\.js$/, '.js') };
+    });
+    // Zod gives every application `URL`, and few meet an international domain name. As text that is
+    // compiled on first use, those rules take a fraction of the space.
+    build.onLoad({ filter: /tr46.index\.js$/ }, async ({ path }) => {
+      if (path !== DOMAIN_RULES) return undefined;
+      const options = { bundle: true, minify: true, format: 'cjs', write: false };
+      const { outputFiles } = await build.esbuild.build({ entryPoints: [path], ...options });
+      return { contents: lazyDomainRules(outputFiles[0].text) };
+    });
   },
 };

@@ -9,19 +9,26 @@ export function isOwnFile(file, sdk) {
   return !isForeign && !resolve(file).startsWith(join(sdk, 'src'));
 }
 
-/** Maps the lines and columns of `code`, which is called `script`, to the guest's `file:line`. */
+/** A file with less code than this has nothing that can throw. */
+const STRIDE = 8;
+
+/**
+ * Maps the lines and columns of `code`, which is called `script`, to the guest's `file:line`, or to
+ * an empty string for other code.
+ */
 export function sourceLines(script, code, payload, sdk) {
   const map = new SourceMap(payload);
   const ownFiles = new Set(payload.sources.filter((file) => isOwnFile(file, sdk)));
   const table = {};
   code.split('\n').forEach((text, line) => {
-    // A line has the code of only one file.
-    if (!ownFiles.has(map.findEntry(line, text.length).originalSource)) return;
+    const isOwn = (column) => ownFiles.has(map.findEntry(line, column).originalSource);
+    const samples = Array.from({ length: text.length / STRIDE + 2 }, (_, i) => i * STRIDE);
+    if (!samples.some(isOwn)) return;
     const segments = [];
     for (let column = 0; column < text.length; column++) {
       const entry = map.findEntry(line, column);
       if (entry.generatedLine !== line) continue;
-      const place = `${entry.originalSource}:${entry.originalLine + 1}`;
+      const place = isOwn(column) ? `${entry.originalSource}:${entry.originalLine + 1}` : '';
       // Stack traces count from 1. The first segment also covers the indentation.
       if (segments.at(-1)?.[1] !== place) segments.push([segments.length && column + 1, place]);
     }
@@ -32,6 +39,7 @@ export function sourceLines(script, code, payload, sdk) {
 
 /** The innermost `file:line` of the guest in a stack trace, if there is one. */
 export function placeOf(stack, table) {
-  const lines = [...stack.matchAll(/([\w.<>]+:\d+):\d+\)?$/gm)].map(([, line]) => table[line]);
-  return lines.find(Boolean)?.[0][1];
+  return [...stack.matchAll(/([\w.<>]+:\d+):(\d+)\)?$/gm)]
+    .map(([, line, column]) => table[line]?.findLast(([start]) => start <= Number(column))?.[1])
+    .find(Boolean);
 }

@@ -7,7 +7,8 @@ import { extname, join, resolve, sep } from 'node:path';
 
 import { bundle, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
 import { NODE_GLOBALS } from './globals.js';
-import { packageOf } from './packages.js';
+import { intlOf } from './intl.js';
+import { packageOf, platformPackages } from './packages.js';
 import { isOwnFile } from './source-lines.js';
 
 /**
@@ -25,7 +26,8 @@ function separateGlobals(build, isLowered) {
   const namespace = 'guest-globals';
   build.onResolve({ filter: /^guest-globals$/ }, (args) => ({ path: args.importer, namespace }));
   build.onLoad({ filter: /./, namespace }, () => ({
-    contents: `import { beginModule } from './globals.ts'; export default beginModule(${isLowered});`,
+    contents: `import { beginModule } from './globals.ts';
+      export default beginModule(${isLowered});`,
     resolveDir: join(SDK, 'src/testing'),
   }));
   build.onLoad({ filter: /\.tsx?$/, namespace: 'file' }, async ({ path }) => {
@@ -55,7 +57,11 @@ function resolveAsGuest(build, inputs) {
 }
 
 export async function bundleTests(outdir) {
-  const guest = await bundle(existsSync(ENTRY) ? `import './${ENTRY}';` : '', { logLevel: 'error' });
+  const entry = existsSync(ENTRY) ? `export * as guest from './${ENTRY}';` : '';
+  const guest = await bundle(entry, { logLevel: 'error' });
+  const intl = intlOf(guest.code);
+  // If the guest has no `Intl`, only one that a test declares can use it, with any locale.
+  const limits = intl.modules.length > 0 ? `globalThis.__intl = ${JSON.stringify(intl)};` : '';
   const build = (isLowered, logLevel) =>
     esbuild.build({
       entryPoints: ['tests/**/*.test.ts'],
@@ -64,13 +70,14 @@ export async function bundleTests(outdir) {
       bundle: true,
       format: 'esm',
       platform: 'node',
-      banner: { js: BANNER },
+      banner: { js: BANNER + limits },
       define: { 'process.env.NODE_ENV': '"test"' },
       sourcemap: 'inline',
       sourcesContent: false,
       supported: isLowered ? WITHOUT_ASYNC : {},
       logLevel,
       plugins: [
+        platformPackages,
         { name: 'globals', setup: (build) => separateGlobals(build, isLowered) },
         { name: 'packages', setup: (build) => resolveAsGuest(build, guest.inputs) },
       ],

@@ -4,7 +4,8 @@ import { join, relative } from 'node:path';
 
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
 import { globalsIn, platformOf, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
-import { tablesAsText } from './packages.js';
+import { intlOf, intlSetup } from './intl.js';
+import { platformPackages } from './packages.js';
 
 /**
  * A feature is used if its `module` is in the bundle, or an application names one of its `globals`.
@@ -49,7 +50,7 @@ export function worldOf({ code, output: { inputs } }) {
   );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
   const lists = ['imports', 'exports', 'setup', 'glue'].map((field) => [field, all(field)]);
-  return { ...Object.fromEntries(lists), platform: platformOf(code) };
+  return { ...Object.fromEntries(lists), platform: platformOf(code), intl: intlOf(code) };
 }
 
 export function witOf({ imports, exports }) {
@@ -90,11 +91,14 @@ export function linkerOf({ setup, glue, exports }) {
 }
 
 /** Options for esbuild in this world. Imports that it lacks become empty modules. */
-export function optionsOf({ imports, exports, platform }) {
+export function optionsOf({ imports, exports, platform, intl }) {
   const setup = (build) => {
     const namespace = 'platform';
     build.onResolve({ filter: /^guest-platform$/ }, ({ path }) => ({ path, namespace }));
-    build.onLoad({ filter: /./, namespace }, () => ({ contents: platform, resolveDir: SDK }));
+    build.onLoad({ filter: /./, namespace }, async () => ({
+      contents: platform + (await intlSetup(intl)),
+      resolveDir: SDK,
+    }));
     build.onResolve({ filter: OPTIONAL_IMPORT }, ({ path }) => {
       const [, name] = OPTIONAL_IMPORT.exec(path);
       return imports.includes(name) ? undefined : { path: name, namespace: 'absent' };
@@ -102,8 +106,11 @@ export function optionsOf({ imports, exports, platform }) {
     build.onLoad({ filter: /./, namespace: 'absent' }, () => ({ contents: 'export default {}' }));
   };
   return {
+    // The engine keeps the text of every function.
+    minifyWhitespace: true,
+    lineLimit: 200,
     external: ['vnode:*', 'wasi:*'],
-    plugins: [{ name: 'world', setup }, tablesAsText],
+    plugins: [{ name: 'world', setup }, platformPackages],
     supported: exports.includes('app') ? WITHOUT_ASYNC : {},
   };
 }

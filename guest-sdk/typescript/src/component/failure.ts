@@ -16,7 +16,7 @@ export interface Failure {
 function places(stack: string, sources: SourceLines): string[] {
   return [...stack.matchAll(/([\w.<>]+:\d+):(\d+)\)?$/gm)].flatMap(([, line, column]) => {
     const segment = sources[line!]?.findLast(([start]) => start <= Number(column));
-    return segment ? [segment[1]] : [];
+    return segment?.[1] ? [segment[1]] : [];
   });
 }
 
