@@ -101,7 +101,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS)) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard .ci/* tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
+	@shellcheck $(wildcard .ci/* tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/libraries/typescript/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -175,6 +175,8 @@ libraries: nodes
 	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries:: slots::
 	@echo "== real libraries in Python guests"
 	@tests/libraries/python.sh
+	@echo "== real libraries and the web's globals in a TypeScript guest"
+	@tests/libraries/typescript/run.sh
 
 # Backups in S3, against SeaweedFS, which needs micromamba. `make soak` includes it.
 .PHONY: s3-test

@@ -44,7 +44,7 @@ typescript() {
   done
   local modules=$root/guest-sdk/typescript/node_modules
   NODE_PATH=$modules "$modules/.bin/eslint" --config tests/libraries/eslint.config.cjs \
-    tests/libraries tests/clients host/benches/{wallet,bullmq}
+    --ignore-pattern tests/libraries/typescript tests/libraries tests/clients host/benches/{wallet,bullmq}
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.

@@ -27,7 +27,29 @@ fn python_has_every_feature() {
 
 #[test]
 fn typescript_has_every_feature() {
-    foreign("typescript", "parity-typescript").inspect(|file| conforms(file, relays));
+    let more = |node: &Node| {
+        relays(node);
+        mounts(&Site::of(node));
+    };
+    foreign("typescript", "parity-typescript").inspect(|file| conforms(file, more));
+}
+
+/// Only the handler at `/mounted/open` does its own CORS.
+fn mounts(site: &Site) {
+    let allow = "access-control-allow-origin";
+    let own = site.send("PUT /mounted/a?b", "");
+    assert_eq!(own.text, format!("PUT {}/mounted/a?b", site.url));
+    assert_eq!(own.header(allow), "");
+    let foreign = site.signed_in("eyJhbGciOiJIUzI1NiJ9.e30.AAAA");
+    assert_eq!(foreign.get("/mounted").status, 200);
+
+    let stranger = site.with("origin", "https://other.example");
+    let stranger = stranger.with("access-control-request-method", "PUT");
+    for method in ["OPTIONS", "PUT"] {
+        assert_eq!(stranger.send(&format!("{method} /mounted"), "").status, 403);
+        let open = stranger.send(&format!("{method} /mounted/open"), "");
+        assert_eq!((open.status, open.header(allow)), (200, "*"));
+    }
 }
 
 struct App {

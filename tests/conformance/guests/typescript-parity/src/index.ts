@@ -6,6 +6,7 @@ import { outbound, procedure, Response, route, step, store, table, workflow } fr
 import * as z from 'zod';
 
 import { brief, flow, outcome, Probe, proceed } from './probe.ts';
+import { mountedRoutes } from './mounted.ts';
 import { relayRoutes } from './relay.ts';
 import { Lab, measure } from './values.ts';
 
@@ -325,7 +326,7 @@ export default app({
   entities: [Shelf, Stock, Note, Probe, Lab],
   procedures: [stocks, login, whoami, isDone, proceed, outcome, measure],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
-  routes: [shelve, restock, echo, hook, ...relayRoutes],
+  routes: [shelve, restock, echo, hook, ...relayRoutes, ...mountedRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
   migration: notes,

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Compares npm packages and the web's globals in a guest with the same code under Node.
+# SEEDS is the number of generated inputs for each probe.
+set -uo pipefail
+cd "$(dirname "$0")" || exit
+root=$(cd ../../.. && pwd)
+sdk=$root/guest-sdk/typescript
+host=${HOST_BINARY:-$root/target/debug/host}
+# shellcheck source=tests/nodes.sh
+. "$root/tests/nodes.sh"
+
+for project in "$sdk" .; do
+  (cd "$project" && npm install --loglevel error --no-audit --no-fund --ignore-scripts) || exit
+done
+node "$sdk/tools/cli.js" lint && node "$sdk/tools/cli.js" build --strict || exit
+"$sdk/node_modules/.bin/esbuild" tests/compare.ts --bundle --packages=external --platform=node \
+  --format=esm --outfile=target/compare.js --log-level=error || exit
+
+# One guest has all the packages, and a probe makes several signatures in one round.
+start_node libraries --vnode target/libraries.wasm --ring-size 8 --web 127.0.0.1:0 \
+  --component-bytes-max 64MiB --memory-per-vnode 256MiB --command-budget 5s \
+  --web-client-rate-max 100000
+web=$(sed -n 's/^web *\(http:[^ ]*\).*/\1/p' "$work/libraries.log")
+TZ=UTC LC_ALL=en_US.UTF-8 VNODE_ENDPOINT=$node_http \
+  node --test-reporter=spec target/compare.js "$host" "$web"
