@@ -105,6 +105,7 @@ export const compact = table(
     const [shift, first] = [+digits - shown, 10 ** (shown - 1)];
     const template = (amount: number) => {
       const parts = format.formatToParts(+`${amount}e${shift}`);
+      if (width !== 'currency') return templateOf(parts);
       const isOwn = (part: Part) => isNumeric(part) || part.type === 'compact';
       return templateOf(parts.slice(parts.findIndex(isOwn), parts.findLastIndex(isOwn) + 1));
     };
