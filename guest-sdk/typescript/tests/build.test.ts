@@ -78,6 +78,7 @@ test('a service with a top-level await gets a snapshot, even in development', (t
   );
   assert.equal(stderr, '');
   assert.equal(component().includes('vnode-source'), false);
+  assert.match(component().slice(-44), /^vnode-inputs/);
 });
 
 test('a save reuses the interpreter, which has only the interfaces that the guest uses', (t) => {

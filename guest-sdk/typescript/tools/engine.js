@@ -31,7 +31,7 @@ async function writeWit(folder, world) {
  * Routes async functions to `fromGenerator` in `src/app/promise.ts`. esbuild's helper remains for
  * commands, under a name of the same length, so that no column moves.
  */
-export function withOwnAsync(code) {
+function withOwnAsync(code) {
   const renamed = code.replace(/\bvar __async(?=\s*=)/, 'var __plain');
   if (renamed === code) return code;
   return `${renamed}

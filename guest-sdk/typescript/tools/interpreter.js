@@ -1,16 +1,16 @@
 // The development build: a cached interpreter with the SDK and the guest's packages, to which the
 // guest's own files are appended as the section `vnode-source`. See `wit/source.wit`.
 
-import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { SourceMap } from 'node:module';
 import { join } from 'node:path';
 import { runInNewContext } from 'node:vm';
 
 import { bundle, component, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
-import { compile, contractFolder, startFailure } from './engine.js';
+import { digestOf } from './digest.js';
+import { compile, startFailure } from './engine.js';
 import { topLevelGlobals } from './globals.js';
+import { customSection } from './section.js';
 import { isOwnFile, sourceLines } from './source-lines.js';
 import { optionsOf, linkerOf } from './world.js';
 
@@ -59,23 +59,6 @@ async function sourceOf({ version, files }) {
   };
 }
 
-function filesIn(folder) {
-  const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
-  return entries.filter((entry) => entry.isFile()).map((file) => join(file.parentPath, file.name));
-}
-
-/** A hash of all that an interpreter is made from. The SDK's manifest pins the tools. */
-function cacheKey(entry, packageFiles) {
-  const folders = [join(SDK, 'src'), join(SDK, 'tools'), contractFolder()];
-  const settings = ['package.json', 'tsconfig.json'].map((file) => join(SDK, file));
-  const hash = createHash('sha256').update(entry);
-  for (const file of [...packageFiles, ...settings, ...folders.flatMap(filesIn)].sort()) {
-    // A module that a package disables for this platform is listed, but is not a file.
-    if (existsSync(file)) hash.update(file).update(readFileSync(file));
-  }
-  return hash.digest('hex');
-}
-
 async function interpreterFor(world, packages, packageFiles) {
   const names = packages.map((name) => JSON.stringify(name));
   const contents = `
@@ -85,7 +68,8 @@ async function interpreterFor(world, packages, packageFiles) {
     const packages = { ${names.map((name, i) => `${name}: package${i}`)} };
     const exported = interpret(packages, link, runToRest);
     ${world.exports.map((name) => `export const ${name} = exported('${name}');`).join('')}`;
-  const file = join(CACHE, `${cacheKey(contents + JSON.stringify(world), packageFiles)}.wasm`);
+  const digest = digestOf(contents + JSON.stringify(world), world, packageFiles);
+  const file = join(CACHE, `${digest.toString('hex')}.wasm`);
   const cached = await readFile(file).catch(() => undefined);
   if (cached) return cached;
 
@@ -97,19 +81,6 @@ async function interpreterFor(world, packages, packageFiles) {
   await writeFile(`${file}.tmp`, interpreter);
   await rename(`${file}.tmp`, file);
   return interpreter;
-}
-
-/** Bytes after their length in LEB128. */
-function counted(bytes) {
-  const length = [];
-  let rest = bytes.length;
-  for (; rest > 127; rest >>>= 7) length.push((rest & 127) | 128);
-  return Buffer.concat([Buffer.of(...length, rest), bytes]);
-}
-
-function customSection(name, bytes) {
-  const content = Buffer.concat([counted(Buffer.from(name)), bytes]);
-  return Buffer.concat([Buffer.of(0), counted(content)]);
 }
 
 /**

@@ -1,7 +1,9 @@
 // The normal build: a snapshot of the engine after the guest's top-level code has run.
 
 import { bundle, ENTRY, SDK } from './bundle.js';
+import { digestOf } from './digest.js';
 import { compile, SCRIPT } from './engine.js';
+import { customSection } from './section.js';
 import { sourceLines } from './source-lines.js';
 import { optionsOf, linkerOf } from './world.js';
 
@@ -18,5 +20,7 @@ export async function snapshot(world, { version, files }) {
   const program = `function __program() {
     return { ...${JSON.stringify({ version, sources })}, files: () => (${JSON.stringify(files)}) };
   }`;
-  return compile(code + program, sources, world);
+  // Two snapshots of the same code differ, so this tells `host deploy` whether anything changed.
+  const inputs = customSection('vnode-inputs', digestOf(code + program, world));
+  return Buffer.concat([await compile(code + program, sources, world), inputs]);
 }
