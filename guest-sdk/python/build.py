@@ -33,9 +33,7 @@ def main() -> None:
     if os.environ.get("VNODE_DEV") == "1":
         interpreter.build(project, output)
     else:
-        project.check_types()
-        modules = project.imports()
-        compiler.componentize(project, compiler.features_of(modules), modules, output)
+        compiler.build(project, output)
 
 
 if __name__ == "__main__":

@@ -71,6 +71,24 @@ def test_an_interpreter_is_built_again_only_if_it_lacks_something(
     assert Path("out.wasm").read_bytes() == b"component" + section
 
 
+def test_a_release_ends_with_a_hash_of_its_inputs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def section_after(file: str, text: str) -> bytes:
+        Path("src", file).write_text(text)
+        compiler.build(Project(Path("venv")), Path("out.wasm"))
+        return Path("out.wasm").read_bytes()
+
+    monkeypatch.setattr(compiler, "componentize", lambda *args: args[-1].write_bytes(b""))
+    monkeypatch.chdir(tmp_path)
+    Path("src").mkdir()
+    Path("pyproject.toml").write_text('[project]\nname = "p"')
+    first = section_after("app.py", "")
+    assert first[:-32] == b"\0\x2d\x0cvnode-inputs"
+    assert section_after("app.py", "#") != section_after("app.py", "") == first
+    assert section_after(".data", "") != first
+
+
 @contextmanager
 def mounted(section: bytes) -> Iterator[None]:
     bundle = Bundle()

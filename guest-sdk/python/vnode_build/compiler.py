@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from . import wasm
-from .project import SDK, SOURCES, Project, run
+from .project import SDK, SOURCES, Project, files_in, run
 
 PACKAGE = "componentize-py==0.25.1"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound"}
@@ -39,6 +39,16 @@ def write_bindings(project: Project, folder: Path) -> None:
     with TemporaryDirectory() as scratch:
         command = _command(project, FEATURES | {"source"}, scratch)
         run([*command, "bindings", folder], "cannot generate the bindings")
+
+
+def build(project: Project, output: Path) -> None:
+    """The release build. No two snapshots are equal, so the host compares a hash of the inputs."""
+    modules = project.imports()
+    project.check_types()
+    inputs = project.fingerprint(files_in(SOURCES, with_hidden=True))
+    componentize(project, features_of(modules), modules, output)
+    with output.open("ab") as file:
+        file.write(wasm.custom_section(b"vnode-inputs", inputs))
 
 
 def componentize(project: Project, features: Set[str], modules: Set[str], output: Path) -> None:

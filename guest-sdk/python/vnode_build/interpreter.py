@@ -1,13 +1,12 @@
 """The development build: a cached interpreter, followed by the sources as in wit/source.wit."""
 
-import hashlib
 import json
 import shutil
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
 from pathlib import Path
 
 from . import compiler, wasm
-from .project import SDK, Project, files_in
+from .project import Project
 
 _CACHE = Path("target/interpreter")
 _SECTION = b"vnode-source"
@@ -39,7 +38,7 @@ def _interpreter(project: Project) -> Path:
     """The cached interpreter, which is built again if it lacks a module or its inputs differ."""
     modules = project.imports()
     features = compiler.features_of(modules)
-    component = _CACHE / f"{_fingerprint(project, features)}.wasm"
+    component = _CACHE / f"{project.fingerprint(sorted(features)).hex()[:32]}.wasm"
     listing = component.with_suffix(".txt")
     if component.exists() and listing.exists() and modules <= {*listing.read_text().split()}:
         return component
@@ -53,14 +52,3 @@ def _interpreter(project: Project) -> Path:
     unfinished.replace(component)
     listing.write_text("\n".join(sorted(modules)))
     return component
-
-
-def _fingerprint(project: Project, features: Set[str]) -> str:
-    """A hash of the features, the SDK and the installed packages, which include the compiler."""
-    inputs: list[object] = [sorted(features), project.dependencies]
-    inputs += [files_in(SDK / folder) for folder in ("vnode", "vnode_build", "wit")]
-    inputs += [(SDK / name).read_bytes() for name in ("component.py", "world.wit")]
-    for folder in project.site_packages():
-        # An installer lists the hash of each file of a package there.
-        inputs += [record.read_bytes() for record in sorted(folder.glob("*.dist-info/RECORD"))]
-    return hashlib.sha256(repr(inputs).encode()).hexdigest()[:32]

@@ -1,5 +1,6 @@
 """The project in the current directory: its manifest, its sources and its virtual environment."""
 
+import hashlib
 import os
 import subprocess
 import sys
@@ -19,14 +20,15 @@ def run(command: Sequence[str | Path], failure: str, env: Mapping[str, str] | No
         sys.exit(f"error: {failure}")
 
 
-def files_in(folder: Path) -> dict[str, bytes]:
-    """The files under a folder by their relative paths, without hidden ones and bytecode."""
+def files_in(folder: Path, *, with_hidden: bool = False) -> dict[str, bytes]:
+    """The files under a folder by their relative paths, without bytecode."""
     files: dict[str, bytes] = {}
     for path in sorted(folder.iterdir()):
-        if path.name.startswith(".") or path.name == "__pycache__":
+        if (path.name.startswith(".") and not with_hidden) or path.name == "__pycache__":
             continue
         if path.is_dir():
-            files |= {f"{path.name}/{name}": data for name, data in files_in(path).items()}
+            inner = files_in(path, with_hidden=with_hidden)
+            files |= {f"{path.name}/{name}": data for name, data in inner.items()}
         elif path.is_file():
             files[path.name] = path.read_bytes()
     return files
@@ -59,6 +61,18 @@ class Project:
 
     def site_packages(self) -> list[Path]:
         return sorted(self.venv.glob("lib/python*/site-packages"))
+
+    def fingerprint(self, more: object) -> bytes:
+        """A hash of `more`, the SDK and the installed packages, which include the compiler."""
+        inputs = [more, self.dependencies]
+        inputs += [files_in(SDK / folder) for folder in ("vnode", "vnode_build", "wit")]
+        inputs += [(SDK / name).read_bytes() for name in ("component.py", "world.wit")]
+        for folder in self.site_packages():
+            # An installer lists the hash of each file there. Scripts contain this machine's paths.
+            for record in sorted(folder.glob("*.dist-info/RECORD")):
+                lines = record.read_bytes().splitlines()
+                inputs.append([line for line in lines if not line.startswith(b"..")])
+        return hashlib.sha256(repr(inputs).encode()).digest()
 
     def cache(self, name: str) -> Path:
         """A folder that the user's projects share, or this project's own if there is no home."""
