@@ -122,14 +122,7 @@ impl FileRows<'_> {
             FileRequest::Write(chunk, bytes) => {
                 out.extend(encode(&self.write(&chunk.key(), bytes)?))
             }
-            FileRequest::Read(chunk) => {
-                let (hash, key) = (self.hash, &chunk.key());
-                out.extend_from_slice(
-                    self.store
-                        .get_internal(RowKey { hash, key })?
-                        .unwrap_or_default(),
-                );
-            }
+            FileRequest::Read(chunk) => self.read(&chunk.key(), out)?,
             FileRequest::Remove(chunk) => {
                 let range = self.store.ring_size().range_of(self.hash);
                 let is_free = !tasks::is_held(self.store, range, self.now_ms)?;
@@ -196,18 +189,24 @@ impl FileRows<'_> {
     }
 
     fn entries(&mut self, from: &[u8]) -> Result<Vec<Entry>, ReplicaError> {
-        let scan = Scan {
-            from: Bound::Included(self.row(from)),
-            to_hash: self.hash,
-            max_rows: PAGE_ENTRIES,
-            max_bytes: usize::MAX,
-        };
+        let scan = self.rows_from(from, PAGE_ENTRIES);
         let mut entries = Vec::new();
         self.store.scan_current(&scan, &mut |row, object| {
             entries.extend(Replica::internal_value(row.key, object).and_then(decode::<Entry>));
             ControlFlow::Continue(())
         })?;
         Ok(entries)
+    }
+
+    /// Unlike a lookup, a scan leaves no copy of the chunk in the partition's buffer.
+    fn read(&mut self, key: &[u8], out: &mut Vec<u8>) -> Result<(), ReplicaError> {
+        let scan = self.rows_from(key, 1);
+        self.store.scan(&scan, &mut |row, object| {
+            let bytes = Replica::internal_value(key, object).filter(|_| row.key == key);
+            out.extend_from_slice(bytes.unwrap_or_default());
+            ControlFlow::Break(())
+        })?;
+        Ok(())
     }
 
     fn write(&mut self, key: &[u8], bytes: &[u8]) -> Result<bool, ReplicaError> {
@@ -217,6 +216,15 @@ impl FileRows<'_> {
             self.put_bytes(key, bytes)?;
         }
         Ok(has_room)
+    }
+
+    fn rows_from<'k>(&self, key: &'k [u8], max_rows: usize) -> Scan<'k> {
+        Scan {
+            from: Bound::Included(self.row(key)),
+            to_hash: self.hash,
+            max_rows,
+            max_bytes: usize::MAX,
+        }
     }
 
     fn row<'k>(&self, key: &'k [u8]) -> RowKey<'k> {

@@ -20,6 +20,7 @@ use crate::{ReplicaError, room};
 
 /// Capacity of the merge buffer that is kept between commits.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
+const LARGE_COMMIT_BYTES: usize = 128 << 10;
 
 /// State that is derived from the rows, and must therefore be notified of every commit.
 pub(crate) trait Observer {
@@ -423,9 +424,24 @@ impl RowStore {
         }
         mem::swap(&mut self.staged, &mut self.committed);
         self.staged.clear();
+        if self.committed.as_bytes().len() > LARGE_COMMIT_BYTES {
+            self.forget_chunks();
+        }
         self.scratch.clear();
         self.scratch.shrink_to(SCRATCH_BYTES_MAX);
         commit.map(Some)
+    }
+
+    /// A file's chunks reach every partition, and each would keep buffers of their size.
+    #[cold]
+    fn forget_chunks(&mut self) {
+        if self
+            .committed
+            .changes()
+            .any(|one| vnode_store::is_bulk(one.row))
+        {
+            (self.staged, self.committed) = (Batch::new(), Batch::new());
+        }
     }
 
     /// Swaps this replica's stored rows with those of `other`. If this replica is used for a dry

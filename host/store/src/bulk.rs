@@ -9,11 +9,11 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::catalog::PartitionKey;
 use crate::error::{io_error, read_error};
-use crate::sealed::{checksum, sync_directory};
+use crate::sealed::sync_directory;
 use crate::tables::evict;
 use crate::{RowKey, StoreError};
 
@@ -25,8 +25,8 @@ pub(crate) const OBJECT_BYTES_MIN: usize = 16 << 10;
 /// journal's syncs.
 const SYNCED_TOGETHER: usize = 4;
 /// The bytes of changed bulk rows at which a flush begins, and at which their writers should wait.
-const FLUSH_BYTES: u64 = 32 << 20;
-const UNFLUSHED_BYTES_MAX: u64 = 40 << 20;
+const FLUSH_BYTES: u64 = 24 << 20;
+const UNFLUSHED_BYTES_MAX: u64 = 32 << 20;
 
 /// The key of a bulk row. It repeats the row's hash, which sets it apart from the keys of guests.
 pub fn bulk_key(hash: u64, name: &[u8]) -> Vec<u8> {
@@ -51,7 +51,7 @@ impl Stub {
     fn of(object: &[u8]) -> Stub {
         Stub {
             bytes: object.len(),
-            checksum: checksum(0, object),
+            checksum: xxh3_64(object),
         }
     }
 
@@ -138,12 +138,14 @@ impl BulkFiles {
         object: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let path = self.path(at);
-        object.resize(stub.bytes, 0);
-        let what = match File::open(&path).and_then(|mut file| file.read_exact(object)) {
-            Ok(()) if Stub::of(object) == stub => return Ok(()),
-            Ok(()) => "its checksum is wrong",
+        object.clear();
+        object.reserve_exact(stub.bytes);
+        let what = match File::open(&path)
+            .and_then(|file| file.take(stub.bytes as u64).read_to_end(object))
+        {
+            Ok(_) if Stub::of(object) == stub => return Ok(()),
+            Ok(_) => "its checksum is wrong",
             Err(error) if error.kind() == ErrorKind::NotFound => "it is missing",
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => "it is too short",
             Err(error) => return Err(read_error(&path)(error)),
         };
         Err(StoreError::corrupt(path, what))
