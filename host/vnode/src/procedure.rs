@@ -113,6 +113,8 @@ pub struct Execution {
     cursor: Cursor,
     /// Whether a round in an instance of its own has exceeded [`LIGHT_ROUND`].
     is_heavy: bool,
+    /// Whether other procedures have used its private instance before.
+    is_in_spare: bool,
 }
 
 /// Where a procedure is suspended.
@@ -138,6 +140,7 @@ impl Execution {
             place: Place::Nowhere,
             cursor: Cursor::default(),
             is_heavy: false,
+            is_in_spare: false,
         }
     }
 
@@ -231,6 +234,28 @@ impl Execution {
     /// # Errors
     /// If the guest fails.
     pub fn step_private(
+        &mut self,
+        log: &Log,
+        slot: Option<usize>,
+        budget: Duration,
+    ) -> Result<Progress, GuestError> {
+        if !matches!(self.place, Place::Private(_)) && log.is_whole() {
+            self.leave();
+            let spare = self.version.procedures.take_spare();
+            self.is_in_spare = spare.is_some();
+            self.cursor = Cursor::default();
+            self.place = spare.map_or(Place::Nowhere, |one| Place::Private(Box::new(one)));
+        }
+        let stepped = self.run_private(log, slot, budget);
+        // What earlier procedures have left in a spare instance must not fail this one.
+        let has_trapped = !matches!(stepped, Ok(_) | Err(GuestError::Deadline));
+        match has_trapped && log.is_whole() && std::mem::take(&mut self.is_in_spare) {
+            true => self.run_private(log, slot, budget),
+            false => stepped,
+        }
+    }
+
+    fn run_private(
         &mut self,
         log: &Log,
         slot: Option<usize>,

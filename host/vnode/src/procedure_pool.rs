@@ -18,6 +18,8 @@ use crate::memory_budget::{MemoryBudget, Reservation};
 const PRIVATE_MAX: usize = 8;
 /// How long a procedure stays away from the shared instances after it has failed in one.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
+/// The idle instances that are kept for procedures on their own threads.
+const SPARES_MAX: usize = 4;
 /// How long a procedure starts on the compute threads after it has needed them.
 const LONG_FOR: Duration = Duration::from_secs(600);
 /// The memory of the instances that long streams and long computations keep to themselves.
@@ -36,6 +38,7 @@ pub struct ProcedurePool {
     computing: Arc<Semaphore>,
     computing_clients: Lanes,
     instances: MemoryBudget,
+    spares: Mutex<Vec<ProcedureInstance>>,
     /// What is known about each procedure, by number.
     habits: Mutex<BTreeMap<u16, Habits>>,
     memory: MemoryBudget,
@@ -72,6 +75,7 @@ impl ProcedurePool {
             computing: Arc::new(Semaphore::new(executors.max(1))),
             computing_clients: Lanes::default(),
             instances: MemoryBudget::new(INSTANCE_BYTES_MAX),
+            spares: Mutex::default(),
             habits: Mutex::default(),
             tracked: AtomicU64::new(0),
             memory: MemoryBudget::new(BYTES_MAX),
@@ -88,6 +92,7 @@ impl ProcedurePool {
     /// waiting in one.
     #[doc(hidden)]
     pub fn stop_idle(&self) {
+        self.spares.lock().clear();
         for mut slot in self.slots.iter().filter_map(Mutex::try_lock) {
             // Each procedure holds memory from before its first step until its end.
             if !std::mem::take(&mut slot.is_used) && self.memory.used() == 0 {
@@ -96,8 +101,8 @@ impl ProcedurePool {
         }
     }
 
-    /// Gives an idle instance to a slot that has none. Starting one may take longer than an
-    /// executor can wait.
+    /// Gives an idle instance to a slot that has none, or keeps it as a spare. Starting one may
+    /// take longer than an executor can wait.
     pub(crate) fn offer(&self, instance: Box<ProcedureInstance>, preferred: Option<usize>) {
         let preferred = preferred.and_then(|slot| self.slots.get(slot));
         let slots = preferred.into_iter().chain(self.slots.iter().step_by(2));
@@ -105,7 +110,16 @@ impl ProcedurePool {
         if let Some(mut slot) = slots.find(|slot| slot.instance.is_none()) {
             slot.generation += 1;
             slot.instance = Some(instance);
+            return;
         }
+        let mut spares = self.spares.lock();
+        if spares.len() < SPARES_MAX {
+            spares.push(*instance);
+        }
+    }
+
+    pub(crate) fn take_spare(&self) -> Option<ProcedureInstance> {
+        self.spares.lock().pop()
     }
 
     /// Waits until a procedure may have an instance of its own. Clients take turns.
