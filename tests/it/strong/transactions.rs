@@ -13,6 +13,39 @@ fn serving(guest: &str, flags: &[&str]) -> Cluster {
 }
 
 #[test]
+fn steps_and_retries_of_a_transaction_apply_once_in_either_placement() {
+    for placement in ["sharded", "single"] {
+        let cluster = serving("bank", &["--placement", placement]);
+        let client = &mut cluster.node(1).client();
+        let names = Vec::from_iter((0..2000).map(|nth| format!("a{nth}")));
+        let open = |name| tests::resp::line(&format!("OPEN {name} 10"));
+        client.pipeline(&Vec::from_iter(names.iter().map(open)));
+        for (script, expected) in [
+            ("VNODE.WITH ID one -- SWEEP a0 a1", "10"),
+            ("PAY a2 a0 3; VNODE.WITH ID one -- SWEEP a0 a1", "10"),
+            ("VNODE.WITH ID two -- PAY a0 a1 4", "INSUFFICIENT"),
+            (
+                "PAY a2 a0 3; VNODE.WITH ID two -- PAY a0 a1 4",
+                "INSUFFICIENT",
+            ),
+            ("SWEEP a0 nobody", "NOTFOUND"),
+            ("BALANCE a0", "6"),
+        ] {
+            assert_eq!(run(client, script), expected, "{placement}: {script}");
+        }
+        for (id, end) in [("first", "completed"), ("second", "INSUFFICIENT")] {
+            client.run(&format!("PAY_LATER {id} a0 a1 4 0"));
+            eventually(end, || {
+                let status = client.call(&["WORKFLOW.STATUS", id]);
+                shown(status).contains(end).then_some(())
+            });
+        }
+        assert_eq!(run(client, "MULTI; BALANCE a0; BALANCE a1; EXEC"), "[2 24]");
+        assert_eq!(client.call(&["TOTAL", &format!("{names:?}")]).int(), 20_000);
+    }
+}
+
+#[test]
 fn a_failed_command_in_a_transaction_writes_nothing_and_the_others_commit() {
     let cluster = serving("wallet", &[]);
     let client = &mut cluster.node(1).client();

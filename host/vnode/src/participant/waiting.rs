@@ -150,12 +150,9 @@ fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
                 .command(request.command)
                 .is_none_or(|spec| spec.writes()),
         ),
-        // A listing must have the entities that an acknowledged transaction has created.
-        Op::Serial(Serial::Entities { .. }) => {
-            entity = bucket_of(entity);
-            Some(false)
-        }
         Op::Serial(Serial::Watch { .. } | Serial::Entities(_)) => Some(false),
+        // An intent may delete a file.
+        Op::Serial(Serial::Files(_)) => Some(true),
         Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
         _ => None,
     };
