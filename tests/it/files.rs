@@ -250,6 +250,15 @@ fn deleted_and_abandoned_files_give_their_room_back() {
     drop(abandoned);
     await_chunks(&node, 0);
 
+    let mut client = node.client();
+    client.run("MULTI");
+    for album in ["x", "y"] {
+        put(&site, album, "small");
+        client.run(&format!("CHOOSE album:{album} none"));
+    }
+    assert_eq!(client.run("EXEC").items().len(), 2);
+    assert!(listed(&node, "album").is_empty());
+
     let id = put(&site, "a", &text);
     retry(&node, &format!("CHOOSE album:b {id}"));
     for refused in ["CHOOSE album:a fail", "CHOOSE album:b none"] {

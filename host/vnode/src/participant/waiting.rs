@@ -150,7 +150,7 @@ fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
                 .command(request.command)
                 .is_none_or(|spec| spec.writes()),
         ),
-        Op::Serial(Serial::Watch { .. } | Serial::Entities(_)) => Some(false),
+        Op::Serial(Serial::Watch { .. }) => Some(false),
         // An intent may delete a file.
         Op::Serial(Serial::Files(_)) => Some(true),
         Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
