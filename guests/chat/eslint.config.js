@@ -1,1 +1,3 @@
-export { default } from 'vnode-sdk/eslint.config.js';
+import sdk from 'vnode-sdk/eslint.config.js';
+
+export default [{ ignores: ['src/page/client'] }, ...sdk];

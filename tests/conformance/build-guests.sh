@@ -125,9 +125,10 @@ typescript() {
     if cmp -s $project/package.json $project/node_modules/.installed; then continue; fi
     (cd $project && install npm install --no-audit --no-fund && cp package.json node_modules/.installed)
   done
-  with_typescript_sdk chat guests/chat
   # The copies count as sources, so a change to the client rebuilds the page.
   (cd guests/board && node copy-client.js)
+  (cd guests/chat && node ../board/copy-client.js)
+  with_typescript_sdk chat guests/chat
   with_typescript_sdk board guests/board
   with_typescript_sdk parity-typescript tests/conformance/guests/typescript-parity
 }

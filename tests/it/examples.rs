@@ -1,6 +1,7 @@
 //! The example applications, each through a kill, a join and a rollout.
 
 mod board;
+mod chat;
 mod checkout;
 mod poll;
 

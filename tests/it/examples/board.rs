@@ -38,21 +38,25 @@ fn two_windows_converge_and_see_only_their_boards_through_a_kill_a_join_and_a_ro
 
 #[test]
 fn the_committed_client_is_the_generated_one() {
-    let (folder, board) = (tempfile::tempdir().unwrap(), guest("board"));
+    check_client("board");
+}
+
+pub(super) fn check_client(name: &str) {
+    let (folder, file) = (tempfile::tempdir().unwrap(), guest(name));
     let generate = [
         "client",
         "generate",
-        arg(&board),
+        arg(&file),
         "--lang",
         "typescript",
         "--out",
     ];
     succeeds(tests::command().args(generate).arg(folder.path()));
-    let committed = root().join("guests/board/src/page/client");
+    let committed = root().join(format!("guests/{name}/src/page/client"));
     let [generated, committed] = [folder.path(), &committed]
         .map(|folder| Vec::from_iter(tree(folder).into_iter().map(|(_, bytes)| bytes)));
     assert!(
         generated == committed,
-        "run `npm run client` in guests/board"
+        "run `npm run client` in guests/{name}"
     );
 }
