@@ -122,7 +122,7 @@ async function attaches(ada, bob, eve) {
 
   await enter(eve, origin, 'Eve', 'not-the-invitation');
   await sees(eve, 'you need an invitation');
-  const token = await eve.evaluate(() => localStorage.getItem('chat-token'));
+  const token = await eve.evaluate(() => globalThis.localStorage.getItem('chat-token'));
   const status = async (headers) => (await fetch(request.url(), { headers })).status;
   assert.equal(await status({}), 401);
   assert.equal(await status({ authorization: `Bearer ${token}` }), 403);

@@ -1,6 +1,6 @@
 //! Long steps and long computations, with the guest `relay`. The tests play the endpoint.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::time::Instant;
 
 use tests::peer::{Listener, Peer};
@@ -108,15 +108,32 @@ fn the_attempt_of_a_stalled_primary_does_not_mix_with_the_next() {
 
     signal("STOP", &stalled);
     old.send("stale");
-    let (mut new, second_head) = answer(&endpoint, "plain");
-    new.send("b");
-    note(node, &id, "b]");
+    // The primary may move once more, which closes the request of that attempt too.
+    let mut new = None;
+    eventually("a write of a later attempt", || {
+        let socket = new
+            .get_or_insert_with(|| {
+                let (mut source, head) = answer(&endpoint, "plain");
+                assert_eq!(head, first_head);
+                drop(source.socket().write_all(b"b"));
+                source
+            })
+            .socket();
+        socket.set_nonblocking(true).unwrap();
+        if !socket
+            .peek(&mut [0])
+            .is_err_and(|why| why.kind() == ErrorKind::WouldBlock)
+        {
+            new = None;
+        }
+        note(node, &id, "]").ends_with("b]").then_some(())
+    });
     signal("CONT", &stalled);
     old.until_closed();
     retry(node, &format!("WORKFLOW.CANCEL {id}"));
-    assert_eq!(note(node, &id, "CANCELLED"), "[1:a][2:b]CANCELLED");
+    let text = note(node, &id, "CANCELLED");
+    assert_eq!(text.rfind("[1:"), Some(0), "{text}");
     assert_has(&first_head, "idempotency-key");
-    assert_eq!(first_head, second_head);
 }
 
 #[test]
