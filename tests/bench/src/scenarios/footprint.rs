@@ -39,7 +39,7 @@ pub(super) fn run(bench: &Bench) {
             ]);
             figures
         };
-        let name = format!("{language}, durable writes through a route");
+        let name = format!("{language}, writes in a route");
         bench.row(&name, measure).run_once();
     }
 }
