@@ -254,10 +254,11 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
         (unindexed, "project:a#1 project:b#1 project:a#2", ""),
     ] {
         let time = time.as_str().unwrap();
-        host(
+        let said = host(
             node,
             &format!("history restore-entity tracker project:a --to {time} --yes"),
         );
+        assert!(!said.contains("INDEX.SET"), "{said}");
         socket.await_value(&json!(of_ann));
         await_reply(node, "ASSIGNED bob", of_bob);
     }

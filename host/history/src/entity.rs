@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use vnode::failure::Failure;
 use vnode::history::{HistoryRequest, Rewind, is_restored};
+use vnode_replica::entities::shared;
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, RowChange, Source};
 use vnode_replica::tasks::Deferred;
 
@@ -53,7 +54,12 @@ pub(crate) fn query_of(hash: u64, before: Option<ChangeId>, after_ms: u64) -> Ol
 /// Whether an effect reaches beyond its entity, so that no restore takes it back.
 pub fn is_irreversible(effect: &Deferred) -> bool {
     use vnode_replica::tasks::Action::Timer;
-    !matches!(effect, Deferred::Cancel(_) | Deferred::Add(_, Timer { .. }))
+    !matches!(effect, Deferred::Cancel(_) | Deferred::Add(_, Timer { .. })) && !is_of_index(effect)
+}
+
+/// Whether an effect only carries a change of the entity's rows to a shared index.
+pub fn is_of_index(effect: &Deferred) -> bool {
+    matches!(effect, Deferred::Add(_, action) if shared::is_update(action))
 }
 
 impl History<'_> {

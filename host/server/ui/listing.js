@@ -79,7 +79,7 @@ export function entityListing() {
   let shownType = '';
 
   return {
-    content: card('Data', 'In the order of the ring', filter, list),
+    content: card('Data', 'In the order of the ring', h('div', { class: 'stack' }, filter, list)),
     /** @param {string} service */
     load(service) {
       const base = url`/v1/services/${service}/entities`;

@@ -13,6 +13,7 @@ use vnode_access::{Resource, Role};
 use vnode_api::history::{ChangedRow, EntityChange};
 use vnode_api::time;
 use vnode_backup::redis;
+use vnode_history::entity::is_of_index;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::server::split_database;
@@ -144,7 +145,10 @@ impl<'a> Viewer<'a> {
         }
         let outline = (!is_whole).then(|| call.outline());
         let shown = outline.as_ref().unwrap_or(call);
-        let effects = shown.effects.iter().filter(|_| self.sees_all);
+        let effects = shown
+            .effects
+            .iter()
+            .filter(|one| self.sees_all && !is_of_index(one));
         let link = record.link().filter(|link| *link != Link::default());
         Some(EntityChange {
             id: id.to_string(),
