@@ -14,6 +14,7 @@ use sha2::Sha256;
 use wasmtime::Module;
 use wasmtime::component::Component;
 
+use super::compiler;
 use super::engine::Engine;
 use super::guest::Guest;
 
@@ -70,7 +71,7 @@ impl CompileCache {
         let cached = self.load(&path, |code| unsafe {
             Component::deserialize(engine, code)
         });
-        let compile = || Component::from_binary(engine, bytes);
+        let compile = || compiler::component(engine, bytes);
         cached.map_or_else(
             || compile().inspect(|new| self.write(&path, new.serialize())),
             Ok,
@@ -91,7 +92,7 @@ impl CompileCache {
         let (path, engine) = (self.path(engine, digest), engine.wasmtime());
         // SAFETY: see `load`.
         let cached = self.load(&path, |code| unsafe { Module::deserialize(engine, code) });
-        let compile = || Module::from_binary(engine, bytes);
+        let compile = || compiler::module(engine, bytes);
         cached.map_or_else(
             || compile().inspect(|new| self.write(&path, new.serialize())),
             Ok,

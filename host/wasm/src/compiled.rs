@@ -17,7 +17,7 @@ use wasmtime::Module;
 use wasmtime::component::{Component, Linker};
 
 use self::libraries::{Split, import_name};
-use crate::{CompileCache, Engine, digest_of};
+use crate::{CompileCache, Engine, compiler, digest_of};
 
 /// The machine code of a guest.
 #[derive(Clone)]
@@ -49,13 +49,13 @@ impl Compiled {
         let library = |bytes: &&[u8]| {
             part(&parts.libraries, bytes, |digest| match cache {
                 Some(cache) => cache.module(engine, digest, bytes),
-                None => Module::from_binary(engine.wasmtime(), bytes),
+                None => compiler::module(engine.wasmtime(), bytes),
             })
         };
         let component = || {
             part(&parts.components, &split.component, |digest| match cache {
                 Some(cache) => cache.component(engine, digest, &split.component),
-                None => Component::from_binary(engine.wasmtime(), &split.component),
+                None => compiler::component(engine.wasmtime(), &split.component),
             })
         };
         let libraries = || {

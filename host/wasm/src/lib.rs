@@ -16,6 +16,7 @@ mod cache;
 mod command;
 mod compat;
 mod compiled;
+mod compiler;
 pub mod component_store;
 mod declared;
 mod engine;
