@@ -70,6 +70,17 @@ pub struct ServiceDefinition {
     pub sender_generation: u32,
 }
 
+/// The query parameters for listing the services to back up.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default)]
+pub struct CatalogQuery {
+    /// Whether the client holds every strong service, which keeps transactions whole. Otherwise,
+    /// from feature level 4 on, all of them have `has_tasks`, for which older clients hold them.
+    pub holds_strong: bool,
+}
+
 /// The query parameters for reading a page of rows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

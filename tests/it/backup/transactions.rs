@@ -232,3 +232,19 @@ fn every_copy_has_the_exact_total_while_transfers_run_through_a_failover() {
         assert_eq!(total(&target, "bank"), TOTAL, "{id}");
     }
 }
+
+#[test]
+fn an_older_cli_is_made_to_hold_a_strong_service_without_tasks() {
+    let cluster = Cluster::of(1, &in_memory());
+    cluster.seated();
+    let node = cluster.node(1);
+    deploy(node, "kv", &["--as", "copy", "--consistency", "strong"]);
+    let has_tasks = |query: &str| {
+        let catalog = node.json(&format!("/v1/backups/catalog{query}"));
+        let mut all = catalog["services"].as_array().unwrap().iter();
+        let copy = all.find(|one| one["definition"]["name"] == "copy").unwrap();
+        copy["definition"]["has_tasks"] == true
+    };
+    eventually("a reason to hold it", || has_tasks("").then_some(()));
+    assert!(!has_tasks("?holds_strong=true"));
+}

@@ -3,8 +3,8 @@
 use super::media::{Bytes, Wasm};
 use super::{NO_SERVICE, NOT_UPGRADED, RANGE_DOWN};
 use crate::backup::{
-    Catalog, ChangesQuery, HoldRequest, ImportQuery, LeaseRequest, LoadQuery, ReadQuery,
-    RestoreQuery, RestoreRequest, StepDone,
+    Catalog, CatalogQuery, ChangesQuery, HoldRequest, ImportQuery, LeaseRequest, LoadQuery,
+    ReadQuery, RestoreQuery, RestoreRequest, StepDone,
 };
 use crate::backup_settings::{BackupSettings, SwitchRequest, Switched};
 use crate::entity::Erasures;
@@ -22,7 +22,7 @@ fn list_erasures() -> Erasures {
 
 /// List the services to back up
 GET "/v1/backups/catalog" needs Cluster(Admin);
-fn backup_catalog() -> Catalog {
+fn backup_catalog() query(CatalogQuery) -> Catalog {
     200: "The services and their definitions",
     409: NOT_UPGRADED,
 }

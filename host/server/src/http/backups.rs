@@ -17,8 +17,8 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
 use vnode::service::Service;
 use vnode_api::backup::{
-    Catalog, CatalogEntry, HoldAction, HoldRequest, INTERRUPTED, ReadQuery, ServiceDefinition,
-    StepDone,
+    Catalog, CatalogEntry, CatalogQuery, HoldAction, HoldRequest, INTERRUPTED, ReadQuery,
+    ServiceDefinition, StepDone,
 };
 use vnode_handoff::survey::survey;
 use vnode_history::intents::settle;
@@ -41,7 +41,10 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 const HOLD_GRACE: Duration = Duration::from_millis(250);
 const DONE: Json<StepDone> = Json(StepDone { done: true });
 
-pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, Problem> {
+pub(super) async fn backup_catalog(
+    State(node): Node,
+    Query(query): Query<CatalogQuery>,
+) -> Result<Json<Catalog>, Problem> {
     require_upgraded(&node)?;
     let adopted = node.rollouts().adopt().await;
     if !adopted.map_err(|error| refused(error.into()))? {
@@ -51,13 +54,12 @@ pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, P
     }
     let view = node.runtime().view();
     let hosted = view.map().services().hosted().into_iter();
+    let needs_reason_to_hold = !query.holds_strong && node.runtime().is_at_level_4();
     let services = hosted.filter_map(|(name, entry)| {
-        Some(describe(
-            &node,
-            &view,
-            name,
-            (entry, view.map().versions().get(name)?),
-        ))
+        let versions = view.map().versions().get(name)?;
+        let mut one = describe(&node, &view, name, (entry, versions));
+        one.definition.has_tasks |= needs_reason_to_hold && entry.settings.mode == Mode::Strong;
+        Some(one)
     });
     Ok(Json(Catalog {
         cluster: view.map().cluster().to_string(),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use vnode_api::backup::{
-    Catalog, ChangesQuery, ChangesStep, HoldAction, HoldRequest, INTERRUPTED, ImportQuery,
-    LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreQuery, RestoreRequest,
+    Catalog, CatalogQuery, ChangesQuery, ChangesStep, HoldAction, HoldRequest, INTERRUPTED,
+    ImportQuery, LeaseRequest, LeaseStep, LoadQuery, ReadQuery, RestoreQuery, RestoreRequest,
 };
 use vnode_api::backup_settings::{BackupSettings, SwitchRequest};
 use vnode_api::entity::Erasures;
@@ -66,7 +66,7 @@ impl Remote {
     }
 
     pub(in crate::cli) fn fetch_catalog(&self) -> Result<Catalog, ClientError> {
-        self.fetch(routes::backup_catalog())
+        self.fetch(routes::backup_catalog(&CatalogQuery { holds_strong: true }))
     }
 
     /// Fetches one page of a service's rows, in encoded form.
