@@ -109,7 +109,7 @@ impl Account {
         // A phone's keyboard adds a space, which must not make a second account.
         self.email = self.email.trim().to_owned();
         self.profile.username = Vec::from_iter(self.profile.username.split_whitespace()).join(" ");
-        let Profile { username, bio, image } = &self.profile;
+        let Profile { username, bio, image, .. } = &self.profile;
         check("username", username, 64)?;
         // The name is part of its profile's URL.
         let is_relative = username.split(['/', '\\']).any(|part| matches!(part, "." | ".."));

@@ -15,6 +15,8 @@ pub(crate) struct Profile {
     pub(crate) username: String,
     pub(crate) bio: Option<String>,
     pub(crate) image: Option<String>,
+    /// Unused, but earlier versions cannot read a profile without it.
+    pub(crate) revision: u64,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
