@@ -116,4 +116,17 @@ fn a_deploy_is_one_version_that_a_rollback_takes_back() {
     project.deploy(node, &[]);
     node.must(&["guest", "finalize", "shop"]);
     serves(other, "two", &config, &others);
+
+    // A rollback also restores a setting that had returned to its default.
+    for settings in [
+        "history = { keep = '1m', size = '1MiB' }",
+        "history.keep = '1m'",
+    ] {
+        project.edit("three", settings);
+        project.deploy(node, &["--unguarded"]);
+    }
+    node.must(&["guest", "rollback", "shop"]);
+    eventually("the earlier size of the history", || {
+        (node.json("/v1/services/shop/history")["bytes_max"] == 1 << 20).then_some(())
+    });
 }

@@ -180,5 +180,9 @@ fn apply_unchanged(
             *map = next;
         }
     }
+    // A removed setting may read as its default, which is no change by an operator.
+    for one in &mut all {
+        one.to = one.setting.read(map, service);
+    }
     all
 }
