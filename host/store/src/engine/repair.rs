@@ -3,11 +3,12 @@
 //! The caller decides which of those rows are given up. The others become [holes](crate::holes), as
 //! all of them are while a repair is under way.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
 use super::{Backend, Disk, DiskSettings, Engine, Parts, Purpose};
-use crate::bulk::{BulkFiles, Stub, row_bytes};
+use crate::bulk::{BulkFiles, Stub, is_bulk, row_bytes};
 use crate::catalog::{Catalog, PartitionKey};
 use crate::damage::{Alarm, Damage, Pace, Partitions};
 use crate::holes::Holes;
@@ -83,10 +84,19 @@ impl Engine {
         let total = Damage::of_error(error)?;
         let partial = || {
             let (catalog, _) = Parts::open(path)?;
-            let journal = recovery::recover(&path.join("journal"), &mut |_, _, _| Ok(()))?;
+            // An interrupted flush may have removed the files of these rows, but not their stubs.
+            let mut journaled = BTreeSet::new();
+            let journal = recovery::recover(&path.join("journal"), &mut |place, _, changes| {
+                let bulk = changes.filter(|change| is_bulk(change.row));
+                journaled.extend(bulk.map(|change| (place, change.row.key.to_vec())));
+                Ok(())
+            })?;
+            let is_hidden = |place: PartitionKey, row: RowKey<'_>| {
+                journaled.contains(&(place, row.key.to_vec()))
+            };
             let mut tables = Tables::open(&path.join("tables"), &DiskSettings::default())?;
             tables.set_holes(catalog.holes());
-            let defects = tables.verify(&|_, _| false, &mut |_| ControlFlow::Continue(()))?;
+            let defects = tables.verify(&is_hidden, &mut |_| ControlFlow::Continue(()))?;
             Ok(match find_gap(&catalog, &tables, &journal) {
                 Ok(Some(gap)) => Damage::total(format!("{} is damaged: {gap}", path.display())),
                 _ => Damage::of_defects(defects, &catalog).unwrap_or(total),
