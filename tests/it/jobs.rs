@@ -263,6 +263,10 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
         await_reply(node, "ASSIGNED bob", of_bob);
     }
     host(node, "entity erase tracker project:b --yes");
+    assert_eq!(
+        retry(node, "ASSIGNED ann").text(),
+        "project:a#1 project:a#2"
+    );
     socket.await_value(&json!("project:a#1 project:a#2"));
 
     // The old version knows nothing of the entries, and empties a table.

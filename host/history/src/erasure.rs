@@ -12,6 +12,8 @@ use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
 use vnode::service::Service;
 use vnode_replica::cursor;
+use vnode_replica::entities::EntityRequest;
+use vnode_replica::entities::shared::FILL;
 use vnode_replica::erasure::{Erase, StepId, answered_step};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
 use vnode_ring::MapChange;
@@ -21,12 +23,13 @@ use vnode_ring::service::Mode;
 use vnode_runtime::Runtime;
 use vnode_runtime::router::files;
 use vnode_runtime::tasks::cleanup::pending_streams;
+use vnode_runtime::tasks::entities;
 use vnode_store::Changes;
 
 use crate::entity::query_of;
 use crate::{History, past, record_of};
 
-/// How long one attempt waits for workflows to record their replies, and how often it checks.
+/// How long one attempt waits for workflows or shared indexes, and how often it checks.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The number of replies that one request erases.
@@ -83,6 +86,7 @@ pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failu
                 .await;
             swept.map_err(|why| Failure::NotActive(format!("cannot erase its files: {why}")))?;
         }
+        entity.await_indexes().await?;
     }
     propose(
         runtime,
@@ -180,6 +184,30 @@ impl Entity<'_> {
             sleep(CHECK_EVERY).await;
         }
         Ok(())
+    }
+
+    /// Waits until the shared indexes have dropped their copies, which the rewrite of the disks and
+    /// the next backup would otherwise keep.
+    async fn await_indexes(self) -> Result<(), Failure> {
+        let (runtime, service) = (self.history.runtime, self.history.service);
+        let fill = runtime
+            .registry
+            .command_table()
+            .find(service.index.into(), FILL);
+        if fill.is_none() {
+            return Ok(());
+        }
+        let (begun, mut last) = (Instant::now(), None);
+        while begun.elapsed() < RECORDED_WITHIN {
+            let request = EntityRequest::Unindexed(last);
+            last = entities::call::<Option<u64>>(runtime, service, self.hash, &request).await?;
+            if last.is_none() {
+                return Ok(());
+            }
+            sleep(CHECK_EVERY).await;
+        }
+        let why = "a shared index still has records of the entity; see `host effects status`";
+        Err(Failure::NotActive(why.into()))
     }
 
     async fn answered_steps(self) -> Result<Vec<StepId>, Failure> {
