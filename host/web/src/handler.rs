@@ -24,7 +24,7 @@ use crate::limits::Limit;
 use crate::live::Question;
 use crate::refusal::{Refusal, Shown, json_response};
 use crate::sites::{Found, Lookup};
-use crate::stored::{Answer, FILE_HEADER, Transfer};
+use crate::stored::{Answer, Transfer, names_file};
 use crate::streaming::{Departure, Remainder};
 use crate::watch::{Client, Watch};
 use crate::{
@@ -408,7 +408,7 @@ impl<'a> Handler<'a> {
         };
         self.has_run = true;
         let response = self.call_route(site, (route, params), body, caller).await?;
-        if !response.body().is_empty() || !response.headers().contains_key(FILE_HEADER) {
+        if !names_file(&response) {
             return Ok(response);
         }
         self.sequel = Sequel::Body;

@@ -19,7 +19,7 @@ use crate::refusal::{Refusal, json_response};
 use crate::{Response, Site, Web, conditional, streaming};
 
 /// The header with which a route answers with a file. Its value is the percent-encoded id.
-pub(crate) const FILE_HEADER: &str = "vnode-file";
+const FILE_HEADER: &str = "vnode-file";
 
 /// The types that browsers show without running anything in the site's origin.
 #[rustfmt::skip]
@@ -128,6 +128,13 @@ impl<'a> Transfer<'a> {
     }
 }
 
+/// Whether a route answers with a file. Middleware that refuses a response may keep its headers.
+pub(crate) fn names_file(response: &Response) -> bool {
+    response.body().is_empty()
+        && response.status().is_success()
+        && response.headers().contains_key(FILE_HEADER)
+}
+
 /// The memory that the transfer of a file counts against its client.
 fn buffered(size: u64) -> usize {
     usize::try_from(size).map_or(CHUNK_BYTES, |size| size.min(CHUNK_BYTES))
@@ -181,5 +188,24 @@ fn refusal(error: Error) -> Refusal {
         "NOTFOUND" => Refusal::not_found(),
         "CONFLICT" => Refusal::new(StatusCode::CONFLICT, "CONFLICT", "this URL has been used"),
         code => Refusal::of_reply(format!("-{code} {error}").as_bytes(), &Manifest::default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_or_a_redirect_serves_no_file() {
+        for (status, is_served) in [(200_u16, true), (204, true), (302, false), (403, false)] {
+            let head = http::Response::builder()
+                .status(status)
+                .header(FILE_HEADER, "a");
+            assert_eq!(
+                names_file(&head.body(Bytes::new()).unwrap()),
+                is_served,
+                "{status}"
+            );
+        }
     }
 }
