@@ -43,6 +43,18 @@ impl Difference {
     pub fn needs_admin(&self) -> bool {
         self.setting.needs_admin(self.to.is_none())
     }
+
+    /// Whether it would harm the old version, or drop history that no rollback could bring back.
+    fn must_wait(&self) -> bool {
+        let number = |value: &Option<String>| value.as_ref()?.parse::<u64>().ok();
+        match self.setting {
+            Setting::Limit(Limit::HistoryTime | Limit::HistorySize) => {
+                number(&self.to) < number(&self.from)
+            }
+            Setting::Mount | Setting::Origin(_) | Setting::Issuer(_) => false,
+            _ => self.to.is_none(),
+        }
+    }
 }
 
 /// What the map remembers of a service's last deploy.
@@ -58,8 +70,16 @@ pub(super) struct Pending {
     rollout: u64,
     declared_before: BTreeSet<Setting>,
     applied: Vec<Difference>,
-    /// The removals that wait until the old version no longer runs.
+    /// The changes that wait until the old version no longer runs.
     deferred: Vec<Difference>,
+}
+
+impl Project {
+    fn is_deferring(&self) -> bool {
+        self.pending
+            .as_ref()
+            .is_some_and(|one| !one.deferred.is_empty())
+    }
 }
 
 impl Declaration {
@@ -101,8 +121,11 @@ impl Declaration {
             Some(event) => map.apply_service_event(&event)?,
             None => map.services.require_hosted(service).map(|_| ())?,
         }
-        let must_wait =
-            |one: &Difference| is_rollout && one.to.is_none() && one.setting.serves_guest();
+        let is_under_way = is_rollout
+            || map
+                .app(service)
+                .is_some_and(|app| app.project.is_deferring());
+        let must_wait = |one: &Difference| is_under_way && one.must_wait();
         let (deferred, applied): (Vec<_>, Vec<_>) = self
             .differences(map, service)
             .into_iter()

@@ -116,14 +116,6 @@ impl Setting {
         }
     }
 
-    /// Whether the old version may depend on it, so that its removal must wait.
-    pub(super) fn serves_guest(&self) -> bool {
-        !matches!(
-            self,
-            Setting::Mount | Setting::Origin(_) | Setting::Issuer(_)
-        )
-    }
-
     pub(super) fn read(&self, map: &ClusterMap, service: &str) -> Option<String> {
         let own = map.services.get(service).map(|entry| &entry.settings);
         let web = map.web_settings(service);
