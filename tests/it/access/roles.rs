@@ -33,7 +33,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
         ("GET", "services", "dead-letters" | "secrets") => "deploy",
         ("GET", "services", "{id}") if path.contains("/workflows/") => "deploy",
         ("GET", "services", _) if path.contains("/files") => "deploy",
-        ("GET", ..) => "read",
+        ("GET", ..) | ("POST", "services", "snapshot") => "read",
         ("POST", "services", "{command}") => "write",
         ("POST", "services", _) if path.contains("/jobs") => "write",
         (_, "services", _) => "deploy",

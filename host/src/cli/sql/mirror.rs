@@ -1,7 +1,7 @@
 //! Fills the copy from a snapshot, and keeps it current from the change feed. A page of the feed
 //! has whole transactions, and is committed together with its cursor.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
 use vnode_api::history::{Feed, FeedQuery, LATEST};
@@ -25,12 +25,15 @@ use crate::text::warn;
 const PAGE_CHANGES: usize = 10_000;
 const WAIT_MS: u64 = 5000;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often a follower asks whether its origin has changed. The node audits each such request.
+const DESCRIBE_EVERY: Duration = Duration::from_secs(60);
 
 /// The service that a copy is made of.
 pub(super) struct Mirror<'a> {
     remote: &'a Remote,
     service: &'a str,
     origin: Origin,
+    described: Instant,
 }
 
 impl<'a> Mirror<'a> {
@@ -40,6 +43,7 @@ impl<'a> Mirror<'a> {
             remote,
             service,
             origin,
+            described: Instant::now(),
         })
     }
 
@@ -119,7 +123,9 @@ impl<'a> Mirror<'a> {
             .as_ref()
             .map(|at| self.changes(&at.cursor, WAIT_MS))
             .transpose()?;
-        self.origin = snapshot::describe(self.remote, self.service)?;
+        if at.is_none() || self.described.elapsed() >= DESCRIBE_EVERY {
+            *self = Mirror::of(self.remote, self.service)?;
+        }
         match at
             .as_mut()
             .filter(|at| at.origin == encode(&self.origin))
