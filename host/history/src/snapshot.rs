@@ -24,8 +24,9 @@ use crate::past::Rows;
 const PAGE_BYTES: usize = 1 << 20;
 /// The changes are read after this many pages, so that the ranges do not lose track of them.
 const PAGES_PER_PASS: u8 = 32;
-/// The limits of the last changes. With more bytes, the hold is put off until the client has them.
-const LAST_BYTES_MAX: usize = 64 << 20;
+/// The limits on a page of corrections, and on such pages in a row.
+const CORRECTED_BYTES_MAX: usize = 32 << 20;
+const CORRECTIONS_MAX: u8 = 64;
 const HOLD_MAX: Duration = Duration::from_secs(5);
 /// After a hold, a node lets the service run for this many times as long before its next one.
 const REST_FACTOR: u32 = 4;
@@ -62,7 +63,7 @@ pub struct Position {
     scan: Option<Vec<u8>>,
     /// The watches of a strong service's ranges.
     tracking: Option<Vec<u8>>,
-    /// The pages that were scanned since the changes were read.
+    /// The number of pages since the last pass during the scan.
     pages: u8,
 }
 
@@ -185,13 +186,16 @@ async fn correct(walk: &Walk<'_>, at: &mut Position) -> Result<Vec<u8>, ReadErro
         tracking: tracking.ok_or(ReadError::Interrupted)?,
         rows: Vec::new(),
     };
-    let is_last = match changes.read_next().await {
-        Ok(false) if at.scan.is_none() => changes.finish().await,
-        Ok(has_more) => {
-            at.pages = if has_more { PAGES_PER_PASS } else { 0 };
+    at.pages = at.pages.saturating_add(1);
+    let is_last = match changes.read_pass().await {
+        // Writers are not slowed, so their changes may never run out.
+        _ if at.pages > PAGES_PER_PASS + CORRECTIONS_MAX => Err(ReadError::Interrupted),
+        Ok(true) if at.scan.is_none() => changes.finish().await,
+        Ok(true) => {
+            at.pages = 0;
             Ok(false)
         }
-        failed => failed,
+        unfinished => unfinished,
     };
     match is_last {
         Ok(false) => at.tracking = Some(changes.tracking.to_bytes()),
@@ -207,22 +211,22 @@ struct Corrections<'a> {
 }
 
 impl Corrections<'_> {
-    /// Returns false at the end of a pass.
-    async fn read_next(&mut self) -> Result<bool, ReadError> {
-        let rows = self.tracking.next(self.walk).await?;
-        self.rows.extend(rows.as_bytes());
-        Ok(!rows.is_empty())
-    }
-
-    /// Waits for the transactions in flight, and reads a pass. Returns false if it is too large.
-    async fn read_settled(&mut self) -> Result<bool, ReadError> {
-        settle(self.walk.runtime, self.walk.service).await?;
-        while self.rows.len() < LAST_BYTES_MAX {
-            if !self.read_next().await? {
+    /// Reads the rest of a pass. Returns false if the page is full before.
+    async fn read_pass(&mut self) -> Result<bool, ReadError> {
+        while self.rows.len() < CORRECTED_BYTES_MAX {
+            let rows = self.tracking.next(self.walk).await?;
+            if rows.is_empty() {
                 return Ok(true);
             }
+            self.rows.extend(rows.as_bytes());
         }
         Ok(false)
+    }
+
+    /// Waits for the transactions in flight, and then reads a pass.
+    async fn read_settled(&mut self) -> Result<bool, ReadError> {
+        settle(self.walk.runtime, self.walk.service).await?;
+        self.read_pass().await
     }
 
     /// Reads the changes that complete the snapshot. Returns false if they are too many for now.
@@ -234,8 +238,9 @@ impl Corrections<'_> {
         let mut rested_at = service.snapshot_turn.lock().await;
         sleep_until(rested_at.unwrap_or_else(Instant::now)).await;
         // If nothing has changed since the last pass, the rows are from one moment already.
+        let bytes = self.rows.len();
         let is_read = self.read_settled().await?;
-        if !is_read || self.rows.is_empty() {
+        if !is_read || self.rows.len() == bytes {
             return Ok(is_read);
         }
         let (id, started) = (self.walk.reader.unwrap_or(0), Instant::now());

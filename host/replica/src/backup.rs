@@ -28,6 +28,18 @@ const BUSY_PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// stores, and one more for a large tag.
 const WATCHES_MAX: usize = 32;
 
+/// Marks the id of a snapshot's watches and hold; a backup's id has 53 bits. Any reader can take a
+/// snapshot, so those never displace a backup's, and do not slow writers.
+#[doc(hidden)]
+pub fn snapshot_id(random: u64) -> u64 {
+    // The next bit stays clear, because the number of a range is added.
+    (1 << 63) | (random >> 2)
+}
+
+pub(crate) fn is_snapshot(id: u64) -> bool {
+    id >> 63 == 1
+}
+
 /// A request for a page of rows.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Read {
@@ -78,10 +90,11 @@ impl Watches {
     }
 
     fn put(&mut self, watch: Watch) {
-        if self.0.len() >= WATCHES_MAX {
-            self.0.remove(0);
-        }
         self.0.push(watch);
+        if self.0.len() > WATCHES_MAX {
+            let of_snapshot = self.0.iter().position(|one| is_snapshot(one.reader));
+            self.0.remove(of_snapshot.unwrap_or(0));
+        }
     }
 
     /// Reads a page of rows for a backup.

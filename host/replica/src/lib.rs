@@ -68,9 +68,9 @@ mod trees;
 mod watch;
 mod writer;
 
-#[doc(hidden)]
-pub use self::backup::is_transient;
 pub use self::backup::{Read, RowPage};
+#[doc(hidden)]
+pub use self::backup::{is_transient, snapshot_id};
 #[doc(hidden)]
 pub use self::erasure::ERASED_REPLY;
 pub use self::error::ReplicaError;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_store::{Batch, Change, StoreError};
 
+use super::is_snapshot;
 use crate::changes::ChangedRows;
 use crate::history::keys::is_history;
 use crate::rows::RowStore;
@@ -91,7 +92,9 @@ impl Watch {
             }
         }
         let forgiven = self.allowance.as_ref().map_or(0, |one| one.forgiven_bytes);
-        self.report_memory() <= OPTIONAL_BYTES_MAX
+        // Snapshots give way before a backup has to.
+        let share = if is_snapshot(self.reader) { 2 } else { 1 };
+        self.report_memory() <= OPTIONAL_BYTES_MAX / share
             && self.memory_bytes() <= MEMORY_BYTES_MAX
             && self.unread_changes <= UNREAD_CHANGES_MAX
             && forgiven <= FORGIVEN_BYTES_MAX
@@ -162,7 +165,8 @@ impl Watch {
         self.report_memory();
         let earlier = self.allowance.take();
         let (debt, forgiven) = earlier.map_or((0, 0), |one| (-one.bytes, one.forgiven_bytes));
-        self.allowance = self.has_changes().then(|| Allowance {
+        let slows_writers = self.has_changes() && !is_snapshot(self.reader);
+        self.allowance = slows_writers.then(|| Allowance {
             bytes: signed(rows.as_bytes().len() / 2) - debt.clamp(0, DEBT_BYTES_MAX),
             forgiven_bytes: forgiven + (debt - DEBT_BYTES_MAX).max(0),
             lapses_at: Instant::now() + WAIT_MAX,

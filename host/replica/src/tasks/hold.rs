@@ -13,6 +13,7 @@ use vnode_store::RowKey;
 
 use super::values;
 use crate::ReplicaError;
+use crate::backup::is_snapshot;
 use crate::rows::RowStore;
 
 const KEY: &[u8] = b"\xffhost:hold";
@@ -62,8 +63,9 @@ pub(crate) fn stage_hold(
     let mut holds = holds(store, range)?;
     let exists = holds.iter().any(|hold| hold.id == id);
     holds.retain(|hold| hold.id != id && hold.is_current(now_ms));
+    let most = HOLDS_MAX / if is_snapshot(id) { 2 } else { 1 };
     match step {
-        HoldStep::Begin if holds.len() >= HOLDS_MAX => return Ok(false),
+        HoldStep::Begin if holds.len() >= most => return Ok(false),
         HoldStep::Renew if !exists => return Ok(false),
         HoldStep::Begin | HoldStep::Renew => holds.push(Hold {
             id,

@@ -8,7 +8,7 @@ use vnode_store::Changes;
 
 use super::strong::primary;
 use super::{foreign, object, range, replica, ring, row, values, write};
-use crate::{Read, cursor};
+use crate::{Read, cursor, snapshot_id};
 
 const ROWS: u16 = 24;
 
@@ -110,6 +110,25 @@ fn a_backup_finishes_against_writers_that_stop_only_when_they_are_throttled() {
         }
     }
     assert_eq!(source.throttled_until(), None);
+}
+
+#[test]
+fn snapshots_neither_displace_a_backup_nor_throttle_writers() {
+    let (mut source, value) = (primary(), "x".repeat(16 * 1024));
+    let snapshot = |nth: u64, page| Read {
+        watch: Some((snapshot_id(nth << 16), page)),
+        ..changes(page)
+    };
+    source.read_rows(&changes(0)).unwrap().unwrap();
+    for nth in 0..100 {
+        source.read_rows(&snapshot(nth, 0)).unwrap().unwrap();
+    }
+    (0..200).for_each(|nth| write(&mut source, row(nth), Some(&value)));
+    let page = source.read_rows(&snapshot(99, 1)).unwrap().unwrap();
+    assert!(page.next.is_some());
+    (200..400).for_each(|nth| write(&mut source, row(nth), Some(&value)));
+    assert_eq!(source.throttled_until(), None);
+    assert!(source.read_rows(&changes(1)).unwrap().is_some());
 }
 
 #[test]

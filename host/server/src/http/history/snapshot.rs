@@ -6,7 +6,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, State};
 use vnode_handoff::survey::survey;
 use vnode_history::snapshot::{self, Origin, SnapshotRequest};
-use vnode_replica::{is_internal, is_internal_key};
+use vnode_replica::{is_internal, is_internal_key, snapshot_id};
 use vnode_ring::strong::{decode, encode};
 use vnode_runtime::backup::read::Walk;
 use vnode_store::Change;
@@ -63,7 +63,7 @@ async fn serve(
     let walk = Walk {
         runtime,
         service: &service,
-        reader: Some(reader),
+        reader: Some(snapshot_id(reader)),
         survey: survey.as_ref(),
     };
     let is_visible = |change: &Change<'_>| {
