@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bincode::{Decode, Encode};
-use vnode::atomic::Once;
+use vnode::atomic::{Ending, Once};
 use vnode::failure::Failure;
 use vnode::procedure::Round;
 use vnode::runaways::digest;
@@ -346,7 +346,10 @@ impl Calls<'_> {
                 Outcome::Committed(replies)
             }
             Some(_) => return Err(once::reused()),
-            None if reads.is_stale => Outcome::Changed,
+            None if reads.is_stale => {
+                ranges.service.transactions.count(Ending::Conflict);
+                Outcome::Changed
+            }
             None => transaction.commit().await.inspect_err(|failure| {
                 let is_uncertain = retry::is_lost(&reply::encode(failure));
                 self.has_written.fetch_or(writes && is_uncertain, Relaxed);
