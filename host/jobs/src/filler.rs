@@ -1,4 +1,4 @@
-//! Fills the indexes of one service after each deploy, rollback and restore.
+//! Fills the indexes of one service after each deploy, rollback, restore and import.
 //!
 //! It visits every entity even if no index is new, because a version that ran only briefly may have
 //! left some behind. The guest's command changes only what is wrong, so it needs no receipts.
@@ -67,6 +67,29 @@ impl Worker for Filler {
     }
 }
 
+impl Jobs {
+    /// Marks a service's indexes as incomplete, because an import may bring rows that they lack.
+    /// They are filled again when its lease ends.
+    ///
+    /// # Errors
+    /// If the range with the service's jobs does not answer.
+    pub async fn invalidate_indexes(&self, service: &Service) -> Result<(), Failure> {
+        let names = self
+            .runtime
+            .registry
+            .command_table()
+            .find(service.index.into(), NAMES);
+        if names.is_none() || !service.is_strong() || !self.runtime.is_at_level_4() {
+            return Ok(());
+        }
+        let reset = |list: &mut JobList| {
+            (list.filling, list.filled) = Default::default();
+            Ok(())
+        };
+        self.scope(service).update(reset).await
+    }
+}
+
 impl Filler {
     pub(crate) fn new(jobs: &Arc<Jobs>, service: &Arc<Service>) -> Filler {
         Filler {
@@ -122,7 +145,7 @@ impl Filler {
 }
 
 /// Identifies the service's rows and its last change of code. `None` unless this node fills its
-/// indexes, and all its vnodes run one version.
+/// indexes, all its vnodes run one version, and no rows are being loaded.
 fn basis(scope: Scope<'_>) -> Option<u64> {
     let view = scope.runtime.view();
     let versions = view.map().versions().get(scope.service.name());
@@ -137,7 +160,8 @@ fn basis(scope: Scope<'_>) -> Option<u64> {
     let code = versions.map_or("", |all| {
         &all.assigned(view.ring().size().range_of(0)).digest
     });
-    (is_settled && scope.is_driven_here() && !scope.service.is_retired())
+    let is_loading = view.map().lease_on(scope.service.name()).is_some();
+    (is_settled && !is_loading && scope.is_driven_here() && !scope.service.is_retired())
         .then(|| digest(code.as_bytes(), &encode(&(scope.origin(), change))))
 }
 

@@ -7,7 +7,7 @@ use vnode_api::backup::{LeaseRequest, LeaseStep, StepDone};
 
 use super::super::body::JsonBody;
 use super::super::deploys::refused;
-use super::super::problem::Problem;
+use super::super::problem::{Problem, unavailable};
 use super::super::{Node, services};
 use super::DONE;
 use crate::shared::Shared;
@@ -26,7 +26,12 @@ pub(in crate::http) async fn step_lease(
         LeaseStep::Import { service } => {
             let service = services::find(&node, &service)?;
             require_unleased(&node, service.name(), Some(id)).await?;
-            rollouts.lease_for_import(id, service.name()).await
+            rollouts
+                .lease_for_import(id, service.name())
+                .await
+                .map_err(refused)?;
+            let invalidated = node.health().jobs.invalidate_indexes(&service).await;
+            return invalidated.map(|()| DONE).map_err(unavailable);
         }
         LeaseStep::Renew => rollouts.renew_lease(id).await.map_err(Into::into),
         LeaseStep::End => rollouts.end_lease(id).await,
