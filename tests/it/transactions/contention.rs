@@ -27,7 +27,12 @@ fn a_slow_transaction_succeeds_among_writers_that_never_pause() {
             })
         });
     let (node, reads) = (cluster.node(1), ["ITEMS a; ITEMS b"; 10].join("; "));
+    let conflicts = r#"vnode_transactions_total{service="teller",outcome="conflict"}"#;
     during(writers, || {
+        tests::eventually("the writers to cause a conflict", || {
+            transact(node, &reads);
+            node.metric(conflicts).filter(|count| *count > 0.0)
+        });
         for nth in 0..5 {
             for script in [&reads, &format!("{reads}; atomic PUSH c {nth}, PAD a 5")] {
                 assert_eq!(
@@ -38,8 +43,6 @@ fn a_slow_transaction_succeeds_among_writers_that_never_pause() {
         }
     });
     assert_eq!(items(node, &["c"]), "[[0, 1, 2, 3, 4]]");
-    let conflicts = r#"vnode_transactions_total{service="teller",outcome="conflict"}"#;
-    assert!(node.metric(conflicts) > Some(0.0));
 }
 
 #[test]
