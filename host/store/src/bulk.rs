@@ -4,12 +4,13 @@
 //! [`Stub`]. It changes the files before the tables. Until it has done both, the overlay hides the
 //! row's old stub, and the journal would repeat the change after a crash.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::catalog::PartitionKey;
 use crate::error::{io_error, read_error};
@@ -86,6 +87,10 @@ pub(crate) fn row_bytes(row: RowKey<'_>, stored: &[u8]) -> usize {
     row.key.len() + Stub::decode(row, stored).map_or(stored.len(), |stub| stub.bytes)
 }
 
+fn name_prefix(place: PartitionKey) -> String {
+    format!("{:04x}{:04x}", place.service, place.partition)
+}
+
 /// The files of a node's bulk rows.
 pub(crate) struct BulkFiles {
     directory: PathBuf,
@@ -125,9 +130,30 @@ impl BulkFiles {
     }
 
     pub(crate) fn path(&self, (place, row): (PartitionKey, RowKey<'_>)) -> PathBuf {
-        let seed = u64::from(place.service) << 16 | u64::from(place.partition);
-        self.directory
-            .join(format!("{:032x}", xxh3_128_with_seed(row.key, seed)))
+        let name = format!("{}{:032x}", name_prefix(place), xxh3_128(row.key));
+        self.directory.join(name)
+    }
+
+    /// Removes a partition's files other than `kept`. No removal of a row would find a file whose
+    /// stub is lost, so it would outlive an erasure.
+    pub(crate) fn retain(
+        &self,
+        place: PartitionKey,
+        kept: &BTreeSet<PathBuf>,
+    ) -> Result<(), StoreError> {
+        if !self.directory.exists() {
+            return Ok(());
+        }
+        let prefix = name_prefix(place);
+        for file in fs::read_dir(&self.directory).map_err(read_error(&self.directory))? {
+            let file = file.map_err(read_error(&self.directory))?;
+            if file.file_name().to_string_lossy().starts_with(&prefix)
+                && !kept.contains(&file.path())
+            {
+                self.remove(&file.path())?;
+            }
+        }
+        sync_directory(&self.directory)
     }
 
     /// Reads and verifies the object of a stub.

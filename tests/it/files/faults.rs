@@ -59,10 +59,13 @@ fn whole_files_survive_a_crash_damage_and_a_new_ring_and_partial_ones_vanish() {
     assert_eq!(chunks.len(), 16);
     let intact = fs::read(&chunks[0]).unwrap();
     fs::write(&chunks[0], vec![0; intact.len()]).unwrap();
+    let without_stub = chunks[0].with_extension("lost");
+    fs::write(&without_stub, &intact).unwrap();
     eventually("the chunk to be repaired", || {
         let is_whole = cluster.node(2).cli(&["scrub", "--wait"]).status.success();
         (is_whole && fs::read(&chunks[0]).ok()? == intact).then_some(())
     });
+    assert!(!without_stub.exists());
 
     let joined = cluster.add(&[]);
     cluster.join(joined);

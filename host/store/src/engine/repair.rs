@@ -214,7 +214,7 @@ impl Disk {
         let (catalog, mut all) = (shared.catalog(), Vec::new());
         for place in catalog.places() {
             let mut totals = match catalog.holes().contains_key(&place) {
-                true => count(&shared.tables, place, is_live)?,
+                true => take_stock(&shared.tables, place, is_live)?,
                 false => shared.tables.totals(place)?,
             };
             // A partition that looks empty would be handed off or dropped without being read.
@@ -226,14 +226,17 @@ impl Disk {
     }
 }
 
-fn count(tables: &Tables, place: PartitionKey, is_live: IsLive) -> Result<Totals, StoreError> {
+/// Counts a partition's rows, and removes the files of the bulk rows that it has lost.
+fn take_stock(tables: &Tables, place: PartitionKey, is_live: IsLive) -> Result<Totals, StoreError> {
     let mut rows = tables.range(place, (Bound::Unbounded, u64::MAX), Io::Blocking);
-    let mut totals = Totals::default();
+    let (mut totals, mut files) = (Totals::default(), BTreeSet::new());
     while let Some((key, object)) = rows.next()? {
         let row = decode_key(&key).unwrap_or(RowKey { hash: 0, key: b"" });
         totals.live += u64::from(is_live(row.key, &object));
         totals.bytes += row_bytes(row, &object) as u64;
+        files.extend(Stub::decode(row, &object).map(|_| tables.bulk.path((place, row))));
     }
+    tables.bulk.retain(place, &files)?;
     Ok(totals)
 }
 
