@@ -103,7 +103,10 @@ impl FileStore {
 
     /// Replaces a route's response if that names a file.
     pub(super) fn fill(&self, mut response: Response) -> Result<Response> {
-        let Some(id) = response.header("vnode-file") else {
+        let Some(id) = response
+            .header("vnode-file")
+            .filter(|_| response.status() < 300)
+        else {
             return Ok(response);
         };
         let (info, bytes) = self.get(&percent_decode_str(id).decode_utf8_lossy())?;

@@ -56,7 +56,7 @@ class FileStore:
 
     def fill(self, response: Response) -> Response:
         """Replaces a route's response if that names a file."""
-        if (id := response.header("vnode-file")) is None:
+        if (id := response.header("vnode-file")) is None or response.status >= 300:
             return response
         filled = self._get(unquote(id)).response()
         filled.headers += (one for one in response.headers if one[0] != "vnode-file")

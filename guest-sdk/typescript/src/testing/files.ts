@@ -60,7 +60,7 @@ export class FileStore {
   /** Replaces a route's response if that names a file. */
   fill(response: Response): Response {
     const id = response.header('vnode-file');
-    if (id === undefined) return response;
+    if (id === undefined || response.status >= 300) return response;
     const filled = download(this.get(decodeURIComponent(id)));
     filled.headers.push(...response.headers.filter(([name]) => name !== 'vnode-file'));
     return filled;
