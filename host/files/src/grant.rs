@@ -18,8 +18,8 @@ const LIFETIME_MAX_MS: u64 = 7 * 24 * 3_600_000;
 pub enum Grant {
     /// Read the file with this id, and no later one that reuses the id.
     Download(String, Content),
-    /// Store a file.
-    Upload(NewFile),
+    /// Store a file, unless its owner has been erased since this time.
+    Upload(u64, NewFile),
 }
 
 impl Grant {
@@ -62,17 +62,20 @@ impl Files {
             ));
         }
         self.node.enable().await.map_err(failed)?;
-        self.url(Grant::Upload(NewFile { owner: None, ..new }), lifetime_ms)
-            .await
+        let grant = Grant::Upload(self.node.now_ms(), NewFile { owner: None, ..new });
+        self.url(grant, lifetime_ms).await
     }
 
     /// What the last segment of a URL allows, if it is valid.
     pub async fn grant_of(&self, token: &str) -> Result<Option<Grant>, Error> {
-        Ok(Grant::verify(
-            token,
-            &self.url_key().await?,
-            self.node.now_ms(),
-        ))
+        let grant = Grant::verify(token, &self.url_key().await?, self.node.now_ms());
+        Ok(grant.filter(|grant| match grant {
+            Grant::Download(..) => true,
+            Grant::Upload(signed_ms, new) => {
+                let owner = self.owner_of(new.id.as_deref().unwrap_or_default());
+                !self.node.is_erased_since(&owner, *signed_ms)
+            }
+        }))
     }
 
     async fn url(&self, grant: Grant, lifetime_ms: Option<u64>) -> Result<String, Error> {

@@ -65,6 +65,9 @@ pub trait Node: Send + Sync {
     /// The key that signs the service's URLs.
     fn signing_key(&self) -> BoxFuture<'_, Result<Vec<u8>, Failure>>;
 
+    /// Whether the entity with this tag may have been erased since a time.
+    fn is_erased_since(&self, tag: &str, time_ms: u64) -> bool;
+
     /// The limits that all transfers through this node share.
     fn lanes(&self) -> &Lanes;
 

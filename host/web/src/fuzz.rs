@@ -83,10 +83,13 @@ fn check_form(input: &[u8]) {
 
 fn check_file(text: &str) {
     assert_eq!(Grant::verify(text, b"a key that no input knows", 0), None);
-    let grant = Grant::Upload(NewFile {
-        id: Some(text.into()),
-        ..NewFile::default()
-    });
+    let grant = Grant::Upload(
+        1,
+        NewFile {
+            id: Some(text.into()),
+            ..NewFile::default()
+        },
+    );
     let token = grant.sign(b"key", 5);
     assert_eq!(
         [4, 5].map(|now_ms| Grant::verify(&token, b"key", now_ms)),

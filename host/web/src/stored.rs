@@ -74,9 +74,9 @@ impl<'a> Transfer<'a> {
                 let file = file.filter(|file| file.content == content);
                 return self.download(&file.ok_or_else(Refusal::not_found)?, HeaderMap::new());
             }
-            (Some(Grant::Upload(new)), &Method::PUT) => return self.upload(new, body).await,
+            (Some(Grant::Upload(_, new)), &Method::PUT) => return self.upload(new, body).await,
             (Some(Grant::Download(..)), _) => "this URL allows only GET",
-            (Some(Grant::Upload(_)), _) => "this URL allows only PUT",
+            (Some(Grant::Upload(..)), _) => "this URL allows only PUT",
             (None, _) => "this URL is invalid, or has expired",
         };
         Err(Refusal::new(StatusCode::FORBIDDEN, "FORBIDDEN", why))

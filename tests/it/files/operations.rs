@@ -61,7 +61,10 @@ fn history_brings_a_deleted_file_back_until_its_owner_is_erased() {
     let late = begin(&site, "PUT /albums/a", &first);
     await_about(6);
     assert!(is_on_disk(&node, "private-0"));
+    let invited = site.send("POST /albums/a/invite", "").json();
     host(&node, "entity erase album album:a --yes");
+    let upload = format!("PUT {}", invited["url"].as_str().unwrap());
+    assert_eq!(site.send(&upload, "").status, 403);
     assert_has(&finish(late, &first), "erased");
     await_about(0);
     eventually("the bytes to leave the disk", || {

@@ -99,6 +99,13 @@ impl Node for Link {
         Box::pin(async move { Ok(token_key(&self.runtime, &self.service).await?.0) })
     }
 
+    // An erasure signs out the user whom its tag names, whether or not there is one.
+    fn is_erased_since(&self, tag: &str, time_ms: u64) -> bool {
+        let view = self.runtime.view();
+        let app = view.map().app(self.service.name());
+        app.is_some_and(|app| app.sessions.is_signed_out(tag, time_ms))
+    }
+
     fn lanes(&self) -> &Lanes {
         &self.runtime.router.file_lanes
     }
