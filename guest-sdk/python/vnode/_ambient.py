@@ -67,11 +67,12 @@ def _sleep(seconds: Any, /) -> None:
 def entropy(source: Callable[[int], bytes]) -> Iterator[None]:
     """Makes `os.urandom`, and with it `secrets` and `uuid`, draw from `source`."""
     before = os.urandom
-    vars(os)["urandom"] = vars(random)["_urandom"] = source
+    vars(os)["urandom"] = vars(random)["_urandom"] = lambda size: source(size)
     try:
         yield
     finally:
-        vars(os)["urandom"] = vars(random)["_urandom"] = before
+        # A module may have copied the function with `from os import urandom`.
+        vars(os)["urandom"] = vars(random)["_urandom"] = source = before
 
 
 def isolate_imports() -> None:

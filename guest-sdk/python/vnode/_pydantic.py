@@ -8,6 +8,7 @@ from typing import Annotated, Any, get_args, get_origin
 from ._codecs import Codec, Definitions, Mismatch, Schema
 
 _REFERENCE = "#/$defs/"
+_MASK = '"**********"'
 
 
 def is_pydantic(hint: Any) -> bool:
@@ -29,6 +30,7 @@ class Validated(Codec):
         self._schema: Schema = described["items"]
         self._named: dict[str, Schema] = described.get("$defs", {})
         self.is_text = self._schema.get("type") == "string"
+        self._has_secret = '"writeOnly": true' in json.dumps(described)
 
     def load(self, value: Any) -> Any:
         try:
@@ -41,10 +43,13 @@ class Validated(Codec):
 
     def dump(self, value: Any) -> Any:
         try:
-            return self._adapter.dump_python(value, mode="json", by_alias=True, warnings="error")
+            dumped = self._adapter.dump_python(value, mode="json", by_alias=True, warnings="error")
         except ValueError:
             # pydantic's text contains the value.
             raise Mismatch(f"expected {self._adapter.validator.title}") from None
+        if self._has_secret and _MASK in json.dumps(dumped):
+            raise Mismatch("pydantic would replace a secret with asterisks; use str for it")
+        return dumped
 
     def parse_all(self, texts: list[str]) -> Any:
         return self.load(texts) if self._schema.get("type") == "array" else self.parse(texts[-1])
