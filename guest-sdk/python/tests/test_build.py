@@ -87,6 +87,9 @@ def test_a_release_ends_with_a_hash_of_its_inputs(
     assert first[:-32] == b"\0\x2d\x0cvnode-inputs"
     assert section_after("app.py", "#") != section_after("app.py", "") == first
     assert section_after(".data", "") != first
+    (site := tmp_path / "venv/lib/python3/site-packages").mkdir(parents=True)
+    assert section_after(f"{site}/patched.py", "") != section_after(f"{site}/patched.py", "#")
+    assert section_after(f"{site}/editable.pth", str(tmp_path)) == b""
 
 
 @contextmanager

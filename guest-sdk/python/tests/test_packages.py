@@ -1,13 +1,17 @@
 """Which packages a build takes, and how pydantic's types appear to clients."""
 
+import os
 from pathlib import Path
 
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, SecretStr
 
+from vnode._ambient import entropy
+from vnode._codecs import Mismatch
 from vnode._describe import describe
+from vnode._hints import codec_of
 from vnode.app import App
-from vnode_build import packages
+from vnode_build import packages, wasm
 from vnode_build.project import Project
 
 
@@ -32,9 +36,23 @@ def test_a_build_takes_the_dependencies_and_names_native_and_large_ones(
     install("tool", ["tool.py"])
     staged = packages.stage(Project(Path("venv")), Path("staged"))
     assert [path.name for path in Path("staged").iterdir()] == ["shop.py"]
-    native, large = packages.warnings(staged, 200 << 20)
+    with_880_pages = bytes(8) + b"\1\x0e" + bytes(8) + b"\5\4\1\0\xf0\6"
+    native, large, full = packages.warnings(staged, 200 << 20, wasm.memory_bytes(with_880_pages))
+    assert all(part in full for part in ("55 MiB", "memory_per_vnode to 110MiB"))
     assert "only the Python code of turbo," in native
     assert all(part in large for part in ("200 MiB", "128 MiB", "largest packages: my-shop"))
+
+
+def test_a_late_import_does_not_keep_its_repeatable_entropy() -> None:
+    with entropy(bytes):
+        copied = os.urandom
+        assert copied(16) == bytes(16)
+    assert copied(16) != bytes(16)
+
+
+def test_a_secret_is_not_sent_or_stored_as_asterisks() -> None:
+    with pytest.raises(Mismatch, match="asterisks"):
+        codec_of(SecretStr).dump(SecretStr("password"))
 
 
 class Part(BaseModel):

@@ -45,10 +45,12 @@ def build(project: Project, output: Path) -> None:
     """The release build. No two snapshots are equal, so the host compares a hash of the inputs."""
     modules = project.imports()
     project.check_types()
-    inputs = project.fingerprint(files_in(SOURCES, with_hidden=True))
+    inputs = project.fingerprint([files_in(SOURCES, with_hidden=True), project.installed_files()])
     componentize(project, features_of(modules), modules, output)
-    with output.open("ab") as file:
-        file.write(wasm.custom_section(b"vnode-inputs", inputs))
+    # The sources of an editable package may be anywhere, so every build counts as a change.
+    if not project.has_editable_package():
+        with output.open("ab") as file:
+            file.write(wasm.custom_section(b"vnode-inputs", inputs))
 
 
 def componentize(project: Project, features: Set[str], modules: Set[str], output: Path) -> None:
@@ -80,8 +82,9 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         built = Path(scratch, "component.wasm")
         report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
         unused = partial(_unused_functions, has_sqlite=report["has_sqlite"])
-        size = output.write_bytes(wasm.stub_functions(built.read_bytes(), unused))
-    for warning in (*report["warnings"], *packages.warnings(staged, size)):
+        component = wasm.stub_functions(built.read_bytes(), unused)
+    size, memory = output.write_bytes(component), wasm.memory_bytes(component)
+    for warning in (*report["warnings"], *packages.warnings(staged, size, memory)):
         print(f"warning: {warning}", file=sys.stderr)
 
 

@@ -55,15 +55,20 @@ def stage(project: Project, folder: Path) -> Packages:
     return staged
 
 
-def warnings(staged: Packages, size: int) -> Iterator[str]:
+def warnings(staged: Packages, size: int, memory: int) -> Iterator[str]:
     if names := ", ".join(sorted({*staged.missing.values()})):
         yield f"a guest has only the Python code of {names}, without the native extensions"
-    if size > _MEMORY_MIB_MAX << 20:
+    advice = f"\n  largest packages: {staged.largest()}\n  next: remove a package, or"
+    if size > _COMPONENT_MIB_MAX << 20:
         yield (
-            f"the component has {size >> 20} MiB, most of it a snapshot of memory. By default, a "
-            f"node accepts {_COMPONENT_MIB_MAX} MiB (--component-bytes-max), and {_MEMORY_MIB_MAX} "
-            f"MiB of memory (--memory-per-vnode)\n  largest packages: {staged.largest()}\n"
-            "  next: remove a package, or raise these limits on every node"
+            f"the component has {size >> 20} MiB, and by default a node accepts "
+            f"{_COMPONENT_MIB_MAX} MiB{advice} raise --component-bytes-max on every node"
+        )
+    if (mib := memory >> 20) >= _MEMORY_MIB_MAX * 0.7:
+        yield (
+            f"an instance starts with {mib} MiB of memory. By default, calls fail beyond "
+            f"{_MEMORY_MIB_MAX} MiB, and guarded rollouts beyond 80 % of that{advice} raise "
+            f"memory_per_vnode to {2 * mib}MiB, in the service's limits or on every node"
         )
 
 

@@ -74,6 +74,24 @@ class Project:
                 inputs.append([line for line in lines if not line.startswith(b"..")])
         return hashlib.sha256(repr(inputs).encode()).digest()
 
+    def installed_files(self) -> dict[str, bytes]:
+        """The hash of each file of the packages, which may have been edited or copied there."""
+        return {
+            str(path.relative_to(folder)): hashlib.sha256(path.read_bytes()).digest()
+            for folder in self.site_packages()
+            for path in sorted(folder.rglob("*"))
+            if path.is_file() and path.suffix != ".pyc" and path.name != "RECORD"
+        }
+
+    def has_editable_package(self) -> bool:
+        """Whether a .pth file adds a folder to the path, as after `pip install -e`."""
+        return any(
+            line and os.path.isdir(folder / line)
+            for folder in self.site_packages()
+            for file in folder.glob("*.pth")
+            for line in file.read_text(errors="replace").splitlines()
+        )
+
     def cache(self, name: str) -> Path:
         """A folder that the user's projects share, or this project's own if there is no home."""
         home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")

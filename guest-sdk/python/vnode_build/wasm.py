@@ -3,7 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator
 
 _PREAMBLE_BYTES = 8
-_CUSTOM, _CORE_MODULE, _CODE = 0, 1, 10
+_CUSTOM, _CORE_MODULE, _MEMORY, _CODE = 0, 1, 5, 10
+_PAGE_BYTES = 1 << 16
 _NAMES, _FUNCTION_NAMES = b"\4name", 1
 # No locals, `unreachable`, `end`.
 _TRAP = b"\0\0\x0b"
@@ -11,6 +12,14 @@ _TRAP = b"\0\0\x0b"
 
 def custom_section(name: bytes, content: bytes) -> bytes:
     return _join([(_CUSTOM, _sized(name) + content)])
+
+
+def memory_bytes(component: bytes) -> int:
+    """The memory with which an instance starts."""
+    modules = (one for kind, one in _tagged(component, _PREAMBLE_BYTES) if kind == _CORE_MODULE)
+    memories = (dict(_tagged(one, _PREAMBLE_BYTES)).get(_MEMORY, b"\0") for one in modules)
+    # The pages follow the number of memories, which is at most one, and a byte of flags.
+    return sum(_read_number(one, 2)[0] for one in memories if one[0]) * _PAGE_BYTES
 
 
 def stub_functions(component: bytes, choose: Callable[[list[str]], Iterable[int]]) -> bytes:
