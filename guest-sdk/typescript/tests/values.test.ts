@@ -3,6 +3,7 @@ import { test } from 'node:test';
 
 import * as z from 'zod';
 
+import { readJson, writeJson } from '../src/app/native.ts';
 import { decodeArgument, decodeReply, encodeArgument, encodeReply } from '../src/app/values.ts';
 import { fromText } from '../src/binary.ts';
 import { app, entity, procedure, Response, route, workflow, type Schema } from '../src/index.ts';
@@ -37,6 +38,8 @@ test('values survive as arguments and as replies', () => {
     [Bytes.nullable(), Uint8Array.of(158, 233, 101), '"null"'],
     [Tagged, { is: 'text', data: 'AA==' }, '{"is":"text","data":"AA=="}'],
     [Tagged, { is: 'blob', data: Uint8Array.of(0) }, '{"is":"blob","data":"AA=="}'],
+    [z.union([z.bigint(), z.string()]), '12', '"12"'],
+    [z.union([z.number(), z.bigint()]), 2n ** 60n + 1n, '1152921504606846977'],
     [z.date(), new Date(-1), '1969-12-31T23:59:59.999Z'],
     [z.record(z.string(), z.date()), { a: new Date(0) }, '{"a":"1970-01-01T00:00:00.000Z"}'],
   ];
@@ -71,6 +74,15 @@ test('a value that would change is refused', () => {
   for (const [schema, text] of cases) {
     assert.throws(() => decodeArgument('a', schema, text), { code: 'INVALID' }, text);
   }
+});
+
+test('a union never takes text for bytes or a date', () => {
+  const either = z.union([Bytes, z.date(), z.string()]);
+  for (const text of ['abcd', '1970-01-01T00:00:00Z']) {
+    assert.equal(readJson(either, writeJson(either, text)), text);
+  }
+  assert.throws(() => writeJson(either, Uint8Array.of(1)), /cannot tell these bytes/);
+  assert.throws(() => encodeArgument('a', z.array(either), []), /cannot tell bytes or a date/);
 });
 
 test('a response keeps bytes and wide integers', () => {

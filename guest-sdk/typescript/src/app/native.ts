@@ -22,6 +22,8 @@ interface Shape {
   required?: string[];
   $ref?: string;
   $defs?: Record<string, Shape>;
+  /** Set on the root if it has both bytes and a union. */
+  mayMistakeBytes?: boolean;
 }
 
 const TIME = /^((?:[+-]\d\d)?\d{4}-\d\d-(\d\d))T\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/;
@@ -45,7 +47,9 @@ function convert(schema: Schema): Shape | null {
   try {
     const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable } };
     const shape = schema['~standard'].jsonSchema.input(options);
-    return found ? shape : null;
+    if (!found) return null;
+    const text = JSON.stringify(shape);
+    return { ...shape, mayMistakeBytes: text.includes('"byte"') && text.includes('"anyOf"') };
   } catch {
     // A table or a body may have a schema without JSON Schema. It converts its own values.
     return null;
@@ -58,7 +62,21 @@ export function hasNativeTypes(schema: Schema): boolean {
 
 /** The JSON of a value that the schema has accepted. */
 export function writeJson(schema: Schema, value: unknown = null): string {
-  return hasNativeTypes(schema) ? stringifyExact(value)! : JSON.stringify(value);
+  const shape = shapeOf(schema);
+  if (!shape) return JSON.stringify(value);
+  const json = stringifyExact(value)!;
+  if (shape.mayMistakeBytes && !hasSameBytes(value, restore(schema, parseExact(json)))) {
+    throw new TypeError('a union cannot tell these bytes from text; use z.discriminatedUnion');
+  }
+  return json;
+}
+
+/** Whether two forms of a value have bytes in the same places. */
+function hasSameBytes(one: unknown, other: unknown): boolean {
+  if (one instanceof Uint8Array || other instanceof Uint8Array) return typeof one === typeof other;
+  if (typeof one !== 'object' || !one) return true;
+  const members = Object(other) as Record<string, unknown>;
+  return Object.entries(one).every(([name, member]) => hasSameBytes(member, members[name]));
 }
 
 /** Parses JSON as an input for the schema. Returns undefined if the bytes are not JSON. */
@@ -86,7 +104,7 @@ class Restorer {
     if (shape['x-native']) return nativeOf(shape.format, value) ?? value;
     if (shape.allOf) return shape.allOf.reduce((all: unknown, one) => this.restore(one, all), value);
     const variants = shape.anyOf ?? shape.oneOf;
-    if (variants) return this.restore(variants.find((one) => this.fits(one, value)), value);
+    if (variants) return this.restore(this.choose(variants, value), value);
     if (typeof value === 'bigint' && shape.type?.includes('number')) return Number(value);
     if (Array.isArray(value)) return value.map((item, i) => this.restore(itemOf(shape, i), item));
     if (typeof value !== 'object' || !shape.type?.includes('object')) return value;
@@ -95,7 +113,13 @@ class Restorer {
     );
   }
 
-  /** Selects among the variants of a union. */
+  /** Text and numbers stay what they are if a variant allows it, but no integer is rounded. */
+  private choose(variants: Shape[], value: unknown): Shape | undefined {
+    const fitting = variants.filter((one) => this.fits(one, value));
+    if (fitting.length < 2 || typeof value === 'object') return fitting[0];
+    return fitting.find((one) => this.restore(one, value) === value) ?? fitting[0];
+  }
+
   private fits(given: Shape | undefined, value: unknown): boolean {
     if (!given) return true;
     const shape = this.resolve(given);

@@ -53,11 +53,28 @@ export function describeNative({ zodSchema }: ZodSite): JsonSchema | undefined {
   return def.type === 'default' || def.type === 'catch' ? {} : undefined;
 }
 
+function variantsOf(json: JsonSchema): JsonSchema[] {
+  return Array.isArray(json.anyOf) ? (json.anyOf as JsonSchema[]).flatMap(variantsOf) : [json];
+}
+
+/** Whether a union has both free text and a native type that is sent as text. */
+function isAmbiguous(json: unknown): boolean {
+  if (typeof json !== 'object' || !json) return false;
+  const texts = variantsOf(json as JsonSchema).filter(
+    (one) => [one.type].flat().includes('string') && !('const' in one || one.enum),
+  );
+  const kinds = new Set(texts.map((one) => one['x-native']));
+  return kinds.size > 1 || Object.values(json).some(isAmbiguous);
+}
+
 function convert(schema: Schema): JsonSchema {
   const converter = (schema as Partial<Schema>)['~standard']?.jsonSchema;
   if (!converter) throw new TypeError('it is not a schema with JSON Schema, such as z.string()');
   const libraryOptions = { unrepresentable: describeNative };
   const { $defs, ...json } = converter.input({ target: 'draft-2020-12', libraryOptions });
+  if (JSON.stringify([json, $defs]).includes('"x-native"') && isAmbiguous([json, $defs])) {
+    throw new TypeError('a union cannot tell bytes or a date from text; use z.discriminatedUnion');
+  }
   delete json.$schema;
   const isOptional = !validate(schema, undefined).issues && validate(schema, null).issues;
   return { ...(isOptional ? { anyOf: [json, { type: 'null' }] } : json), $defs };
