@@ -48,9 +48,22 @@ test('what Intl lacks is an error, and not an answer in another form', () => {
     [() => new Intl.NumberFormat('en', { numberingSystem: 'thai' }), /must be latn/],
     [() => new Intl.Collator('de', { collation: 'phonebk' }), /must be default/],
     [() => new Intl.DateTimeFormat().formatRange(0, 1), /formatRange/],
+    [() => new Intl.DateTimeFormat('en', { timeZoneName: 'longGeneric' }), /must be short or/],
+    [() => new Intl.NumberFormat('en', { style: 'percent', notation: 'compact' }), /percentages/],
+    [() => new Intl.Collator('hu'), /Hungarian/],
   ];
   for (const [use, message] of cases) {
     assert.throws(() => node.run(() => Promise.resolve(use())), message);
+  }
+});
+
+test('contractions, accents and leading vowels sort as in Node', () => {
+  const words = 'aä aå AÅ Aa AA aa å Þ TH z côte coté เก ข'.split(' ');
+  for (const locale of ['da', 'fr-CA']) {
+    for (const sensitivity of ['case', 'variant'] as const) {
+      const sorted = () => words.toSorted((a, b) => a.localeCompare(b, locale, { sensitivity }));
+      assert.deepEqual(node.run(() => Promise.resolve(sorted())), sorted());
+    }
   }
 });
 

@@ -1,15 +1,21 @@
 // `Intl.Collator` and `localeCompare`: letters decide first, then accents, then case (UTS 10).
 
 import { lookUp, resolveLocale, type Locales } from './data.ts';
-import { choice, type Options } from './options.ts';
+import { choice, lacking, type Options } from './options.ts';
 
 /** Zero means that a level ignores the character. */
-type Weights = [letter: number, accent: number, variant: number, isUpper: number];
+type Weights = [letter: number, accent: number, variant: number, letterCase: number];
 
 /** The weights that each sensitivity compares. */
 const LEVELS = { base: [0], accent: [0, 1], case: [0, 3], variant: [0, 1, 2] };
 const SENSITIVITIES = ['base', 'accent', 'case', 'variant'] as const;
 const CACHED_MAX = 4096;
+/** Thai and Lao write some vowels before the consonant that they follow. */
+const LEADING_VOWEL = /([เ-ไເ-ໄ])([ก-ฮກ-ຮ])/g;
+
+/** Lower, mixed or upper. */
+const caseOf = (unit: string) =>
+  unit === unit.toLowerCase() ? 1 : 2 + Number(unit === unit.toUpperCase());
 
 function remember<T>(cache: Map<string, T>, key: string, make: () => T): T {
   if (cache.size >= CACHED_MAX) cache.clear();
@@ -28,15 +34,23 @@ class Alphabet {
   readonly #weights = new Map<string, Weights[]>();
 
   constructor(locale: string) {
+    if (/^hu\b/.test(locale)) lacking('the Hungarian order');
     const entry = lookUp('collation', locale)!;
     [this.#order, this.#steps, this.#expansions, this.#contractions] = entry;
     [this.caseFirst, this.ignoresPunctuation] = entry[4];
-    this.#units = new RegExp([...this.#contractions, '\\d+', '.'].join('|'), 'gsu');
+    // A contraction may end inside a character, as the Danish aa does in aä.
+    const units = [...this.#contractions, '\\d+', '.\\p{M}*'].join('|').normalize('NFD');
+    this.#units = new RegExp(units, 'gsu');
   }
 
   weightsOf(text: string, isNumeric: boolean): Weights[] {
-    return (text.normalize().match(this.#units) ?? []).flatMap((unit) => {
-      if (!(unit[0]! >= '0' && unit[0]! <= '9')) return this.#of(unit);
+    const spoken = text.normalize('NFD').replace(LEADING_VOWEL, '$2$1');
+    return (spoken.match(this.#units) ?? []).flatMap((unit) => {
+      if (!(unit[0]! >= '0' && unit[0]! <= '9')) {
+        if (unit.length === 1) return this.#of(unit);
+        const composed = unit.normalize();
+        return this.#contractions.includes(composed) ? this.#of(composed) : this.#ofEach(composed);
+      }
       if (!isNumeric) return this.#ofEach(unit);
       // A longer number is larger, so its length comes first.
       const digits = unit.replace(/^0+(?=.)/, '');
@@ -62,9 +76,8 @@ class Alphabet {
       const rank = (steps: RegExp) => this.#steps.slice(letter, at + 1).split(steps);
       const accents = rank(/2/);
       if (letter === 0 && accents.length === 1) return [];
-      const isUpper = letter && (unit === unit.toLowerCase() ? 1 : 2);
       const variant = accents.at(-1)!.split('3').length;
-      return [[letter, letter ? accents.length : 1000 + at, variant, isUpper]];
+      return [[letter, letter ? accents.length : 1000 + at, variant, letter && caseOf(unit)]];
     }
     const start = this.#expansions.indexOf(`\n${unit}`) + 1;
     if (start > 0) {
@@ -115,16 +128,16 @@ class Collator {
 
   /** A string that sorts as the text should. A sort asks for each one many times. */
   #keyOf(text: string): string {
-    const { sensitivity, ignorePunctuation, numeric, caseFirst } = this.#options;
+    const { locale, sensitivity, ignorePunctuation, numeric, caseFirst } = this.#options;
     const kept = ignorePunctuation ? text.replace(/[\s\p{P}]/gu, '') : text;
     const all = this.#alphabet.weightsOf(kept, numeric);
-    const lateCase = caseFirst === 'upper' ? 1 : 2;
     let key = '';
     for (const level of LEVELS[sensitivity]) {
-      for (const weights of all) {
+      const isBackwards = level === 1 && /^fr-CA\b/i.test(locale);
+      for (const weights of isBackwards ? all.toReversed() : all) {
         if (weights[level] === 0) continue;
-        const late = level > 1 && weights[3] === lateCase ? 1000 : 0;
-        const weight = (weights[level]! + late) * 2;
+        const rank = caseFirst === 'upper' ? 4 - weights[3] : weights[3];
+        const weight = (weights[level]! + (level > 1 ? rank * 1000 : 0)) * 2;
         key += String.fromCharCode((weight >> 16) + 1, weight);
       }
       key += '\0';

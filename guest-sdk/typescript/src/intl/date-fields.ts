@@ -15,7 +15,7 @@ export const DATE = {
 export const CLOCK = { hour: DIGITS, minute: DIGITS, second: DIGITS };
 export const CYCLE = { hourCycle: ['h11', 'h12', 'h23', 'h24'] };
 export const ZONE = {
-  timeZoneName: ['short', 'long', 'shortOffset', 'longOffset', 'shortGeneric', 'longGeneric'],
+  timeZoneName: ['short', 'long', 'shortOffset', 'longOffset'],
 };
 export const TIME = { dayPeriod: WIDTHS, ...CLOCK, fractionalSecondDigits: [1, 2, 3], ...ZONE };
 export const STYLE = { dateStyle: STYLES, timeStyle: STYLES };

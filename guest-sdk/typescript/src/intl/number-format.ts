@@ -70,6 +70,9 @@ export class NumberFormat {
     choice(options, 'numberingSystem', [lookUp('locale', this.#locale)![1]]);
     [this.#style, this.#entry] = styleOf(this.#locale, options);
     this.#display = displayOf(options);
+    if (this.#display.notation === 'compact' && this.#style.style === 'percent') {
+      lacking('compact percentages');
+    }
     const hasFraction = (options.minimumFractionDigits ?? options.maximumFractionDigits) != null;
     if (this.#display.notation === 'compact' && !hasFraction) this.#leastDigits = 2;
     const [least, most] = this.#leastDigits ? [0, 0] : this.#entry[2];

@@ -16,7 +16,8 @@ type Collation = [
 
 const LETTERS = range(26, 97).map((code) => String.fromCharCode(code));
 const PAIRS = product([LETTERS, [...LETTERS, 'ž']]).map((pair) => pair.join(''));
-const casesOf = (pair: string) => [pair, pair[0]!.toUpperCase() + pair[1], pair.toUpperCase()];
+const casesOf = (pair: string) =>
+  product([...pair].map((one) => [one, one.toUpperCase()])).map((both) => both.join(''));
 
 /** The basic plane and emoji. Most locales sort Han characters as their code points do. */
 function repertoire(locale: string): string[] {
@@ -33,6 +34,7 @@ export const collation = table(
     const collators = (['base', 'accent', 'variant'] as const).map(
       (sensitivity) => new Icu.Collator(locale, { sensitivity, numeric: false }),
     );
+    const byCase = new Icu.Collator(locale, { sensitivity: 'case' });
     const compare = (a: string, b: string) => collators[2]!.compare(a, b);
     const step = (a: string, b: string) => collators.findIndex((one) => one.compare(a, b)) + 1;
     // The combining grapheme joiner keeps characters from forming a contraction.
@@ -49,7 +51,10 @@ export const collation = table(
       const like = [char.normalize('NFKD'), ...cased].find(
         (text) => [...text].length > 1 && text !== decomposed && step(char, apart(text)) !== 1,
       );
-      if (like) expansions += `${char}${step(char, apart(like))}${like}\n`;
+      // The Danish Þ sorts like Th, and not like TH.
+      const forms = like && cased.includes(like) ? casesOf(like.toLowerCase()) : [];
+      const text = forms.find((one) => byCase.compare(char, apart(one)) === 0) ?? like;
+      if (text) expansions += `${char}${step(char, apart(text))}${text}\n`;
       else units.push(char);
     }
 
