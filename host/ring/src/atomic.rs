@@ -23,7 +23,7 @@ pub const fn bucket_of(hash: u64) -> u64 {
     hash & !(BUCKET_HASHES - 1)
 }
 
-/// Identifies one attempt to commit a transaction. The order of fields is part of the stored format.
+/// Identifies one attempt of a transaction. The order of fields is part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct TransactionId {
     /// Is compared with a [`Fence`]. It follows the clock, but safety does not depend on that.

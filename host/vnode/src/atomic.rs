@@ -10,11 +10,12 @@ use vnode_replica::Stamp;
 use vnode_replica::history::Link;
 pub use vnode_replica::ledger::intent_times;
 use vnode_replica::ledger::{Decision, Survey};
-use vnode_replica::tasks::{Cause, Ticket};
+use vnode_replica::tasks::{Cause, Chain, Ticket};
 use vnode_ring::HashId;
 use vnode_ring::atomic::{Claim, Rank, TransactionId, bucket_of};
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::Placement;
+use vnode_workflow::Ancestor;
 
 pub use self::tally::{Ending, Tally};
 use crate::args::CommandArgs;
@@ -60,6 +61,10 @@ pub struct Part {
     pub is_lenient: bool,
     /// The workflow's step that the transaction is.
     pub cause: Option<Cause>,
+    /// The tasks that have led to that step.
+    pub chain: Option<Chain>,
+    /// The commands that start a workflow with inherited rights: their positions and its id.
+    pub children: Vec<(usize, Vec<u8>, Ancestor)>,
 }
 
 /// What the deciding range must know about the other parts.

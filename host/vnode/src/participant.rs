@@ -163,7 +163,7 @@ fn resolve(
     Ok(intents.iter().any(|intent| intent.changes.is_some()))
 }
 
-/// Checks that this range has these hashes. A resize may have moved some since the request was sent.
+/// Checks that this range has these hashes. A resize may have moved some meanwhile.
 fn check_place(replica: &mut Replica, hashes: &[u64]) -> Result<(), Error> {
     let partition = replica.partition();
     for &hash in hashes {

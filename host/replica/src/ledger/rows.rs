@@ -16,7 +16,7 @@ use super::Ledger;
 use crate::history::{Call, Link};
 use crate::internal;
 use crate::rows::RowStore;
-use crate::tasks::{Cause, Deferred};
+use crate::tasks::{Cause, Chain, Deferred};
 
 pub(crate) const PREFIX: &[u8] = b"\xffhost:txn:";
 const DECISION: &[u8] = b"\xffhost:txn:d";
@@ -32,6 +32,8 @@ pub struct EntityChanges {
     pub effects: Vec<Deferred>,
     /// The workflow's step that has caused them.
     pub cause: Option<Cause>,
+    /// The tasks that have led to that step.
+    pub chain: Option<Chain>,
     /// The time that the guest was given.
     pub now_ms: u64,
     /// The entity's commands, if the service has a history.
@@ -183,7 +185,7 @@ mod tests {
             rank: Rank::new(0, 0),
             changes: Some(encode(&changes)),
         };
-        assert_eq!(encode(&intent), [1, 2, 3, 4, 1, 1, 6, 1, 5, 0, 0, 6, 0]);
+        assert_eq!(encode(&intent), [1, 2, 3, 4, 1, 1, 7, 1, 5, 0, 0, 0, 6, 0]);
         assert_eq!(Place::of_intent(4).1, b"\xffhost:txn:i\0\0\0\0\0\0\0\x04");
         let link = Link::default();
         let decision = Decision {

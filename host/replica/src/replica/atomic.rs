@@ -289,8 +289,12 @@ fn rows_of(changes: &ByEntity) -> impl Iterator<Item = Change<'_>> {
 fn stage_effects(replica: &mut Replica, changes: &ByEntity) -> Result<(), ReplicaError> {
     let mut with_effects = changes.iter().filter(|(_, one)| !one.effects.is_empty());
     with_effects.try_for_each(|(hash, one)| {
-        replica
-            .tasks()
-            .stage_caused((*hash, None), one.cause, &one.effects, one.now_ms)
+        replica.lineage.chain = one.chain;
+        let staged =
+            replica
+                .tasks()
+                .stage_caused((*hash, None), one.cause, &one.effects, one.now_ms);
+        replica.lineage.chain = None;
+        staged
     })
 }

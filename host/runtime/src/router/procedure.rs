@@ -384,8 +384,8 @@ impl Procedure<'_> {
         }
     }
 
-    /// Makes the transaction of `round`, which covers the rounds from `covered` on. After a conflict
-    /// the log ends before their first read. Returns where the next transaction's rounds begin.
+    /// Makes the transaction of `round`, which covers the rounds from `covered` on. A conflict
+    /// cuts the log before their first read. Returns where the next transaction's rounds begin.
     async fn transact(
         &mut self,
         host: &Calls<'_>,

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use vnode::args::CommandArgs;
-use vnode::atomic::Once;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_replica::tasks::{Cause, Invocation};
+use vnode_replica::tasks::Invocation;
 use vnode_workflow::error;
 use vnode_workflow::tasks::Attempt;
 
@@ -37,10 +36,9 @@ pub(super) async fn run(
             Err(failure) => Err(final_error(failure)?),
         },
     };
-    let (ticket, cause) = taken.ticket(runtime, (own, receiver));
-    let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
-    let mut anchor = Anchor::new(&ranges, Once::Step(ticket));
-    anchor.step = Some((cause, taken.sent_at(runtime, (own, receiver))?));
+    let ticket = taken.ticket(runtime, (own, receiver));
+    let sent_at = taken.sent_at(runtime, (own, receiver))?;
+    let anchor = Anchor::of_step(&ranges, ticket, taken.chain, sent_at);
     let refusal = located.as_ref().err().cloned();
     let mut transaction = Atomic::new(&ranges, located.unwrap_or_default());
     transaction.anchor = Some(anchor);
@@ -100,17 +98,20 @@ fn locate(
 async fn authorize(
     ranges: &Ranges,
     of: (&Service, Attempt<'_>),
-    commands: Vec<Located>,
+    mut commands: Vec<Located>,
 ) -> Result<Result<Vec<Located>, Vec<u8>>, Failed> {
-    for one in &commands {
+    for one in &mut commands {
         let checked = step::check(
             &ranges.runtime,
             of,
             &ranges.service,
             Some((one.target, &one.words)),
         );
-        if let Verdict::Refused(refusal) = checked.await? {
-            return Ok(Err(reply::encode(&refusal)));
+        let verdict = checked.await?;
+        match verdict {
+            Verdict::Allowed => {}
+            Verdict::Inherits(ancestor) => one.ancestor = Some(ancestor),
+            Verdict::Refused(refusal) => return Ok(Err(reply::encode(&refusal))),
         }
     }
     Ok(Ok(commands))

@@ -75,8 +75,13 @@ async fn watch(ranges: &Ranges, range: PartitionId) -> PartitionId {
         let Some(hash) = ranges.whole(range).filter(|_| !service.is_retired()) else {
             break;
         };
-        let Ok(Answer::Survey(survey)) = ranges.control(hash, Control::Survey).await else {
-            continue;
+        let survey = match ranges.control(hash, Control::Survey).await {
+            Ok(Answer::Survey(survey)) => survey,
+            failed => {
+                let is_stuck = healthy_at.elapsed() > STUCK_AFTER;
+                tally.set_stuck(range, failed.err().filter(|_| is_stuck));
+                continue;
+            }
         };
         tally.locks.fetch_add(survey.locks, Relaxed);
         tally

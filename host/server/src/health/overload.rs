@@ -55,9 +55,9 @@ pub(crate) fn problems(runtime: &Runtime) -> Vec<Problem> {
 fn stuck_transactions(service: &Service) -> Option<Problem> {
     let (name, (ranges, why)) = (service.name(), service.transactions.stuck()?);
     let text =
-        format!("{name} has an unresolved transaction in {ranges} of this node's ranges: {why}");
-    let hint = "its entities are locked meanwhile; bring back the nodes that are down, and it \
-                resolves by itself";
+        format!("{name} cannot finish transactions in {ranges} of this node's ranges: {why}");
+    let hint = "their entities stay locked; bring back the nodes that are down, and they \
+                finish by themselves";
     Some(Problem::new("transactions_stuck", text, hint).about(name))
 }
 

@@ -211,8 +211,8 @@ pub(crate) fn commit<T>(
     done
 }
 
-/// Lists the uncommitted writes of a transaction across entities. They are never undone, because its
-/// other parts may be on other nodes.
+/// Lists the uncommitted writes of a transaction across entities. They are never undone, because
+/// its other parts may be on other nodes.
 pub(crate) fn list_as_final(guard: &Guard, state: &VnodeState) {
     let placement = state.placement();
     let write = |key: Vec<u8>| Write {

@@ -289,9 +289,11 @@ impl Visitor<'_> {
         }
         let taken = RefCell::new(Ok(BTreeMap::new()));
         let take = |state: &mut VnodeState, reply: &[u8]| {
-            let mut changes = state.take_changes();
+            let inherited = pass_on_rights(part, state, reply);
+            let mut changes = inherited.and(state.take_changes().map_err(Error::from));
             for (&hash, one) in changes.iter_mut().flatten() {
                 one.cause = part.cause.map(|cause| Cause::of_message(hash, cause.0));
+                one.chain = part.chain;
                 if is_recorded {
                     let call = call_of(part, request, (hash, reply));
                     one.call = Some(Box::new(state.describe(call, one.effects.clone())));
@@ -319,6 +321,23 @@ impl Visitor<'_> {
             }
         }
     }
+}
+
+/// Gives the workflows that a step has started the rights of their parent.
+fn pass_on_rights(part: &Part, state: &mut VnodeState, reply: &[u8]) -> Result<(), Error> {
+    for (at, id, ancestor) in &part.children {
+        // A start answers false if the workflow exists already, and that one must gain nothing.
+        if wire::each_member(reply)
+            .nth(*at)
+            .is_some_and(|one| one == b"*1\r\n#t\r\n")
+        {
+            state
+                .effects()
+                .pass_on_rights(id, *ancestor)
+                .map_err(Failure::from)?;
+        }
+    }
+    Ok(())
 }
 
 /// The commands and replies of one entity, for the history.

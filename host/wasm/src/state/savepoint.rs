@@ -89,8 +89,8 @@ impl VnodeState {
         })
     }
 
-    /// Discards the uncommitted writes if one is to an entity with an intent. A command waits for its
-    /// own entity, but a scan or an eviction can lead it to others.
+    /// Discards the uncommitted writes if one is to an entity with an intent. A command waits for
+    /// its own entity, but a scan or an eviction can lead it to others.
     #[inline(never)]
     pub(super) fn respect_intents(&mut self) -> Result<(), StoreError> {
         let mut written = self.txn.writes.rows().keys();

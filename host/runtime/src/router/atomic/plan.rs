@@ -11,8 +11,9 @@ use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
 use vnode_replica::Stamp;
-use vnode_replica::tasks::Cause;
+use vnode_replica::tasks::{Cause, Chain, Ticket};
 use vnode_ring::atomic::{Claim, Rank, TransactionId};
+use vnode_workflow::Ancestor;
 
 use super::Ranges;
 use crate::router::route::{self, Route};
@@ -30,6 +31,8 @@ pub(crate) struct Located {
     pub(crate) hash: u64,
     pub(crate) entity: u64,
     pub(crate) writes: bool,
+    /// The run whose rights it passes on, if it starts a workflow.
+    pub(crate) ancestor: Option<Ancestor>,
 }
 
 impl Located {
@@ -78,6 +81,7 @@ impl Located {
             hash,
             entity,
             writes,
+            ancestor: None,
         })
     }
 }
@@ -86,15 +90,31 @@ impl Located {
 /// decides, and keeps the first outcome.
 #[derive(Clone)]
 pub(crate) struct Anchor {
-    pub(super) hash: u64,
+    pub(crate) hash: u64,
     pub(super) once: Once,
     /// Is kept with the replies.
     pub(crate) note: Vec<u8>,
     /// The cause and the time of a workflow's step.
-    pub(crate) step: Option<(Cause, u64)>,
+    pub(super) step: Option<(Cause, u64)>,
+    chain: Option<Chain>,
 }
 
 impl Anchor {
+    /// The anchor of a workflow's step that is sent at `now_ms`.
+    pub(crate) fn of_step(
+        ranges: &Ranges,
+        (ticket, cause): (Ticket, Option<Cause>),
+        chain: Option<Chain>,
+        now_ms: u64,
+    ) -> Anchor {
+        let cause = cause.unwrap_or_else(|| Cause::of_message(ticket.stream, ticket.nonce));
+        Anchor {
+            step: Some((cause, now_ms)),
+            chain: Some(chain.unwrap_or(Chain::new(now_ms))),
+            ..Anchor::new(ranges, Once::Step(ticket))
+        }
+    }
+
     pub(crate) fn new(ranges: &Ranges, once: Once) -> Anchor {
         let name = match once {
             Once::Token(id, _) => id,
@@ -109,6 +129,7 @@ impl Anchor {
             once,
             note: Vec::new(),
             step: None,
+            chain: None,
         }
     }
 }
@@ -118,7 +139,7 @@ type Watched = (Vec<u8>, Vec<u8>);
 
 /// A transaction.
 pub(crate) struct Atomic<'a> {
-    pub(super) ranges: &'a Ranges,
+    pub(crate) ranges: &'a Ranges,
     /// The command that a part without writes is sent as.
     pub(super) lead: GuestCommand,
     pub(crate) commands: Vec<Located>,
@@ -189,8 +210,8 @@ impl<'a> Atomic<'a> {
         match all.len() {
             ..=ENTITIES_MAX => Ok(Vec::from_iter(all)),
             count => Err(Failure::TooBig(format!(
-                "the transaction reads or writes {count} entities, but the limit is {ENTITIES_MAX}; \
-                 split it"
+                "the transaction reads or writes {count} entities, but the limit is \
+                 {ENTITIES_MAX}; split it"
             ))),
         }
     }
@@ -228,7 +249,7 @@ impl<'a> Atomic<'a> {
             .group(entities.iter().copied().chain(anchor), |hash| *hash);
         let mut stops = Vec::from_iter(groups.into_iter().map(stop));
         // Only in ring order does a transaction never have to yield.
-        if !by_heat && stops.len() > 1 && anchor.is_some() {
+        if !by_heat && stops.len() > 1 && anchor.is_some_and(|one| !entities.contains(&one)) {
             let groups = self.ranges.group(entities.iter().copied(), |hash| *hash);
             stops = groups
                 .into_iter()
@@ -271,6 +292,14 @@ impl<'a> Atomic<'a> {
             tags: own().map(|one| one.hash).collect(),
             is_lenient: self.is_lenient,
             cause,
+            chain: anchor.and_then(|one| one.chain),
+            children: own()
+                .enumerate()
+                .filter_map(|(at, one)| {
+                    one.ancestor
+                        .map(|ancestor| (at, one.words.get(1).to_vec(), ancestor))
+                })
+                .collect(),
         });
         let claim = Claim {
             entities: stop.entities.clone(),

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use vnode::args::CommandArgs;
+use vnode::failure::Failure;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 
 use crate::Runtime;
+use crate::router::atomic::{Atomic, Outcome};
 use crate::router::route::{self, Route};
 
 /// One attempt of a step.
@@ -28,6 +30,12 @@ pub(crate) trait StepWriter: Send + Sync {
         hash: u64,
         words: &'a CommandArgs,
     ) -> BoxFuture<'a, Vec<u8>>;
+
+    /// Commits a transaction that writes.
+    fn commit<'a>(
+        &'a self,
+        transaction: &'a mut Atomic<'_>,
+    ) -> BoxFuture<'a, Result<Outcome, Failure>>;
 }
 
 impl StepRun {

@@ -68,6 +68,7 @@ fn split(ranges: &Ranges, commands: &[Command]) -> Result<(Vec<Located>, Vec<usi
                     hash,
                     entity: hash,
                     writes: false,
+                    ancestor: None,
                 });
             }
             Err(_) if spec.runs_per_key(words.len()) => {

@@ -18,6 +18,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::tasks::{Cause, Invocation, Ticket};
 use vnode_workflow::error;
 
+use crate::router::atomic::{Anchor, Atomic, Outcome};
 use crate::router::procedure::StepWriter;
 use crate::router::route;
 use crate::tasks::attempt::{Failed, Taken, args_of, find, invoke};
@@ -133,6 +134,48 @@ impl Writer {
         Ok((result != error(Ticket::OVERTAKEN, "")).then(|| result.to_vec()))
     }
 
+    /// Commits a transaction as one part. In its own service, the workflow's range decides it,
+    /// where each later attempt leaves its claim. Returns `None` once the writer is closed.
+    async fn transact(&self, transaction: &mut Atomic<'_>) -> Option<Result<Outcome, Failure>> {
+        let (runtime, ranges) = (&*self.runtime, transaction.ranges);
+        let (own, receiver) = (&**runtime.service_at(self.own)?, &*ranges.service);
+        let home = self.taken.stored.version.id.hash;
+        let _lane = self
+            .lanes
+            .get(usize::try_from(home % LANES).ok()?)?
+            .lock()
+            .await;
+        let times = || (self.confirmed_ms.load(Relaxed), runtime.clock.now_ms());
+        while !self.is_closed() && cleanup::is_stale(runtime, receiver, times()) {
+            sleep(Duration::from_millis(RETRY_AFTER_MS)).await;
+        }
+        if self.is_closed() {
+            return None;
+        }
+        let (whole, _) = self.taken.ticket(runtime, (own, receiver));
+        let ticket = whole.part(self.series, self.parts.fetch_add(1, Relaxed));
+        let mut anchor = Anchor::of_step(
+            ranges,
+            (ticket, None),
+            self.taken.chain,
+            time_of(runtime, own),
+        );
+        if own.index == receiver.index {
+            anchor.hash = home;
+        }
+        transaction.anchor = Some(anchor);
+        let outcome = transaction.commit().await;
+        // No other run has this ticket, so a refusal needs no receipt.
+        transaction.anchor = None;
+        own.timeline.observe(time_of(runtime, receiver));
+        if matches!(&outcome, Ok(Outcome::Refused(why)) if *why == error("ERR", Ticket::OVERTAKEN))
+        {
+            self.is_closed.store(true, Relaxed);
+            return None;
+        }
+        Some(outcome)
+    }
+
     /// Delivers a write through any failover of its entity. Returns `None` once it is closed.
     async fn send(&self, target: GuestCommand, hash: u64, words: &CommandArgs) -> Option<Vec<u8>> {
         let _lane = self
@@ -165,6 +208,18 @@ impl Writer {
 }
 
 impl StepWriter for Writer {
+    fn commit<'a>(
+        &'a self,
+        transaction: &'a mut Atomic<'_>,
+    ) -> BoxFuture<'a, Result<Outcome, Failure>> {
+        Box::pin(async move {
+            match self.transact(transaction).await {
+                Some(outcome) => outcome,
+                None => std::future::pending().await,
+            }
+        })
+    }
+
     fn write<'a>(
         &'a self,
         target: GuestCommand,

@@ -350,10 +350,16 @@ impl Calls<'_> {
                 ranges.service.transactions.count(Ending::Conflict);
                 Outcome::Changed
             }
-            None => transaction.commit().await.inspect_err(|failure| {
-                let is_uncertain = retry::is_lost(&reply::encode(failure));
-                self.has_written.fetch_or(writes && is_uncertain, Relaxed);
-            })?,
+            None => {
+                let committed = match self.liveness {
+                    Liveness::Step(step) if writes => step.writer.commit(&mut transaction).await,
+                    _ => transaction.commit().await,
+                };
+                committed.inspect_err(|failure| {
+                    let is_uncertain = retry::is_lost(&reply::encode(failure));
+                    self.has_written.fetch_or(writes && is_uncertain, Relaxed);
+                })?
+            }
         };
         if let Outcome::Refused(error) = outcome {
             outcome = transaction.refuse(error).await?;
