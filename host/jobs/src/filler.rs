@@ -165,6 +165,19 @@ fn basis(scope: Scope<'_>) -> Option<u64> {
         .then(|| digest(code.as_bytes(), &encode(&(scope.origin(), change))))
 }
 
+/// The indexes that queries can rely on. Writes stop maintaining an index as soon as a rollout
+/// without it is done or one with it is rolled back, which is before the next pass records that.
+pub(crate) async fn complete(scope: Scope<'_>) -> Result<BTreeSet<String>, Failure> {
+    let (filled, view) = (scope.jobs().await?.filled, scope.runtime.view());
+    let versions = view.map().versions().get(scope.service.name());
+    let stage = versions.and_then(|versions| Some(versions.rollout()?.stage));
+    if !matches!(stage, Some(Stage::Done | Stage::RolledBack)) {
+        return Ok(filled);
+    }
+    let names = declared(scope).await?.unwrap_or_default();
+    Ok(&filled & &names)
+}
+
 /// The guest's indexes; `None` if it has not listed any table.
 async fn declared(scope: Scope<'_>) -> Result<Option<BTreeSet<String>>, Failure> {
     if scope

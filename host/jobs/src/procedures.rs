@@ -10,7 +10,7 @@ use vnode_replica::tables::text;
 use vnode_replica::tasks::Invocation;
 use vnode_runtime::router::host_commands::{Handler, HostCall, HostCommand};
 
-use crate::{Jobs, RETRY_EVERY, Scope, Start, listing, refused};
+use crate::{Jobs, RETRY_EVERY, Scope, Start, filler, listing, refused};
 
 /// How long a query waits for a new index, so that a small one is never seen incomplete.
 const FILLED_WITHIN: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ async fn await_filled(jobs: &Jobs, scope: Scope<'_>, name: &str) -> Result<(), F
     }
     let begun = Instant::now();
     while begun.elapsed() < FILLED_WITHIN {
-        let filled = scope.jobs().await?.filled;
+        let filled = filler::complete(scope).await?;
         if filled.contains(name) {
             jobs.filled.lock().insert(service, (epoch, filled));
             return Ok(());

@@ -9,11 +9,15 @@ const SCAN_ROWS_MAX: u64 = 2000;
 /// The number that follows the table's name in the key of its header, and in that of a record.
 const HEADER: i128 = 0;
 const RECORD: i128 = 1;
-/// The same for the row with what a record has in shared indexes.
+/// The same for the rows of an index.
+const INDEX: i128 = 2;
+/// The number that follows the id of an index in the key of a duplicate value.
+const DUPLICATE: i128 = 2;
+/// The number in the key of the row with what a record has in shared indexes.
 const SHARED: i128 = 3;
 
 /// What a table knows about itself.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub struct Header {
     /// The number of records.
     pub count: u64,
@@ -23,6 +27,10 @@ pub struct Header {
 
 #[derive(Deserialize)]
 struct Index {
+    #[serde(default)]
+    id: u32,
+    #[serde(default)]
+    counted: bool,
     name: String,
     lacks_from: Option<String>,
 }
@@ -37,6 +45,12 @@ impl Header {
     pub fn in_row(key: &[u8], object: &[u8]) -> Option<Header> {
         TableKey::of(key).filter(|key| matches!(key.rest[..], [Part::Integer(HEADER)]))?;
         Header::parse(value_of(object)?)
+    }
+
+    /// The name of the index with this id and whether it is counted, which determine its rows.
+    pub fn index(&self, id: u32) -> Option<(&str, bool)> {
+        let index = self.indexes.iter().find(|one| one.id == id)?;
+        Some((&index.name, index.counted))
     }
 
     fn complete(&self) -> impl Iterator<Item = &str> {
@@ -119,7 +133,45 @@ pub struct TableKey {
     rest: Vec<Part>,
 }
 
+/// What a table's row holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RowKind {
+    /// The [`Header`].
+    Header,
+    /// A record, or something unknown.
+    Record,
+    /// An entry or a counter of the index with this id.
+    Index(u32),
+    /// A value that several records have in a unique index.
+    Duplicate,
+    /// What a record has in shared indexes.
+    Shared,
+}
+
 impl TableKey {
+    /// What the row holds.
+    pub fn kind(&self) -> RowKind {
+        match self.rest[..] {
+            [Part::Integer(HEADER)] => RowKind::Header,
+            [Part::Integer(INDEX), _, Part::Integer(DUPLICATE), ..] => RowKind::Duplicate,
+            [Part::Integer(INDEX), Part::Integer(id), ..] => {
+                u32::try_from(id).map_or(RowKind::Record, RowKind::Index)
+            }
+            [Part::Integer(SHARED), ..] => RowKind::Shared,
+            _ => RowKind::Record,
+        }
+    }
+
+    /// Names the entity, the table and the record. Control characters are not escaped.
+    pub fn describe(&self) -> String {
+        let row = match self.kind() {
+            RowKind::Header => "header".into(),
+            RowKind::Record => format!("record {}", self.primary().unwrap_or_default()),
+            RowKind::Index(_) | RowKind::Duplicate | RowKind::Shared => "index entries".into(),
+        };
+        format!("{}, table {}, {row}", text(&self.entity), self.table)
+    }
+
     /// Whether the row lists what a record has in shared indexes.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self.rest.first(), Some(Part::Integer(SHARED)))

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use vnode_replica::entities::shared;
 use vnode_ring::rollout::guard::{Distance, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
 use vnode_wasm::GuestError;
@@ -84,6 +85,10 @@ pub struct Guard {
     /// Whether the new version has timed out. After a timeout it is skipped for commands that the
     /// old version can serve, so that clients do not have to wait for it.
     overran: AtomicBool,
+    /// Whether the rollout has reached all partitions, so that the new version's indexes count.
+    done: AtomicBool,
+    /// Whether the new version lists tables for the host to fill.
+    lists_tables: bool,
     seen: Mutex<Seen>,
     undo: Mutex<UndoLog>,
 }
@@ -112,8 +117,7 @@ impl Guard {
             let spec = new.command(number);
             let name = spec.map(|spec| spec.name.clone()).unwrap_or_default();
             // Each version fills its own indexes.
-            let is_expected =
-                expected.has(&name) || vnode_replica::entities::shared::is_command(&name);
+            let is_expected = expected.has(&name) || shared::is_command(&name);
             let role = match (comparable, is_expected) {
                 (false, _) => Role::New,
                 (true, true) => Role::Declared,
@@ -133,6 +137,8 @@ impl Guard {
             roles,
             writes,
             overran: AtomicBool::new(false),
+            done: AtomicBool::new(false),
+            lists_tables: commands.iter().any(|one| one.name == shared::FILL),
             seen: Mutex::new(Seen {
                 commands,
                 failure: None,
@@ -179,6 +185,20 @@ impl Guard {
     pub(crate) fn role(&self, command: u16) -> Role {
         let role = self.roles.get(usize::from(command));
         role.copied().unwrap_or(Role::New)
+    }
+
+    /// Notes that the rollout has reached all partitions.
+    pub fn note_done(&self) {
+        self.done.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.done.load(Ordering::Relaxed)
+    }
+
+    /// Whether the host may have filled the new version's indexes.
+    pub(crate) fn fills_indexes(&self) -> bool {
+        self.lists_tables && self.is_done()
     }
 
     pub(crate) fn has_overrun(&self) -> bool {

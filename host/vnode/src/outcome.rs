@@ -1,5 +1,6 @@
 //! One guest version's result for a command, and the differences between two such results.
 
+mod indexes;
 mod table_rows;
 
 use std::collections::BTreeMap;
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_replica::tables::TableKey;
 use vnode_replica::tasks::{Action, Deferred};
 use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::{Difference, Side};
@@ -29,7 +31,7 @@ const CONTEXT_SHOWN: usize = 10;
 type Reply = Result<Vec<u8>, (String, String)>;
 
 /// One guest version's result for a command.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Outcome {
     /// The reply to the client.
     pub(crate) reply: Reply,
@@ -146,8 +148,33 @@ impl Outcome {
         self
     }
 
-    /// Classifies how much `other` differs from this outcome.
+    /// Classifies how much `other` differs from this outcome, apart from the indexes that only one
+    /// of them maintains.
     pub(crate) fn distance(&self, other: &Outcome) -> Distance {
+        match self.common_parts(other) {
+            Some([one, other]) => one.exact_distance(&other),
+            None => self.exact_distance(other),
+        }
+    }
+
+    /// Whether the outcomes write to tables, and their writes or effects are not identical.
+    pub(crate) fn differs_in_tables(&self, other: &Outcome) -> bool {
+        self.common_parts(other).is_some()
+    }
+
+    fn common_parts(&self, other: &Outcome) -> Option<[Outcome; 2]> {
+        if self.effects == other.effects && self.deferred == other.deferred {
+            return None;
+        }
+        indexes::common_parts([self, other])
+    }
+
+    /// Whether the command has queried an index that is not filled yet.
+    pub(crate) fn lacks_index(&self) -> bool {
+        matches!(&self.reply, Err((code, _)) if code == "INDEXING")
+    }
+
+    fn exact_distance(&self, other: &Outcome) -> Distance {
         if self.lifetimes != other.lifetimes {
             return Distance::Different;
         }
@@ -183,6 +210,13 @@ impl Outcome {
         command: &str,
         key: &[u8],
     ) -> Vec<Difference> {
+        match self.common_parts(shadow) {
+            Some([one, other]) => one.exact_differences(&other, command, key),
+            None => self.exact_differences(shadow, command, key),
+        }
+    }
+
+    fn exact_differences(&self, shadow: &Outcome, command: &str, key: &[u8]) -> Vec<Difference> {
         let mut found = Vec::new();
         let key = shown(key);
         let mut differ = |what, [running, shadow]: [String; 2]| {
@@ -200,8 +234,12 @@ impl Outcome {
                 excerpts(&reply_text(&self.reply), &reply_text(&shadow.reply)),
             );
         }
-        let mut keys = self.effects.keys().chain(shadow.effects.keys());
-        if let Some(key) = keys.find(|key| self.effect(key) != shadow.effect(key)) {
+        let keys = self.effects.keys().chain(shadow.effects.keys());
+        let keys = keys.filter(|key| self.effect(key) != shadow.effect(key));
+        // A record says more than the rows that are derived from it.
+        if let Some(key) =
+            keys.min_by_key(|key| TableKey::of(key).is_some_and(|row| !row.is_record()))
+        {
             let of = |outcome: &Outcome| {
                 let (values, lifetime) = outcome.effect(key);
                 // The lifetime is printed before the value, so that truncating a long value does
@@ -281,12 +319,13 @@ fn reply_text(reply: &Reply) -> String {
 }
 
 fn effect_text(key: &[u8], values: Option<&Vec<Vec<u8>>>) -> String {
+    let key = TableKey::of(key).map_or_else(|| shown(key), |row| cut(&row.describe()));
     match values.map(Vec::as_slice) {
-        None => format!("nothing to {}", shown(key)),
-        Some([]) => format!("deletes {}", shown(key)),
+        None => format!("nothing to {key}"),
+        Some([]) => format!("deletes {key}"),
         Some(values) => {
             let values: Vec<String> = values.iter().map(|value| escaped(value)).collect();
-            format!("{} = {}", shown(key), values.join(", "))
+            format!("{key} = {}", values.join(", "))
         }
     }
 }

@@ -9,6 +9,7 @@
 
 mod compare;
 mod guarded;
+mod refill;
 mod shadow;
 
 use std::sync::Arc;

@@ -292,6 +292,13 @@ impl VnodeState {
         self.deferrals.all()
     }
 
+    /// Adds the host's own effects to the uncommitted command, on behalf of the tag `owner`.
+    #[doc(hidden)]
+    pub fn add_effects(&mut self, owner: u64, effects: Vec<Deferred>) {
+        let owned = effects.into_iter().map(|effect| (owner, effect));
+        self.deferrals.pending.extend(owned);
+    }
+
     /// If the command has asked to wait: discards its writes, watches its tags for the next change,
     /// and returns its timeout.
     pub fn begin_wait(&mut self) -> Option<u64> {

@@ -39,6 +39,36 @@ pub fn is_update(action: &Action) -> bool {
         if run.command == SET && run.args.first().is_some_and(|key| key.starts_with(PREFIX.as_bytes())))
 }
 
+/// A message that updates a shared index.
+pub struct Update<'a> {
+    /// The names of the table and the index.
+    pub index: &'a str,
+    changes: &'a [u8],
+}
+
+impl<'a> Update<'a> {
+    /// `None` for any other effect.
+    pub fn of(effect: &'a Deferred) -> Option<Update<'a>> {
+        let Deferred::Add(_, Action::Message { run, .. }) = effect else {
+            return None;
+        };
+        let [key, _, changes] = run.args.as_slice() else {
+            return None;
+        };
+        let (index, _) = std::str::from_utf8(key)
+            .ok()?
+            .strip_prefix(PREFIX)?
+            .rsplit_once(':')?;
+        (run.command == SET).then_some(Update { index, changes })
+    }
+
+    /// Whether it does more than remove entries.
+    pub fn sets_entries(&self) -> bool {
+        serde_json::from_slice::<BTreeMap<String, Option<String>>>(self.changes)
+            .is_ok_and(|changes| changes.values().any(Option::is_some))
+    }
+}
+
 /// Collects the messages that must follow the host's changes to rows of one tag.
 pub struct Updates {
     service: String,

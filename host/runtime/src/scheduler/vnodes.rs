@@ -110,7 +110,11 @@ pub fn assignment(
     {
         let (old, new) = (version_here(service, &rollout.from)?, &assignment.version);
         let guard = || Guard::new(rollout.id, &old, new, &rollout.terms.expected);
-        assignment.guard = Some(service.guard_or(rollout.id, guard));
+        let guard = service.guard_or(rollout.id, guard);
+        if rollout.stage == vnode_ring::Stage::Done {
+            guard.note_done();
+        }
+        assignment.guard = Some(guard);
         assignment.reference = (guarding == Guarding::On).then_some(old);
     }
     Ok(assignment)

@@ -17,7 +17,7 @@ use crate::request::Request;
 pub(super) enum Verdict {
     Same,
     Differs(Box<Mismatch>),
-    /// A result could not be read or normalized.
+    /// A result could not be read or normalized, or a read needs an index that is not filled yet.
     Unknown,
 }
 
@@ -31,6 +31,7 @@ pub(super) fn compare(old: Option<Outcome>, new: Option<Outcome>) -> Verdict {
     match old.zip(new) {
         None => Verdict::Unknown,
         Some((old, new)) if old.distance(&new) == Distance::Same => Verdict::Same,
+        Some((old, new)) if new.lacks_index() && old.effects.is_empty() => Verdict::Unknown,
         Some((old, new)) => Verdict::Differs(Box::new(Mismatch { old, new })),
     }
 }

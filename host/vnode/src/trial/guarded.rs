@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vnode_replica::entities::shared::FILL;
 use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_store::RowKey;
 use vnode_wasm::{Answer, Budget, CoveragePage, Done, GuestError, Instance, VnodeState, answers};
 
 use super::compare::{Attempt, Mismatch, Verdict, attempt, compare, compare_answers, repeat_batch};
-use super::serve;
+use super::refill;
 use crate::dry_run;
 use crate::frames::GuestCall;
 use crate::guard::{Guard, Role, undo};
@@ -49,6 +50,10 @@ pub(super) fn execute(
             _ => commit_uncompared(instance, prepared),
         });
     }
+    // The node that fills the indexes may learn first that the rollout is done.
+    if job.command.name == FILL && job.origin.is_none() {
+        guard.note_done();
+    }
     // Run the new version alone if the old version fails to start, since there is no result to
     // compare with.
     let alone = runner.instance().is_err() || role == Role::New;
@@ -57,7 +62,7 @@ pub(super) fn execute(
     // unverified result of the new version is committed.
     let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
     if !alone && (guard.has_overrun() || is_mixed) {
-        return serve(runner, job, true, budget);
+        return serve_old(runner, guard, job, budget);
     }
     if !alone && role == Role::Compared {
         return compare_job(runner, guard, job, budget);
@@ -83,7 +88,7 @@ pub(super) fn execute(
             }
             let done = match alone {
                 true => Err(error.into()),
-                false => serve(runner, job, true, budget),
+                false => serve_old(runner, guard, job, budget),
             };
             runner.stop();
             done
@@ -91,8 +96,56 @@ pub(super) fn execute(
     }
 }
 
+/// Runs a job on the old version alone, and commits its writes.
+fn serve_old(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    job: &Job<'_>,
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    let prepared = runner.call(job.number, true, |instance| job.prepare(instance, budget))?;
+    if prepared.is_ok() && runner.service().is_strong() {
+        refill::request(guard, runner.instance()?.state());
+    }
+    Ok(job.commit(runner.instance()?, prepared))
+}
+
+/// Runs a job again on the new version, and commits its writes if they differ from the `old`
+/// version's only in the indexes that they maintain.
+fn serve_with_new_indexes(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    (job, old): (&Job<'_>, &Outcome),
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    runner.instance()?.state().roll_back();
+    let run = |instance: &mut Instance| -> Result<_, GuestError> {
+        let (prepared, new) = attempt(instance, job, budget)?;
+        let agrees = new
+            .outcome
+            .is_some_and(|new| old.distance(&new) == Distance::Same);
+        Ok(agrees.then(|| job.commit(instance, prepared)))
+    };
+    match try_candidate((runner, guard), budget, VnodeState::trade_replicas, run) {
+        Ok(Some(done)) => {
+            // The times are not comparable, because the versions do different work.
+            guard.agreed([job.number], None);
+            Ok(done)
+        }
+        Ok(None) => serve_old(runner, guard, job, budget),
+        Err(error) if runner.needs_more_time(&error, budget) => Err(error.into()),
+        Err(error) => {
+            guard.failed(job.number, &error);
+            runner.report_failure(runner.version(), &error);
+            let done = serve_old(runner, guard, job, budget);
+            runner.stop();
+            done
+        }
+    }
+}
+
 /// Dry-runs a job on the new version, runs it on the old version, compares the results, and commits
-/// the old version's writes.
+/// the old version's writes. Once the rollout is done, the new version's indexes are maintained.
 fn compare_job(
     runner: &mut GuestRunner,
     guard: &Guard,
@@ -102,7 +155,7 @@ fn compare_job(
     if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
         // The two versions split results into pages differently, so the new version may not
         // understand the old version's cursor. Only the old version runs.
-        return serve(runner, job, true, budget);
+        return serve_old(runner, guard, job, budget);
     }
     let key = job.first_key(runner.version());
     if let Some(state) = runner.state() {
@@ -131,6 +184,13 @@ fn compare_job(
     }
     let (prepared, old) = attempt(runner.instance()?, job, budget)?;
     let failed = new.is_err();
+    let both = (old.outcome.as_ref()).zip(new.as_ref().ok().and_then(|new| new.outcome.as_ref()));
+    let skips_indexes = guard.is_done() && both.is_none_or(|(old, new)| old.differs_in_tables(new));
+    if let Some((old, new)) = both.filter(|_| skips_indexes && job.page.is_none())
+        && old.distance(new) == Distance::Same
+    {
+        return serve_with_new_indexes(runner, guard, (job, old), budget);
+    }
     match new {
         // Do not count this timeout as a failure. The new version had a shortened time limit, which
         // the old version would probably have exceeded too.
@@ -140,6 +200,9 @@ fn compare_job(
             runner.report_failure(runner.version(), &error);
         }
         Ok(new) => compare_attempts(runner, guard, (job, key), (old, new), (limit, budget))?,
+    }
+    if skips_indexes && prepared.is_ok() && runner.service().is_strong() {
+        refill::request(guard, runner.instance()?.state());
     }
     let done = job.commit(runner.instance()?, prepared);
     if failed {
@@ -155,7 +218,9 @@ fn compare_attempts(
     (old, new): (Attempt, Attempt),
     (limit, budget): (Duration, Duration),
 ) -> Result<(), GuestError> {
-    let times = job.page.is_none().then_some([new.took, old.took]);
+    let both = old.outcome.as_ref().zip(new.outcome.as_ref());
+    let is_same_work = !both.is_some_and(|(old, new)| old.differs_in_tables(new));
+    let times = (job.page.is_none() && is_same_work).then_some([new.took, old.took]);
     let succeeded = |one: &Attempt| one.outcome.as_ref().is_some_and(|one| one.reply.is_ok());
     if old.next != new.next && succeeded(&old) && succeeded(&new) {
         // The two versions may split their results into pages differently, which does not count as
