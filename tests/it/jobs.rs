@@ -144,6 +144,11 @@ fn a_job_reports_its_failures_and_can_be_cancelled_or_started_by_a_procedure() {
         assert!(!output.status.success());
     }
 
+    assert_has(
+        &host(node, "job start tracker --each porject: --wait FUND 1"),
+        "no entity's key starts with \"porject:\"",
+    );
+
     host(node, "effects pause tracker");
     host(
         node,
@@ -203,6 +208,26 @@ fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
 }
 
 #[test]
+fn new_indexes_need_no_flag_and_miss_no_write_under_the_guard() {
+    let cluster = cluster_of(1, "tracker_old", &in_memory());
+    let (node, new) = (cluster.node(1), guest("tracker"));
+    retry(node, "FILE project:a 1 2 ann");
+    let upgrade = format!("guest upgrade tracker {} --soak 0s --wait", arg(&new));
+    assert_has(&host(node, &upgrade), "still guarded");
+    await_reply(node, "ASSIGNED ann", "project:a#1 project:a#2");
+    retry(node, "CLOSE project:a 1");
+    assert_eq!(
+        retry(node, "ASSIGN a 3 ann").text(),
+        "project:a#2 project:a#3"
+    );
+    assert_eq!(retry(node, "ASSIGN a 2 bob").text(), "project:a#2");
+    assert_eq!(retry(node, "FOUND eve").items(), [3, 2].map(Reply::Int));
+    host(node, "guest finalize tracker");
+    assert_eq!(retry(node, "ASSIGNED ann").text(), "project:a#3");
+    await_reply(node, "OWNED project:a ann", Reply::Int(1));
+}
+
+#[test]
 fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
     let cluster = cluster_of(1, "tracker_old", &in_memory());
     let (node, new) = (cluster.node(1), guest("tracker"));
@@ -211,7 +236,7 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
         host(
             node,
             &format!(
-                "guest upgrade tracker {} --expect-divergence=FILE,CLOSE,OWNED --all-at-once --soak 0s --wait",
+                "guest upgrade tracker {} --expect-divergence=OWNED --all-at-once --soak 0s --wait",
                 arg(&new)
             ),
         )
@@ -242,6 +267,7 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
     assert_eq!(retry(node, "OWNED project:big nobody").int(), 20_500);
 
     assert_eq!(retry(node, "ASSIGN a 1 bob").text(), "project:a#1");
+    assert_eq!(retry(node, "OWNED project:a bob").int(), 1);
     let reassigned = moment();
     run_all(
         node,
@@ -270,7 +296,10 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
     socket.await_value(&json!("project:a#1 project:a#2"));
 
     // The old version knows nothing of the entries, and empties a table.
-    host(node, "guest rollback tracker");
+    assert_has(
+        &host(node, "guest rollback tracker"),
+        ", table issues, index entries",
+    );
     for command in [
         "CLOSE project:a 1",
         "CLOSE project:a 2",

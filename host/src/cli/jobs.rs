@@ -114,6 +114,13 @@ fn state(job: &JobReport) -> String {
 
 fn details(job: &JobReport) -> String {
     let by = job.user.as_ref().map(|user| format!(" by {user}"));
+    let entities = match (job.state.as_str(), job.done, job.failed) {
+        ("completed", 0, 0) => format!(
+            "no entity's key starts with {:?}; see `host entity list`",
+            job.each
+        ),
+        (_, done, failed) => format!("{done} done, {failed} failed"),
+    };
     let mut facts = vec![
         ("job", job.id.clone()),
         (
@@ -122,10 +129,7 @@ fn details(job: &JobReport) -> String {
         ),
         ("started", job.started.clone() + &by.unwrap_or_default()),
         ("state", state(job)),
-        (
-            "entities",
-            format!("{} done, {} failed", job.done, job.failed),
-        ),
+        ("entities", entities),
     ];
     facts.extend(job.error.clone().map(|error| ("error", error)));
     facts.extend(

@@ -1,7 +1,12 @@
 //! Prints the keys that a new guest version wrote before it was rolled back.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use vnode_api::rollout::{Key, Writes};
 use vnode_api::text::count;
+use vnode_replica::tables::TableKey;
+
+use crate::text::one_line;
 
 /// Maximum number of keys per list in text output. `--format json` lists all keys.
 const SHOWN_MAX: usize = 50;
@@ -12,7 +17,9 @@ const SHOWN_MAX: usize = 50;
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
         true => {
-            "not restored, because the keys were written again later or have moved to another node"
+            "not restored, because their writes were final (they sent messages, set timers, \
+             deleted files or were part of a transaction across entities), or the keys were \
+             written again later or have moved to another node"
         }
         false => {
             "written by the new version; run `host guest rollback --restore` to restore their \
@@ -29,19 +36,30 @@ pub(super) fn text(writes: &Writes, restored: bool) -> String {
     text
 }
 
+fn describe(key: &Key) -> String {
+    let (bytes, raw) = match key {
+        Key::Text(key) => (key.clone().into_bytes(), format!("{key:?}")),
+        Key::Binary(key) => (
+            STANDARD.decode(&key.base64).unwrap_or_default(),
+            format!("base64 {}", key.base64),
+        ),
+    };
+    TableKey::of(&bytes).map_or(raw, |row| one_line(&row.describe()))
+}
+
 fn keys(keys: &[Key], what: &str) -> String {
     if keys.is_empty() {
         return String::new();
     }
     let mut text = format!("{} {what}:\n", count(keys.len(), "key"));
-    for key in keys.iter().take(SHOWN_MAX) {
-        text.push_str(&match key {
-            Key::Text(key) => format!("  {key:?}\n"),
-            Key::Binary(key) => format!("  base64 {}\n", key.base64),
-        });
+    let mut lines = Vec::from_iter(keys.iter().map(describe));
+    // The index entries of a table share one line.
+    lines.dedup();
+    for line in lines.iter().take(SHOWN_MAX) {
+        text.push_str(&format!("  {line}\n"));
     }
-    if keys.len() > SHOWN_MAX {
-        let more = keys.len() - SHOWN_MAX;
+    if lines.len() > SHOWN_MAX {
+        let more = lines.len() - SHOWN_MAX;
         text.push_str(&format!("  and {more} more; --format json lists all\n"));
     }
     text

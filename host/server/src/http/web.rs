@@ -134,8 +134,10 @@ pub(super) fn check_clash(
     let mount = Mount::parse(mount.unwrap_or_default()).unwrap_or_default();
     match listener.and_then(|one| one.web.sites().clash(service, &mount, manifest)) {
         None => Ok(()),
-        Some(clash) => Err(Problem::conflict(clash)
-            .hint("nothing was changed; give one service its own host or prefix with --mount")),
+        Some(clash) => Err(Problem::conflict(clash).hint(
+            "nothing was changed; give one service its own host or prefix, with `web.mount` in \
+             vnode.toml or else with --mount",
+        )),
     }
 }
 
