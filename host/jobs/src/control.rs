@@ -195,21 +195,28 @@ fn add(list: &mut JobList, job: &Job) -> Result<JobReport, Failure> {
     Ok(report(job))
 }
 
+/// A user's name, and the time since which the user has it. `None` stands for all users.
+type Owner<'a> = Option<(&'a str, u64)>;
+
 /// The caller, if it is limited to its own jobs. A user who may deploy the service is not.
-fn owner<'a>(scope: Scope<'_>, caller: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
+fn owner<'a>(scope: Scope<'_>, caller: Option<&'a str>) -> Result<Owner<'a>, Failure> {
     let (grant, service) = (
         scope.grant_of(caller)?,
         Resource::Service(scope.service.name()),
     );
     let is_limited = grant.is_some_and(|grant| grant.allows(Role::Deploy, service).is_err());
-    Ok(caller.filter(|_| is_limited))
+    Ok(caller
+        .filter(|_| is_limited)
+        .map(|name| (name, scope.named_at_ms(name))))
 }
 
-fn is_of(job: &Job, owner: Option<&str>) -> bool {
-    owner.is_none() || job.caller.as_deref() == owner
+fn is_of(job: &Job, owner: Owner<'_>) -> bool {
+    owner.is_none_or(|(name, since_ms)| {
+        job.caller.as_deref() == Some(name) && job.started_ms >= since_ms
+    })
 }
 
-fn find<'a>(list: &'a mut JobList, owner: Option<&str>, id: &str) -> Result<&'a mut Job, Failure> {
+fn find<'a>(list: &'a mut JobList, owner: Owner<'_>, id: &str) -> Result<&'a mut Job, Failure> {
     let number = u64::from_str_radix(id, 16).ok();
     let job = list
         .jobs

@@ -157,6 +157,17 @@ impl Scope<'_> {
         user.map(grant).transpose()
     }
 
+    /// When a user's name was last given to a new user. Earlier jobs are not that user's.
+    fn named_at_ms(self, user: &str) -> u64 {
+        let view = self.runtime.view();
+        let vacancy = view
+            .map()
+            .former_grants()
+            .of(user)
+            .find(|one| one.grant.is_none());
+        vacancy.map_or(0, |one| one.until_ms)
+    }
+
     /// Waits until an entity's writes so far are in the shared indexes. Returns false on a timeout.
     async fn await_indexed(self, entity: &[u8], within: Duration) -> Result<bool, Failure> {
         let (hash, begun, mut last) = (self.service.hash_of(entity), Instant::now(), None);

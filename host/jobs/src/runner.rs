@@ -90,15 +90,10 @@ async fn step(scope: Scope<'_>, turn: usize) -> Result<Next, Failure> {
 
 /// Checks the present rights of a job's user. A later user of the same name does not count.
 fn authorize(scope: Scope<'_>, job: &Job) -> Result<GuestCommand, Failure> {
-    let (caller, view) = (job.caller.as_deref(), scope.runtime.view());
-    if let Some((name, grant)) = caller.zip(scope.grant_of(caller)?) {
-        let rights = view
-            .map()
-            .former_grants()
-            .rights(name, Some(&grant), job.started_ms);
-        if !rights.is_some_and(|rights| rights.may_start_runs) {
-            return Err(removed(name));
-        }
+    if let Some(name) = &job.caller
+        && job.started_ms < scope.named_at_ms(name)
+    {
+        return Err(removed(name));
     }
     command_of(scope.runtime, scope.service, job)
 }

@@ -34,7 +34,8 @@ fn a_user_lists_only_its_prefixes_and_its_job_ends_with_its_rights() {
     root.must(node, "effects pause tracker");
     ann.must(node, "job start tracker --each project:a FUND 10");
     root.must(node, "user remove ann");
-    root.add(node, "ann", "--role admin");
+    let namesake = root.add(node, "ann", "--role write");
+    assert_eq!(namesake.must(node, "job list tracker"), "no jobs\n");
     root.must(node, "effects resume tracker");
     eventually("the job to fail", || {
         root.must(node, "job list tracker").find("failed at 0%")

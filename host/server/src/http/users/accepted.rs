@@ -40,8 +40,16 @@ pub(super) async fn apply_keeping_grant(
             UserEvent::Changed(new, _) => new.as_ref().is_some_and(|new| new != *old),
             _ => true,
         });
-    let services = with_workflows(node);
-    let Some(grant) = lost.filter(|_| !services.is_empty()) else {
+    // A service with tasks may have jobs, which must not pass to a later user of the name.
+    let view = node.runtime().view();
+    let has_tasks = view
+        .map()
+        .services()
+        .hosted()
+        .into_iter()
+        .any(|(_, one)| one.has_tasks);
+    let has_work = has_tasks || !with_workflows(node).is_empty();
+    let Some(grant) = lost.filter(|_| has_work) else {
         return apply(node, name, event).await;
     };
     let can_keep = node.runtime().is_at_level_4();
