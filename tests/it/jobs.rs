@@ -166,6 +166,13 @@ fn a_job_reports_its_failures_and_can_be_cancelled_or_started_by_a_procedure() {
         3
     );
     assert_eq!(retry(node, "FUND project:b 0").int(), 0);
+
+    host(node, "entity erase tracker project:frozen --yes");
+    assert!(
+        !json_of(node, "job list tracker")
+            .to_string()
+            .contains("frozen")
+    );
 }
 
 #[test]
@@ -289,6 +296,12 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
         await_reply(node, "ASSIGNED bob", of_bob);
     }
     host(node, "entity erase tracker project:b --yes");
+    let feed = host(node, "changes tracker");
+    let copies = |of| {
+        feed.lines()
+            .any(|line| line.contains("vnode.entries") && line.contains(of))
+    };
+    assert_eq!(["project:a", "project:b"].map(copies), [true, false]);
     assert_eq!(
         retry(node, "ASSIGNED ann").text(),
         "project:a#1 project:a#2"

@@ -13,9 +13,10 @@ use vnode::history::HistoryRequest;
 use vnode::service::Service;
 use vnode_replica::cursor;
 use vnode_replica::entities::EntityRequest;
+use vnode_replica::entities::jobs::TAG;
 use vnode_replica::entities::shared::FILL;
 use vnode_replica::erasure::{Erase, StepId, answered_step};
-use vnode_replica::history::{BucketSpan, Call, ChangeId, Source};
+use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Source};
 use vnode_ring::MapChange;
 use vnode_ring::map::erasures::Intent;
 use vnode_ring::map::sessions::Subject;
@@ -87,6 +88,7 @@ pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failu
             swept.map_err(|why| Failure::NotActive(format!("cannot erase its files: {why}")))?;
         }
         entity.await_indexes().await?;
+        entity.erase_traces().await?;
     }
     propose(
         runtime,
@@ -141,6 +143,38 @@ impl Entity<'_> {
         let mut has_more = view.map().retention(history.service.name()).is_some();
         while has_more {
             has_more = history.call(span, HistoryRequest::Sweep).await?;
+        }
+        Ok(())
+    }
+
+    /// Erases it from the service's jobs, and from the history of those and of shared indexes.
+    async fn erase_traces(self) -> Result<(), Failure> {
+        let History {
+            runtime,
+            service,
+            era,
+        } = self.history;
+        let has_traces = loop {
+            let mut list = entities::jobs(runtime, service).await?;
+            if !list.forget(self.hash, &|key| service.hash_of(key)) {
+                break list.revision > 0 || service.command_number(FILL).is_some();
+            }
+            list.revision += 1;
+            let request = EntityRequest::SetJobs(list);
+            entities::call::<bool>(runtime, service, service.hash_of(TAG), &request).await?;
+        };
+        let mut query = (has_traces && era != 0).then_some(OlderQuery {
+            span: BucketSpan::ALL,
+            before: None,
+            after_ms: 0,
+            entity: None,
+        });
+        while let Some(next) = query {
+            let (first, request) = (
+                BucketSpan::one(next.span.first),
+                HistoryRequest::Redact(next, self.hash),
+            );
+            query = self.history.call(first, request).await?;
         }
         Ok(())
     }

@@ -4,12 +4,14 @@
 //!   remembers where there are none.
 //! - [`jobs`] defines the row with a service's jobs.
 //! - [`shared`] keeps shared indexes right when the host itself changes an entity's rows.
+//! - [`traces`] removes an erased entity from the history of both.
 
 mod filter;
 pub mod jobs;
 mod reader;
 pub mod shared;
 mod spans;
+pub mod traces;
 mod walk;
 
 use std::ops::{Bound, ControlFlow};

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use vnode_replica::entities::shared::{FILL, Updates};
+use vnode_replica::entities::traces;
 use vnode_replica::erasure::Erase;
 use vnode_replica::files::{Head, is_head_key};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
@@ -58,6 +59,9 @@ pub enum HistoryRequest {
     /// Returns a [`RowPage`](vnode_replica::RowPage) from a cursor on. Unlike a backup's, it skips
     /// the contents of files. Needs feature level 4.
     Rows(Vec<u8>),
+    /// Like `Scrub`, but removes only the [`traces`] of the entity with this hash. Needs feature
+    /// level 4.
+    Redact(OlderQuery, u64),
 }
 
 impl HistoryRequest {
@@ -141,6 +145,7 @@ pub(crate) fn serve(
         runner.service().forbid_undo(hash);
     }
     runner.try_state()?.roll_back();
+    let placement = runner.service().placement.clone();
     let (mut history, at) = (runner.try_replica()?.history(), (era, request.now_ms));
     let answer = match operation {
         HistoryRequest::Summarize => history.summary(at).map(encoded_answer),
@@ -162,6 +167,11 @@ pub(crate) fn serve(
             return erase(runner, request, (hash, &Erase::Legacy(call)));
         }
         HistoryRequest::EraseStep(hash, step) => return erase(runner, request, (hash, &step)),
+        HistoryRequest::Redact(query, hash) => {
+            let redact =
+                |one: &mut Record| traces::redact(one, hash, &|key| placement.hash_of(key));
+            history.redact(query, at, redact).map(encoded_answer)
+        }
         HistoryRequest::Scrub(query) => history.scrub(query, at).map(encoded_answer),
     };
     answer.map_err(|error| Failure::of_store(&error, partition))

@@ -75,6 +75,27 @@ pub struct Progress {
     pub failures: Vec<(String, String)>,
 }
 
+impl JobList {
+    /// Removes the key and the errors of the entity with this hash. Returns whether it had any.
+    pub fn forget(&mut self, hash: u64, hash_of: &dyn Fn(&[u8]) -> u64) -> bool {
+        // A key that was not kept whole could be any.
+        let is_other = |key: &str| {
+            key.chars().count() < CHARS_MAX
+                && !key.contains(char::REPLACEMENT_CHARACTER)
+                && hash_of(key.as_bytes()) != hash
+        };
+        let before = self.clone();
+        let of_jobs = self.jobs.iter_mut().map(|job| &mut job.progress);
+        for progress in of_jobs.chain([&mut self.filling]) {
+            progress.failures.retain(|(key, _)| is_other(key));
+            if let Some(next) = progress.next.as_mut().filter(|next| next.hash == hash) {
+                next.key.clear();
+            }
+        }
+        *self != before
+    }
+}
+
 impl Progress {
     /// The start of a pass.
     pub fn new(basis: u64) -> Progress {

@@ -35,8 +35,15 @@ pub fn is_command(name: &str) -> bool {
 
 /// Whether a task updates a shared index.
 pub fn is_update(action: &Action) -> bool {
-    matches!(action, Action::Message { run, .. }
-        if run.command == SET && run.args.first().is_some_and(|key| key.starts_with(PREFIX.as_bytes())))
+    matches!(action, Action::Message { run, .. } if source_of(run).is_some())
+}
+
+/// The entity whose entries a command changes, if it updates a shared index.
+pub(super) fn source_of(run: &Invocation) -> Option<&[u8]> {
+    let [index, entity, _] = run.args.as_slice() else {
+        return None;
+    };
+    (run.command == SET && index.starts_with(PREFIX.as_bytes())).then_some(entity.as_slice())
 }
 
 /// A message that updates a shared index.

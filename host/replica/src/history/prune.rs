@@ -79,6 +79,25 @@ impl Buckets {
         Ok(page.next)
     }
 
+    /// Like [`scrub`](Self::scrub), but stages each record that `change` says it has changed.
+    pub(crate) fn redact(
+        &self,
+        store: &mut RowStore,
+        query: OlderQuery,
+        change: impl Fn(&mut super::Record) -> bool,
+    ) -> Result<Option<OlderQuery>, StoreError> {
+        let page = self.older(store, query)?;
+        for entry in &page.entries {
+            if let Some(mut record) = entry.record()
+                && change(&mut record)
+            {
+                let (dot, key) = (store.next_dot()?, entry.id.key(self.era));
+                stage(store, (entry.id.bucket, &key), dot, &encode(&record))?;
+            }
+        }
+        Ok(page.next)
+    }
+
     fn stage_removal(&self, store: &mut RowStore, id: ChangeId) -> Result<(), StoreError> {
         let (hash, key) = (keys::hash_of(id.bucket), &id.key(self.era));
         store.staged_mut().remove(RowKey { hash, key }, false)

@@ -13,7 +13,7 @@ use crate::entities::shared::Updates;
 use crate::erasure::{self, Erase};
 use crate::history::{
     BucketSpan, Buckets, Call, Calls, ChangeId, Link, Membership, NewerPage, OlderPage, OlderQuery,
-    Source, Summary, Timeline, prune,
+    Record, Source, Summary, Timeline, prune,
 };
 use crate::indexes::Indexes;
 use crate::log::StrongLog;
@@ -235,6 +235,16 @@ impl History<'_> {
         at: (u64, u64),
     ) -> Result<Option<OlderQuery>, StoreError> {
         self.with_buckets(at, |buckets, store| buckets.scrub(store, query))
+    }
+
+    /// Like [`scrub`](Self::scrub), but rewrites each record that `change` says it has changed.
+    pub fn redact(
+        &mut self,
+        query: OlderQuery,
+        at: (u64, u64),
+        change: impl Fn(&mut Record) -> bool,
+    ) -> Result<Option<OlderQuery>, StoreError> {
+        self.with_buckets(at, |buckets, store| buckets.redact(store, query, change))
     }
 
     /// Deletes some rows of eras other than `era`. Returns whether more may be left.
