@@ -10,11 +10,12 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_replica::entities::jobs::{Halt, Job, JobList, Progress};
+use vnode_replica::entities::EntityRequest;
+use vnode_replica::entities::jobs::{Halt, Job, JobList, Progress, TAG};
 use vnode_runtime::join_all;
 use vnode_runtime::tasks::entities::{command_of, deliver};
 
-use crate::{Jobs, Scope, listing, removed, retrying};
+use crate::{Jobs, RETRY_EVERY, Scope, listing, removed, retrying};
 
 /// The number of entities whose commands run at once.
 const PAGE: usize = 128;
@@ -67,12 +68,18 @@ async fn step(scope: Scope<'_>, turn: usize) -> Result<Next, Failure> {
     let Some(job) = running.get(turn % running.len().max(1)) else {
         return Ok(Next::OnChange);
     };
+    if job.progress == Progress::new(scope.origin()) && is_held(scope).await? {
+        return Ok(Next::After(RETRY_EVERY));
+    }
     let (progress, halt) = match authorize(scope, job) {
         Err(why) => (job.progress.clone(), Some(Halt::Failed(why.to_string()))),
         // A backup may have read the job later than its entities. Their receipts tell what is left.
         Ok(_) if job.progress.basis != scope.origin() => (Progress::new(scope.origin()), None),
         Ok(target) => (run_page(scope, target, (job, read_ms)).await?, None),
     };
+    while progress.next.is_none() && is_held(scope).await? {
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
     let store = |list: &mut JobList| {
         let stored = list.jobs.iter_mut().find(|one| one.id == job.id);
         if let Some(stored) = stored.filter(|one| one.progress == job.progress) {
@@ -86,6 +93,13 @@ async fn step(scope: Scope<'_>, turn: usize) -> Result<Next, Failure> {
         0 => Next::Again,
         _ => Next::After(BUSY_PAUSE),
     })
+}
+
+/// Whether a backup may be reading the ranges, each at another moment. A job neither begins nor
+/// ends meanwhile, so a backup that has only some of its commands has it as running.
+async fn is_held(scope: Scope<'_>) -> Result<bool, Failure> {
+    let hash = scope.service.hash_of(TAG);
+    scope.call(hash, EntityRequest::IsHeld).await
 }
 
 /// Checks the present rights of a job's user. A later user of the same name does not count.

@@ -29,6 +29,7 @@ use crate::ReplicaError;
 use crate::ledger::Ledger;
 use crate::rows::RowStore;
 use crate::tables::value_of;
+use crate::tasks::is_held;
 
 /// A page of rows ends after this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -47,6 +48,8 @@ pub enum EntityRequest {
     /// Looks for an undelivered update of a shared index, among the messages up to this number or
     /// else all. If there is one, returns the number with which to look again.
     Unindexed(Option<u64>),
+    /// Returns whether a backup holds the range.
+    IsHeld,
 }
 
 /// Some keys with their values, and the key with which the next page starts.
@@ -90,6 +93,7 @@ impl Entities<'_> {
             }
             EntityRequest::Rows(from, end, limit) => encode(&self.rows(hash, &from, &end, limit)?),
             EntityRequest::Unindexed(last) => encode(&shared::unindexed(self.store, hash, last)?),
+            EntityRequest::IsHeld => encode(&is_held(self.store, range, now_ms)?),
         })
     }
 

@@ -8,6 +8,7 @@ use vnode_ring::strong::{decode, encode};
 
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
+use crate::entities::EntityRequest;
 use crate::tasks::{
     Action, Cause, CleanupStep, Deferred, HoldStep, Invocation, Kind, Records, Settlement,
     StoredTask, Task, Ticket,
@@ -435,4 +436,21 @@ fn cleanup_removes_only_records_that_are_still_old_and_later_messages_get_higher
     replica.commit().unwrap();
     let second = take(&mut replica, Kind::Message, before_ms).remove(0);
     assert!(second.version.id.seq > first.version.id.seq + 1);
+}
+
+fn ask<T: bincode::Decode<()>>(replica: &mut Replica, request: EntityRequest) -> T {
+    let answer = replica
+        .entities()
+        .serve((range(), row(1).hash), request, NOW_MS);
+    decode(&answer.unwrap()).unwrap()
+}
+
+#[test]
+fn a_job_learns_whether_a_backup_holds_its_range() {
+    let replica = &mut primary();
+    for (step, is_held) in [(HoldStep::Begin, true), (HoldStep::End, false)] {
+        replica.stage_hold(range(), (7, step), NOW_MS).unwrap();
+        replica.commit().unwrap();
+        assert_eq!(ask::<bool>(replica, EntityRequest::IsHeld), is_held);
+    }
 }
