@@ -224,13 +224,6 @@ impl Entity<'_> {
     /// the next backup would otherwise keep.
     async fn await_indexes(self) -> Result<(), Failure> {
         let (runtime, service) = (self.history.runtime, self.history.service);
-        let fill = runtime
-            .registry
-            .command_table()
-            .find(service.index.into(), FILL);
-        if fill.is_none() {
-            return Ok(());
-        }
         let (begun, mut last) = (Instant::now(), None);
         while begun.elapsed() < RECORDED_WITHIN {
             let request = EntityRequest::Unindexed(last);
@@ -240,8 +233,13 @@ impl Entity<'_> {
             }
             sleep(CHECK_EVERY).await;
         }
-        let why = "a shared index still has records of the entity; see `host effects status`";
-        Err(Failure::NotActive(why.into()))
+        let commands = runtime.registry.command_table();
+        let next = match commands.find(service.index.into(), FILL) {
+            Some(_) => "see `host effects status`",
+            None => "deploy a version that lists the table in its `indexes`",
+        };
+        let why = format!("a shared index still has records of the entity; {next}");
+        Err(Failure::NotActive(why))
     }
 
     async fn answered_steps(self) -> Result<Vec<StepId>, Failure> {

@@ -24,6 +24,8 @@ pub const NAMES: &str = "INDEX.NAMES";
 pub const FILL: &str = "INDEX.FILL";
 /// `key entity changes`: sets and removes entries of an entity's record.
 const SET: &str = "INDEX.SET";
+/// Stands for the number of an entity's last update while a fill may still send more.
+const UNKNOWN: u64 = u64::MAX;
 
 /// The entries of a record: by the index's entity and then by position.
 type Entries = BTreeMap<String, BTreeMap<String, String>>;
@@ -148,15 +150,25 @@ pub(super) fn unindexed(
         hash,
         key: LAST_SEQ_KEY,
     })?;
-    let last = last.or(sent.and_then(decode)).unwrap_or(u64::MAX);
+    let last = last.filter(|last| *last != UNKNOWN);
+    let mut last = last.or(sent.and_then(decode)).unwrap_or(UNKNOWN);
     let (prefix, mut is_pending) = (TaskId::key_prefix(hash, Kind::Message), false);
     store.scan_current(&super::rest_of_tag(hash, &prefix), &mut |row, object| {
-        let task = task_in(row, object);
-        is_pending = task.is_some_and(|(id, task)| id.seq <= last && is_update(&task.action));
-        match is_pending || !row.key.starts_with(&prefix) {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if !row.key.starts_with(&prefix) {
+            return ControlFlow::Break(());
         }
+        if let Some((_, task)) = task_in(row, object).filter(|(id, _)| id.seq <= last) {
+            let is_fill = task
+                .action
+                .invocation()
+                .is_some_and(|run| run.command == FILL);
+            if is_fill && task.due_ms.is_some() {
+                (last, is_pending) = (UNKNOWN, true);
+                return ControlFlow::Break(());
+            }
+            is_pending |= is_update(&task.action);
+        }
+        ControlFlow::Continue(())
     })?;
     Ok(is_pending.then_some(last))
 }

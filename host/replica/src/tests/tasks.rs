@@ -454,3 +454,27 @@ fn a_job_learns_whether_a_backup_holds_its_range() {
         assert_eq!(ask::<bool>(replica, EntityRequest::IsHeld), is_held);
     }
 }
+
+#[test]
+fn an_entity_is_indexed_once_its_fill_and_the_updates_from_that_are_delivered() {
+    let (replica, mut last) = (&mut primary(), None);
+    for command in ["INDEX.FILL", "INDEX.SET"] {
+        let run = Invocation {
+            command: command.into(),
+            args: vec![b"vnode.index:t.i:1".to_vec(); 3],
+        };
+        let service = "s".into();
+        defer(
+            replica,
+            &[Deferred::Add(1, Action::Message { service, run })],
+        );
+        last = ask::<Option<u64>>(replica, EntityRequest::Unindexed(last));
+        assert!(last.is_some(), "{command}");
+        let taken = take(replica, Kind::Message, NOW_MS);
+        settle(replica, &taken[0], Settlement::Succeeded, NOW_MS);
+    }
+    assert_eq!(
+        ask::<Option<u64>>(replica, EntityRequest::Unindexed(last)),
+        None
+    );
+}
