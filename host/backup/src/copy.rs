@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use vnode_api::backup::{ReadQuery, ServiceDefinition};
 use vnode_replica::Memo;
-use vnode_replica::files::{is_file_row, is_head_key};
+use vnode_replica::files::{Entry, is_file_row, is_head_key};
 use vnode_store::RowKey;
 
 use crate::changes::Tracker;
@@ -121,7 +121,13 @@ impl<'a, 'p, 'q> Copier<'a, 'p, 'q> {
         let is_head: Filter = |row, object| is_file_row(row, object) && is_head_key(row.key);
         let is_content: Filter = |row, object| is_file_row(row, object) && !is_head_key(row.key);
         self.add_newer(draft, is_file_row, is_head)?;
-        self.add_newer(draft, is_content, is_content)
+        self.add_newer(draft, is_content, is_content)?;
+        // Nothing would remove a chunk that is newer than the catalog. A scan has read that last.
+        if draft.tracker.is_some() {
+            let is_entry: Filter = |row, object| Entry::in_row(row.key, object).is_some();
+            self.add_newer(draft, is_entry, is_entry)?;
+        }
+        Ok(())
     }
 
     /// Adds newer reservations, and the changed rows that pass `of_changes`. If the changes are not

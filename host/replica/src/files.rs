@@ -3,6 +3,7 @@
 //! Every request may be repeated. Content is kept while its owner has a [`Head`] or a [`Claim`] for
 //! it, and once it has neither, it never gets one again.
 
+mod orphans;
 mod rows;
 
 use std::ops::{Bound, ControlFlow};
@@ -11,6 +12,7 @@ use bincode::{Decode, Encode};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{RowKey, Scan};
 
+pub use self::orphans::Orphans;
 pub use self::rows::{
     CATALOG_HASH, Chunk, Claim, Content, Entry, FileKey, Head, is_claim_key, is_file_row,
     is_head_key,

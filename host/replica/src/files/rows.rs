@@ -96,6 +96,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// The entry that a row holds, if it is one.
+    pub fn in_row(key: &[u8], object: &[u8]) -> Option<Entry> {
+        decode(Replica::internal_value(key, object).filter(|_| key.starts_with(ENTRY))?)
+    }
+
     pub(super) fn key(&self) -> Vec<u8> {
         entry_key(self.file.owner, self.content)
     }
@@ -110,6 +115,14 @@ pub(super) fn entry_key(owner: u64, content: Content) -> Vec<u8> {
 pub struct Chunk(pub Content, pub u64);
 
 impl Chunk {
+    pub(super) fn of_row(row: RowKey<'_>) -> Option<Chunk> {
+        let prefix = is_bulk(row).then(|| bulk_key(row.hash, b""))?;
+        let name = str::from_utf8(row.key.get(prefix.len()..)?).ok()?;
+        let (content, index) = name.split_at_checked(32)?;
+        let content = Content(u128::from_str_radix(content, 16).ok()?);
+        Some(Chunk(content, u64::from_str_radix(index, 16).ok()?))
+    }
+
     fn name(self) -> String {
         format!("{:032x}{:x}", self.0.0, self.1)
     }

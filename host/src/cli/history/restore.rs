@@ -15,6 +15,7 @@ use vnode_api::time;
 use vnode_backup::tables::{Header, lost_index_text};
 use vnode_backup::{Cluster, ClusterError, with_lease};
 use vnode_history::entity::is_irreversible;
+use vnode_replica::files::Orphans;
 use vnode_replica::history::{BucketSpan, Record, RowChange, Source};
 use vnode_replica::is_internal;
 use vnode_replica::tasks::{Action, Deferred, TaskId, task_in};
@@ -275,9 +276,16 @@ impl Copy<'_> {
             }
             anyhow::Ok(())
         };
+        let mut orphans = Orphans::default();
         self.past.rows(BucketSpan::ALL, |rows| {
-            Changes::new(rows).try_for_each(|change| put(change.row, change.object))
+            Changes::new(rows).try_for_each(|change| {
+                orphans.note(change.row, change.object.unwrap_or_default());
+                put(change.row, change.object)
+            })
         })?;
+        for (hash, key) in orphans.into_rows() {
+            put(RowKey { hash, key: &key }, None)?;
+        }
         let mut delivered = BTreeSet::new();
         self.later_records(|record| {
             if record.call.source == Source::Erase && record.time_ms >= self.past.outline.now_ms {
