@@ -114,6 +114,15 @@ fn the_other_nodes_finish_the_transaction_of_a_dead_caller_and_a_retry_applies_i
         }
         cluster.restart(CALLER);
         await_in_sync(&cluster);
+
+        // The first list was read before the transaction, and the second one within it.
+        let erased = lists[usize::from(point == DECIDED)];
+        host(
+            cluster.node(1),
+            &format!("entity erase teller {erased} --yes"),
+        );
+        let reply = persist(cluster.node(1), &words);
+        assert!(reply.is_error("ERASED"), "{point}: {reply:?}");
     }
 }
 

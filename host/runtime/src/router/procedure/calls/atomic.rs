@@ -16,7 +16,7 @@ use vnode_access::app::derive;
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_replica::Stamp;
+use vnode_replica::{ERASED_REPLY, Stamp};
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::app::{Call, Invocation};
 
@@ -48,6 +48,8 @@ pub(super) struct ReadSet {
     reservation: Option<Reservation>,
     /// The note and the replies of a client's first attempt, whose course this run repeats.
     earlier: Option<(Note, Vec<Vec<u8>>)>,
+    /// Whether that attempt has read an entity that is erased by now.
+    is_erased: bool,
 }
 
 /// What a client's retry needs to know about the attempt that has committed.
@@ -200,13 +202,14 @@ impl Calls<'_> {
     ) -> Result<Vec<u8>, Failure> {
         let mut read = Located::new(ranges, command.target, command.words.clone())?;
         let name = digest(read.words.iter());
-        if let Some(reply) = reads
-            .lock()
-            .earlier
-            .as_ref()
-            .and_then(|(note, _)| note.reads.get(&name))
-        {
-            return Ok(reply.clone());
+        let kept =
+            (reads.lock().earlier.as_ref()).and_then(|(note, _)| note.reads.get(&name).cloned());
+        if let Some(reply) = kept {
+            if self.is_erased(ranges, &read) {
+                reads.lock().is_erased = true;
+                return Ok(ERASED_REPLY.to_vec());
+            }
+            return Ok(reply);
         }
         route::admit(self.runtime, self.service, 1)?;
         if let Liveness::Query(query) = self.liveness {
@@ -229,6 +232,20 @@ impl Calls<'_> {
             }
         }
         Ok(reply)
+    }
+
+    /// Whether a command's entity may have been erased since the client's first attempt. The
+    /// erasure does not reach the replies that the anchor keeps.
+    fn is_erased(&self, ranges: &Ranges, command: &Located) -> bool {
+        let (view, table) = (self.runtime.view(), self.runtime.registry.command_table());
+        let app = view.map().app(ranges.service.name());
+        let Some((app, spec)) = app.zip(table.spec(command.target)) else {
+            return false;
+        };
+        table.keys(command.target, spec, &command.words).any(|key| {
+            let tag = String::from_utf8_lossy(ranges.service.placement.hash.tag(key));
+            app.sessions.is_signed_out(&tag, self.context.now_ms)
+        })
     }
 
     /// Numbers a transaction that covers no read.
@@ -341,7 +358,9 @@ impl Calls<'_> {
         (transaction.reads, transaction.owner) = (mem::take(&mut reads.stamps), reads.owner());
         let note = self.anchor(ranges, &mut transaction, nth, mem::take(&mut reads.replies))?;
         let writes = transaction.commands.iter().any(|one| one.writes);
+        let mut is_retry = reads.earlier.is_some();
         let mut outcome = match reads.earlier.take() {
+            Some(_) if reads.is_erased => return Ok(Some(ERASED_REPLY.to_vec())),
             Some((first, replies)) if first.commands == note.commands => {
                 Outcome::Committed(replies)
             }
@@ -372,6 +391,7 @@ impl Calls<'_> {
                     reads.earlier = Some((first, replies));
                     return Ok(None);
                 }
+                is_retry = true;
                 replies
             }
             Outcome::Refused(error) => return Ok(Some(error)),
@@ -383,6 +403,14 @@ impl Calls<'_> {
             }
         };
         self.has_written.fetch_or(writes, Relaxed);
+        if is_retry
+            && transaction
+                .commands
+                .iter()
+                .any(|one| self.is_erased(ranges, one))
+        {
+            return Ok(Some(ERASED_REPLY.to_vec()));
+        }
         if let Liveness::Watched = self.liveness {
             for one in transaction.commands.iter().filter(|one| one.writes) {
                 self.runtime
