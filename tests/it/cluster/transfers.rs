@@ -298,8 +298,9 @@ fn guests_are_notified_when_a_handoff_is_cancelled() {
     let flags = [MEMORY, &["--n", "1", "--vnode", &guest], &slow[..]].concat();
     let mut cluster = Cluster::apart(2, &flags);
     let mut client = cluster.node(1).client();
-    for n in 0..100 {
-        let bag = "things ".repeat(100);
+    // No partition may be small, because a transfer that ends would outdate the plan to leave.
+    for n in 0..1000 {
+        let bag = "things ".repeat(200);
         assert_eq!(
             client.call(&["PACK", &format!("bag-{n}"), &bag]),
             Reply::ok()
@@ -320,9 +321,9 @@ fn guests_are_notified_when_a_handoff_is_cancelled() {
     cluster.commit_on(1);
     assert_eq!(cluster.take(2).ended().status.code(), Some(0));
     let mut client = cluster.node(1).client();
-    for n in 0..100 {
+    for n in 0..1000 {
         let bag = retry_until_ok(&mut client, &format!("UNPACK bag-{n}"));
-        assert_eq!(bag, "things ".repeat(100).as_str().into());
+        assert_eq!(bag, "things ".repeat(200).as_str().into());
     }
     let line = "handoff cancelled: not to node2@test";
     cluster.node(1).await_printed(line, 1);
