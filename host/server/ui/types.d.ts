@@ -29,6 +29,8 @@ declare namespace Api {
     before?: unknown;
     after?: unknown;
     expires: string | null;
+    redis_before: RedisValue | null;
+    redis_after: RedisValue | null;
   };
   type Cluster = {
     as_seen_by: string;
@@ -118,6 +120,7 @@ declare namespace Api {
   type EntityChange = {
     id: string;
     tag?: unknown;
+    transaction: string | null;
     time: string;
     source: string;
     command: string;
@@ -138,6 +141,7 @@ declare namespace Api {
     to: string;
     restored: boolean;
     changes: number;
+    transactions: number;
     rows: Array<ChangedRow>;
     effects: Array<SentEffect>;
     effect_count: number;
@@ -145,6 +149,7 @@ declare namespace Api {
   type EntityRow = RowName & {
     value?: unknown;
     expires: string | null;
+    redis: RedisValue | null;
   };
   type EntityTask = {
     kind: string;
@@ -152,6 +157,10 @@ declare namespace Api {
     due: string | null;
     attempts: number;
     error: string;
+  };
+  type EntityTypes = {
+    types: Array<string>;
+    complete: boolean;
   };
   type Event = {
     id: number;
@@ -223,6 +232,10 @@ declare namespace Api {
     last: number;
     step: number;
     prefix: string;
+  };
+  type Keys = {
+    keys: Array<unknown>;
+    next: string | null;
   };
   type LimitOverrides = {
     out: number | null;
@@ -347,6 +360,12 @@ declare namespace Api {
     hash: string;
     partition: number;
     replicas: Array<Replica>;
+  };
+  type RedisValue = {
+    type: string;
+    length: number;
+    value?: unknown;
+    partial: boolean;
   };
   type Release = {
     version: string;
@@ -540,6 +559,20 @@ declare namespace Api {
   };
   type StorageBackend = string;
   type SyncMode = string;
+  type TablePage = {
+    tables: Array<TableSize>;
+    table: string | null;
+    records: Array<TableRecord>;
+    next: string | null;
+  };
+  type TableRecord = {
+    key: string;
+    json: string;
+  };
+  type TableSize = {
+    name: string;
+    count: number;
+  };
   type Tally = {
     compared: number;
     differ: number;
