@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 use vnode_replica::Replica;
-use vnode_ring::atomic::{Access, Claim, Queue, bucket_of};
+use vnode_ring::atomic::{Access, Claim, Queue};
 
 use crate::atomic::{Answer, claim_of, entity_of};
 use crate::failure::Failure;
@@ -143,14 +143,14 @@ fn encoded_claim(request: &Request) -> Option<&[u8]> {
 
 /// Overwrites `claim` with that of a request outside transactions, reusing its buffer.
 fn set_plain_claim(claim: &mut Claim, site: Site<'_>, request: &Request) {
-    let mut entity = entity_of(&site.service.placement, request.hash);
+    let entity = entity_of(&site.service.placement, request.hash);
     let writes = match Op::of(request) {
         Op::Invoke(_) => Some(
             site.version
                 .command(request.command)
                 .is_none_or(|spec| spec.writes()),
         ),
-        Op::Serial(Serial::Watch { .. }) => Some(false),
+        Op::Serial(Serial::Watch { .. } | Serial::Entities(_)) => Some(false),
         // An intent may delete a file.
         Op::Serial(Serial::Files(_)) => Some(true),
         Op::Serial(Serial::History(_)) if changes_entity(request) => Some(true),
