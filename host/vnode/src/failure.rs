@@ -247,6 +247,12 @@ impl Failure {
         matches!(self, Failure::Elsewhere { message, .. } if message.contains(hint))
     }
 
+    /// Whether a guest has used up its time. Released nodes relay only the code and the text.
+    #[doc(hidden)]
+    pub fn is_deadline(&self) -> bool {
+        self.code() == "TIMEOUT" && self.to_string().starts_with("guest exceeded")
+    }
+
     /// Parses the error in another vnode's reply.
     pub fn of_answer(answer: &[u8]) -> Failure {
         match Value::parse(answer, &ReplyLimits::default()) {

@@ -78,6 +78,8 @@ pub mod runaways;
 mod runner;
 pub mod seeds;
 mod serial;
+#[doc(hidden)]
+pub mod retry;
 pub mod service;
 mod shared_instances;
 #[doc(hidden)]

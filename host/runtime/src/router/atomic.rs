@@ -12,7 +12,6 @@ mod reservation;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use vnode::Serial;
@@ -33,13 +32,10 @@ use vnode_ring::strong::encode;
 pub(crate) use self::commit::Outcome;
 pub(crate) use self::plan::{Anchor, Atomic, Located};
 pub(crate) use self::reservation::Reservation;
+use super::retry::{Backoff, is_transient, persist};
+use super::route;
 use super::submit::{Place, Submission};
-use super::{reply, retry, route};
 use crate::{Runtime, join_all};
-
-/// How long requests are retried, which covers the failover of a range.
-const RETRY_FOR: Duration = Duration::from_secs(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// The ranges of one service.
 #[derive(Clone)]
@@ -248,44 +244,5 @@ fn reading(entities: Vec<u64>, owner: u64) -> Claim {
         writes: false,
         owner,
         floor,
-    }
-}
-
-/// Whether a request may succeed once a failover or a resize is over.
-fn is_transient(failure: &Failure) -> bool {
-    let error = reply::encode(failure);
-    retry::is_retried(&error) || retry::is_lost(&error)
-}
-
-/// Paces the attempts of one operation.
-struct Backoff {
-    begun: tokio::time::Instant,
-    pause: Duration,
-}
-
-impl Backoff {
-    fn new() -> Backoff {
-        let (begun, pause) = (tokio::time::Instant::now(), Duration::from_millis(1));
-        Backoff { begun, pause }
-    }
-
-    /// Waits for the next attempt. Returns false if the time is up.
-    async fn wait(&mut self) -> bool {
-        sleep(self.pause).await;
-        self.pause = BACKOFF_MAX.min(self.pause * 2);
-        self.begun.elapsed() < RETRY_FOR
-    }
-}
-
-/// Repeats a harmless request through transient failures.
-async fn persist<T, F: Future<Output = Result<T, Failure>>>(
-    send: impl Fn() -> F,
-) -> Result<T, Failure> {
-    let mut backoff = Backoff::new();
-    loop {
-        let sent = send().await;
-        if !sent.as_ref().is_err_and(is_transient) || !backoff.wait().await {
-            return sent;
-        }
     }
 }

@@ -4,6 +4,8 @@
 //! The receiving node decides from the error text alone, so it does not matter which node or host
 //! version produced the error. An error that is not known to be harmless becomes `TIMEOUT`.
 
+use vnode::failure::Failure;
+pub(crate) use vnode::retry::{Backoff, is_transient, persist};
 use vnode_protocol::descriptor::CommandKind;
 
 /// The errors after which go-redis sends a command again without telling its caller.
@@ -28,7 +30,7 @@ pub(crate) fn invites_retry(reply: &[u8]) -> bool {
 
 /// Whether a command got no answer. One that used up its own time would only do so again.
 pub(crate) fn is_lost(reply: &[u8]) -> bool {
-    reply.starts_with(b"-TIMEOUT ") && !reply.starts_with(b"-TIMEOUT guest exceeded")
+    reply.starts_with(b"-TIMEOUT ") && !Failure::of_answer(reply).is_deadline()
 }
 
 /// Whether a read has failed because of the cluster's state, and may succeed later.

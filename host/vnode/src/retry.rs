@@ -1,0 +1,114 @@
+//! Repeats a request through a failover or a resize.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::failure::Failure;
+
+/// How long requests are retried, which covers the failover of a range.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+const PAUSE_FIRST: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Paces the attempts of one operation.
+pub struct Backoff {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Default for Backoff {
+    fn default() -> Backoff {
+        Backoff::new()
+    }
+}
+
+impl Backoff {
+    /// One that outlasts a failover.
+    pub fn new() -> Backoff {
+        Backoff::within(RETRY_FOR)
+    }
+
+    /// One that gives up after this time.
+    pub fn within(time: Duration) -> Backoff {
+        let (deadline, pause) = (Instant::now() + time, PAUSE_FIRST);
+        Backoff { deadline, pause }
+    }
+
+    /// Waits for the next attempt. Returns false if the time is up.
+    pub async fn wait(&mut self) -> bool {
+        sleep(self.pause).await;
+        self.pause = PAUSE_MAX.min(self.pause * 2);
+        Instant::now() < self.deadline
+    }
+
+    /// Repeats a harmless request for as long as `may_pass` accepts its failure.
+    pub async fn repeat<T, F: Future<Output = Result<T, Failure>>>(
+        mut self,
+        may_pass: fn(&Failure) -> bool,
+        send: impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        loop {
+            let failure = match send().await {
+                Err(failure) if may_pass(&failure) => failure,
+                sent => return sent,
+            };
+            if !self.wait().await {
+                return Err(failure);
+            }
+        }
+    }
+}
+
+/// Repeats a harmless request through transient failures.
+pub async fn persist<T, F: Future<Output = Result<T, Failure>>>(
+    send: impl Fn() -> F,
+) -> Result<T, Failure> {
+    Backoff::new().repeat(is_transient, send).await
+}
+
+/// Whether a request may succeed once a failover or a resize is over. It may have taken effect.
+pub fn is_transient(failure: &Failure) -> bool {
+    match failure.code() {
+        "TIMEOUT" => !failure.is_deadline(),
+        code => matches!(code, "CLUSTERDOWN" | "LOADING" | "NOREPLICAS" | "TRYAGAIN"),
+    }
+}
+
+/// Like [`is_transient`], for background work, which also waits for an overload to end.
+pub fn is_outage(failure: &Failure) -> bool {
+    is_transient(failure) || failure.code() == "BUSY"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_keeps_its_class_when_it_crosses_the_network() {
+        let (name, budget, waiting) = (String::new, Duration::ZERO, 1);
+        for (failure, expected) in [
+            (
+                Failure::Deadline {
+                    command: name(),
+                    budget,
+                },
+                (false, false),
+            ),
+            (Failure::PeerGone { node: name() }, (true, true)),
+            (
+                Failure::PeerBusy {
+                    node: name(),
+                    waiting,
+                },
+                (false, true),
+            ),
+        ] {
+            let mut reply = Vec::new();
+            failure.write(&mut reply);
+            for one in [failure, Failure::of_answer(&reply)] {
+                assert_eq!((is_transient(&one), is_outage(&one)), expected, "{one}");
+            }
+        }
+    }
+}
