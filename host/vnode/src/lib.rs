@@ -72,14 +72,14 @@ pub mod replay;
 pub mod replica;
 mod replication;
 pub mod request;
+#[doc(hidden)]
+pub mod retry;
 mod rows;
 #[doc(hidden)]
 pub mod runaways;
 mod runner;
 pub mod seeds;
 mod serial;
-#[doc(hidden)]
-pub mod retry;
 pub mod service;
 mod shared_instances;
 #[doc(hidden)]
