@@ -229,7 +229,7 @@ impl ProcedureInstance {
         })
     }
 
-    /// The size of the instance's linear memory, in bytes.
+    /// The size of the instance's linear memory without the component's data, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.data().memory_bytes()
     }

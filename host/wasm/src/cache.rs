@@ -11,10 +11,8 @@ use std::path::{Path, PathBuf};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use wasmtime::Module;
-use wasmtime::component::Component;
 
-use super::compiler;
+use super::compiler::{Code, Loaded};
 use super::engine::Engine;
 use super::guest::Guest;
 
@@ -56,47 +54,19 @@ impl CompileCache {
 
     /// Loads the compiled form of `bytes`, whose SHA-256 is `digest`, from the cache, or compiles
     /// and caches it.
-    #[allow(
-        unsafe_code,
-        reason = "the HMAC of the code proves that this node compiled it"
-    )]
-    pub(crate) fn component(
+    pub(crate) fn load_or_compile<T: Code>(
         &self,
         engine: &Engine,
         digest: &str,
         bytes: &[u8],
-    ) -> wasmtime::Result<Component> {
-        let (path, engine) = (self.path(engine, digest), engine.wasmtime());
-        // SAFETY: see `load`.
-        let cached = self.load(&path, |code| unsafe {
-            Component::deserialize(engine, code)
-        });
-        let compile = || compiler::component(engine, bytes);
-        cached.map_or_else(
-            || compile().inspect(|new| self.write(&path, new.serialize())),
-            Ok,
-        )
-    }
-
-    /// Like [`component`](Self::component), for a core module.
-    #[allow(
-        unsafe_code,
-        reason = "the HMAC of the code proves that this node compiled it"
-    )]
-    pub(crate) fn module(
-        &self,
-        engine: &Engine,
-        digest: &str,
-        bytes: &[u8],
-    ) -> wasmtime::Result<Module> {
-        let (path, engine) = (self.path(engine, digest), engine.wasmtime());
-        // SAFETY: see `load`.
-        let cached = self.load(&path, |code| unsafe { Module::deserialize(engine, code) });
-        let compile = || compiler::module(engine, bytes);
-        cached.map_or_else(
-            || compile().inspect(|new| self.write(&path, new.serialize())),
-            Ok,
-        )
+    ) -> wasmtime::Result<Loaded<T>> {
+        let path = self.path(engine, digest);
+        if let Some(cached) = self.load(engine, &path) {
+            return Ok(cached);
+        }
+        let new = Loaded::<T>::compile(engine.wasmtime(), bytes, &self.folder)?;
+        self.write(&path, new.serialize());
+        Ok(new)
     }
 
     /// Adds an already compiled guest to the cache.
@@ -105,11 +75,11 @@ impl CompileCache {
             |digest| Some(self.path(guest.engine(), digest)).filter(|path| !path.exists());
         let (component, libraries) = guest.compiled().parts();
         if let Some(path) = missing(&component.digest) {
-            self.write(&path, component.code.serialize());
+            self.write(&path, component.loaded.serialize());
         }
         for library in libraries {
             if let Some(path) = missing(&library.digest) {
-                self.write(&path, library.code.serialize());
+                self.write(&path, library.loaded.serialize());
             }
         }
     }
@@ -135,21 +105,22 @@ impl CompileCache {
             .join(format!("{digest}-{:016x}.cwasm", hasher.finish()))
     }
 
-    /// Calls `deserialize` only with what `serialize` has returned in this node, as the HMAC under
-    /// the key of this data directory proves. wasmtime itself refuses code of another version, kind
-    /// or configuration.
-    fn load<T>(
-        &self,
-        path: &Path,
-        deserialize: impl FnOnce(&[u8]) -> wasmtime::Result<T>,
-    ) -> Option<T> {
-        let file = std::fs::read(path).ok()?;
+    #[allow(
+        unsafe_code,
+        reason = "the HMAC of the code proves that this node compiled it"
+    )]
+    fn load<T: Code>(&self, engine: &Engine, path: &Path) -> Option<Loaded<T>> {
+        let mut file = std::fs::read(path).ok()?;
         let (tag, code) = file.split_at_checked(TAG_BYTES)?;
         if self.mac(path, code)?.verify_slice(tag).is_err() {
             tracing::warn!(path = %path.display(), "compiled guest is damaged; compiling it again");
             return None;
         }
-        deserialize(code).ok()
+        file.drain(..TAG_BYTES);
+        // SAFETY: `serialize` has returned this in this node, as the HMAC under the key of this
+        // data directory proves. wasmtime refuses code of another version, kind or configuration.
+        let loaded = unsafe { Loaded::deserialize(engine.wasmtime(), file, &self.folder) };
+        loaded.ok()
     }
 
     /// The HMAC covers the file name, so that one compiled guest cannot be substituted for another.

@@ -17,7 +17,8 @@ use wasmtime::Module;
 use wasmtime::component::{Component, Linker};
 
 use self::libraries::{Split, import_name};
-use crate::{CompileCache, Engine, compiler, digest_of};
+use crate::compiler::{Code, Loaded};
+use crate::{CompileCache, Engine, digest_of};
 
 /// The machine code of a guest.
 #[derive(Clone)]
@@ -29,7 +30,7 @@ pub(crate) struct Compiled {
 pub(crate) struct Part<T> {
     /// The SHA-256 of its WebAssembly.
     pub(crate) digest: String,
-    pub(crate) code: T,
+    pub(crate) loaded: Loaded<T>,
 }
 
 /// The parts of an engine's loaded guests, by digest.
@@ -46,18 +47,8 @@ impl Compiled {
         bytes: &[u8],
     ) -> wasmtime::Result<Compiled> {
         let (split, parts) = (Split::of(sections::code_of(bytes)), engine.parts());
-        let library = |bytes: &&[u8]| {
-            part(&parts.libraries, bytes, |digest| match cache {
-                Some(cache) => cache.module(engine, digest, bytes),
-                None => compiler::module(engine.wasmtime(), bytes),
-            })
-        };
-        let component = || {
-            part(&parts.components, &split.component, |digest| match cache {
-                Some(cache) => cache.component(engine, digest, &split.component),
-                None => compiler::component(engine.wasmtime(), &split.component),
-            })
-        };
+        let library = |bytes: &&[u8]| part(engine, cache, &parts.libraries, bytes);
+        let component = || part(engine, cache, &parts.components, &split.component);
         let libraries = || {
             split
                 .libraries
@@ -88,7 +79,7 @@ impl Compiled {
     }
 
     pub(crate) fn component(&self) -> &Component {
-        &self.component.code
+        &self.component.loaded.code
     }
 
     pub(crate) fn parts(&self) -> (&Part<Component>, &[Arc<Part<Module>>]) {
@@ -102,15 +93,17 @@ impl Compiled {
 
     pub(crate) fn add_to_linker<T>(&self, linker: &mut Linker<T>) -> wasmtime::Result<()> {
         let mut libraries = self.libraries.iter().enumerate();
-        libraries.try_for_each(|(nth, one)| linker.root().module(&import_name(nth), &one.code))
+        libraries
+            .try_for_each(|(nth, one)| linker.root().module(&import_name(nth), &one.loaded.code))
     }
 }
 
-/// The part that a loaded guest has for these bytes, or else the result of `compile`.
-fn part<T>(
+/// The part that a loaded guest has for these bytes, or else a cached or a new one.
+fn part<T: Code>(
+    engine: &Engine,
+    cache: Option<&CompileCache>,
     known: &Mutex<BTreeMap<String, Weak<Part<T>>>>,
     bytes: &[u8],
-    compile: impl FnOnce(&str) -> wasmtime::Result<T>,
 ) -> wasmtime::Result<Arc<Part<T>>> {
     let (digest, known) = (digest_of(bytes), || {
         known.lock().unwrap_or_else(PoisonError::into_inner)
@@ -118,8 +111,11 @@ fn part<T>(
     if let Some(part) = known().get(&digest).and_then(Weak::upgrade) {
         return Ok(part);
     }
-    let code = compile(&digest)?;
-    let (part, mut known) = (Arc::new(Part { digest, code }), known());
+    let loaded = match cache {
+        Some(cache) => cache.load_or_compile(engine, &digest, bytes)?,
+        None => Loaded::compile(engine.wasmtime(), bytes, &std::env::temp_dir())?,
+    };
+    let (part, mut known) = (Arc::new(Part { digest, loaded }), known());
     known.retain(|_, part| part.strong_count() > 0);
     known.insert(part.digest.clone(), Arc::downgrade(&part));
     Ok(part)

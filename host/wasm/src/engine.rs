@@ -23,6 +23,8 @@ const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
 } else {
     0
 };
+/// Instances reserve room for an image only if all of them then fit in this address space.
+const ADDRESS_SPACE_MAX: u64 = 1 << 46;
 
 /// The minimum time budget of a call that is made while a guest loads. On a busy machine, starting
 /// a guest's interpreter can take longer than a command's budget.
@@ -32,7 +34,7 @@ const LOAD_BUDGET_MIN: Duration = Duration::from_secs(5);
 /// call.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The maximum linear memory of an instance, in bytes.
+    /// The maximum linear memory of an instance in bytes, on top of its component's data.
     pub memory_bytes_max: usize,
     /// The maximum number of table elements of an instance.
     pub table_elements_max: usize,
@@ -60,6 +62,8 @@ pub struct Engine {
     limits: Arc<Limits>,
     /// The limits of the guests that ask for large ones.
     large_limits: Arc<Limits>,
+    /// In a guest's own clone, the size of its [image](crate::memory).
+    image_bytes: usize,
     gc: bool,
     parts: Arc<Parts>,
     _ticker: Arc<Ticker>,
@@ -76,9 +80,14 @@ impl Engine {
     /// a large attack surface.
     #[doc(hidden)]
     pub fn with_gc(limits: Limits, instances_max: usize, gc: bool) -> wasmtime::Result<Engine> {
-        let address_space = match instances_max <= INSTANCES_WITH_WHOLE {
-            true => WHOLE_MEMORY,
-            false => limits.memory_bytes_max as u64,
+        let limit = limits.memory_bytes_max as u64;
+        let with_image = limit.saturating_add(limits.component_bytes_max as u64);
+        let address_space = if instances_max <= INSTANCES_WITH_WHOLE {
+            WHOLE_MEMORY
+        } else if with_image.saturating_mul(instances_max as u64) <= ADDRESS_SPACE_MAX {
+            with_image
+        } else {
+            limit
         };
         let mut config = wasmtime::Config::new();
         config
@@ -103,6 +112,7 @@ impl Engine {
             wasmtime,
             large_limits: Arc::new(limits.clone()),
             limits: Arc::new(limits),
+            image_bytes: 0,
             gc,
             parts: Arc::default(),
             _ticker: Arc::new(ticker),
@@ -119,6 +129,18 @@ impl Engine {
             large_limits,
             ..self
         }
+    }
+
+    /// A clone for the instances of this component.
+    pub(crate) fn for_component(&self, component: &[u8]) -> Engine {
+        Engine {
+            image_bytes: crate::memory::image_bytes(component),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn image_bytes(&self) -> usize {
+        self.image_bytes
     }
 
     pub(crate) fn large_limits(&self) -> &Arc<Limits> {

@@ -179,6 +179,7 @@ impl Guest {
         bytes: &[u8],
     ) -> Result<Guest, LoadError> {
         let digest = check_file(bytes, engine.limits())?;
+        let engine = &engine.for_component(bytes);
         let compiled = Compiled::new(engine, cache, bytes);
         let compiled = compiled.map_err(|error| LoadError::Invalid(engine.explain(&error)))?;
         let wasmtime = engine.wasmtime();

@@ -1,5 +1,4 @@
-//! The host functions that a guest can call, such as `store` and `log`, and the limits on its
-//! memory.
+//! The host functions that a guest can call, such as `store` and `log`.
 
 mod effects;
 mod expiry;
@@ -20,7 +19,6 @@ use wasmtime::component::{HasData, HasSelf, Linker};
 use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
-use super::engine::Limits;
 use super::optional_exports::{self, keyspace_import, operations_import, outbound_import};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
@@ -230,73 +228,5 @@ impl WasiState for VnodeState {
 
     fn config(&self) -> Option<&BTreeMap<String, String>> {
         Some(self.guest().config())
-    }
-}
-
-/// Limits an instance's memory and tables. wasmtime consults it before each growth.
-pub(super) struct MemoryLimiter {
-    memory_bytes_max: usize,
-    table_elements_max: usize,
-    memory_bytes: usize,
-}
-
-impl MemoryLimiter {
-    pub(super) fn new(limits: &Limits) -> MemoryLimiter {
-        MemoryLimiter {
-            memory_bytes_max: limits.memory_bytes_max,
-            table_elements_max: limits.table_elements_max,
-            memory_bytes: 0,
-        }
-    }
-
-    /// The size of the instance's linear memory, in bytes.
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.memory_bytes
-    }
-
-    /// Resets the memory count after the instance was dropped.
-    pub(super) fn reset(&mut self) {
-        self.memory_bytes = 0;
-    }
-}
-
-impl wasmtime::ResourceLimiter for MemoryLimiter {
-    fn memory_growing(
-        &mut self,
-        current: usize,
-        desired: usize,
-        _maximum: Option<usize>,
-    ) -> wasmtime::Result<bool> {
-        // A component may have several linear memories, and the limit applies to their total size.
-        let total = self
-            .memory_bytes
-            .saturating_add(desired.saturating_sub(current));
-        let granted = total <= self.memory_bytes_max;
-        if granted {
-            self.memory_bytes = total;
-        }
-        Ok(granted)
-    }
-
-    fn table_growing(
-        &mut self,
-        _current: usize,
-        desired: usize,
-        _maximum: Option<usize>,
-    ) -> wasmtime::Result<bool> {
-        Ok(desired <= self.table_elements_max)
-    }
-
-    fn instances(&self) -> usize {
-        // The limit must allow a Python guest, which consists of 38 core instances.
-        128
-    }
-
-    fn tables(&self) -> usize {
-        32
-    }
-
-    fn memories(&self) -> usize {
-        8
     }
 }

@@ -196,7 +196,7 @@ impl Instance {
         state
     }
 
-    /// The size of the guest's linear memory, in bytes.
+    /// The size of the guest's linear memory without the component's data, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.data().memory.memory_bytes()
     }

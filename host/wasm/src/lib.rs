@@ -26,6 +26,7 @@ mod guest;
 mod guest_log;
 mod imports;
 mod instance;
+mod memory;
 mod migration;
 mod optional_exports;
 mod placement;

@@ -51,7 +51,8 @@ use super::budget::Budget;
 use super::engine::Limits;
 use super::guest::Guest;
 use super::guest_log::GuestLog;
-use super::imports::{GuestOutput, MemoryLimiter};
+use super::imports::GuestOutput;
+use super::memory::MemoryLimiter;
 use super::placement::Placement;
 use super::random::Random;
 use super::refusal::Refusal;
@@ -108,7 +109,7 @@ impl VnodeState {
         let replica = Replica::new(ring_size, partition, placement.n, store)?;
         let mut state = VnodeState {
             random: Random::new(replica.first_dot()),
-            memory: MemoryLimiter::new(values.guest().limits()),
+            memory: MemoryLimiter::new(values.guest().engine(), values.guest().limits()),
             txn: Transaction::new(replica, values, placement),
             node,
             shared: false,
@@ -143,7 +144,7 @@ impl VnodeState {
 
     /// Switches to another version of the guest. No command may be running.
     pub fn set_guest(&mut self, guest: Arc<Guest>) {
-        self.memory = MemoryLimiter::new(guest.limits());
+        self.memory = MemoryLimiter::new(guest.engine(), guest.limits());
         self.txn.values.set_guest(guest);
     }
 

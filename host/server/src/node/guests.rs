@@ -148,7 +148,7 @@ pub(super) fn load(
 }
 
 /// Loads one guest for inspection, with WebAssembly GC enabled regardless of the `guest_gc`
-/// setting. Nothing is written to disk.
+/// setting. Nothing stays on disk.
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
     let components = components(engine(config, true)?, PathBuf::new(), None)?;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use super::operations::Collected;
 use super::output::{GuestOutput, Origin};
 use super::procedure::{Context, Procedures};
-use super::{Level, MemoryLimiter, contract};
+use super::{Level, contract};
 use crate::GuestError;
 use crate::budget::{self, Budget};
+use crate::memory::MemoryLimiter;
 use crate::wasi::{Stream, WasiState};
 use crate::{Engine, Guest, random};
 
@@ -29,7 +30,7 @@ impl Scratch {
     pub(crate) fn store(engine: &Engine, budget: Duration) -> wasmtime::Store<Scratch> {
         let limits = engine.limits();
         let state = Scratch {
-            allowance: MemoryLimiter::new(limits),
+            allowance: MemoryLimiter::new(engine, limits),
             output: GuestOutput::new(),
             drawn: 0,
             budget: Budget::new(budget),
@@ -65,7 +66,7 @@ impl Scratch {
     ) -> wasmtime::Store<Scratch> {
         let mut store = Scratch::store(guest.engine(), budget);
         let state = store.data_mut();
-        state.allowance = MemoryLimiter::new(guest.limits());
+        state.allowance = MemoryLimiter::new(guest.engine(), guest.limits());
         state.procedures = Some(Box::new(Procedures::new(guest, hash_seed)));
         store
     }
