@@ -4,6 +4,7 @@ mod anomalies;
 mod contention;
 mod faults;
 mod in_doubt;
+mod reruns;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -44,6 +45,14 @@ fn persist(node: &Node, words: &[&str]) -> Reply {
 fn items(node: &Node, lists: &[&str]) -> String {
     let reads = Vec::from_iter(lists.iter().map(|list| format!("ITEMS {list}")));
     persist(node, &["TRANSACT", &reads.join("; ")]).text()
+}
+
+/// Waits until a script has reached `AWAIT_ITEM gate`.
+fn await_pause(node: &Node, gate: &str) {
+    let line = format!("waiting at {gate}.");
+    eventually(&line, || {
+        node.must(&["logs", "gates"]).contains(&line).then_some(())
+    });
 }
 
 /// Sends a command to a node that dies at this failpoint.

@@ -98,7 +98,7 @@ fn await_goal(world: &mut World, goal: Goal) {
     });
 }
 
-fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
+pub(crate) fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let mut dice = Dice::new(seed);
     let limits = Limits {
         length_ms: STORM_MS,

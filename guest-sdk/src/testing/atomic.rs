@@ -10,6 +10,8 @@ use crate::{Consistency, Error, Reply, Result, Vnode};
 
 const ENTITIES_MAX: usize = 100;
 const COMMANDS_MAX: usize = 1000;
+const INTERRUPTED: &str =
+    "it runs beside other calls, or after a fetch or a sleep that followed them";
 
 /// What a procedure has read since its last transaction.
 #[derive(Default)]
@@ -17,6 +19,8 @@ pub(super) struct Reads {
     tags: BTreeSet<u64>,
     /// Why a transaction cannot cover these reads.
     obstacle: Option<&'static str>,
+    /// Whether an operation has followed them.
+    is_interrupted: bool,
 }
 
 fn uncovered(why: &str) -> Error {
@@ -52,8 +56,9 @@ impl<T: Vnode> TestVnode<T> {
         &mut self,
         calls: &[Call],
         reads: &mut Reads,
-        is_concurrent: bool,
+        has_operations: bool,
     ) -> Vec<Result<Reply>> {
+        reads.is_interrupted |= has_operations && !reads.tags.is_empty();
         let own = |call: &Call| match call {
             Call::Command(own) if own.service.is_none() => Some(own.clone()),
             _ => None,
@@ -76,9 +81,9 @@ impl<T: Vnode> TestVnode<T> {
             reads.obstacle = Some("it has written since");
         }
         let run = |call| match own(call).filter(|own| own.command == ATOMIC) {
-            Some(_) if (is_concurrent || calls.len() > 1) && !reads.tags.is_empty() => Err(
-                uncovered("it runs beside other calls, or after a fetch or a sleep"),
-            ),
+            Some(_) if (reads.is_interrupted || calls.len() > 1) && !reads.tags.is_empty() => {
+                Err(uncovered(INTERRUPTED))
+            }
             Some(atomic) => self.call_atomic(&atomic.args, std::mem::take(reads)),
             None => self.carry_out(call),
         };

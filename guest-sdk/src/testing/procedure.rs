@@ -93,7 +93,7 @@ impl<T: Vnode> TestVnode<T> {
             }
             open.add(&operations, self.memory.now_ms);
             let mut results = open.results(&mut self.app.outside, self.memory.now_ms);
-            let replies = self.carry_out_round(&calls, &mut reads, is_concurrent);
+            let replies = self.carry_out_round(&calls, &mut reads, !operations.is_empty());
             for (call, result) in calls.iter().zip(replies.into_iter().map(resp::encode)) {
                 if let Call::Command(call) = call {
                     bytes += size_of_call(&call.command, &call.args);

@@ -3,7 +3,7 @@
 use tests::resp::encode;
 
 use super::in_doubt::{DECIDED, Doubt, PREPARED};
-use super::{persist, transact};
+use super::{await_pause, persist, transact};
 use crate::strong::{await_in_sync, deploy, in_memory};
 use crate::web::cluster_of;
 
@@ -106,11 +106,7 @@ fn a_transaction_whose_reads_are_outdated_runs_again() {
             });
             let mut client = node.client();
             client.send(&encode(&[procedure, &first]));
-            tests::eventually("the pause", || {
-                node.must(&["logs", "gates"])
-                    .contains(&format!("waiting at {run}."))
-                    .then_some(())
-            });
+            await_pause(node, &run);
             let seen = transact(cluster.node(2), &second);
             assert!(
                 seen.chars().all(|letter| "[], ".contains(letter)),

@@ -23,13 +23,14 @@ class Reads:
     """Why a transaction cannot cover these reads."""
     is_alone: bool = True
     """Whether the current round has one call."""
-    is_concurrent: bool = False
+    is_interrupted: bool = False
+    """Whether an operation has followed the reads."""
 
     def cover(self) -> set[bytes]:
         """Hands the tags to a transaction, unless that cannot cover them."""
         tags, obstacle = self.tags, self.obstacle
-        if tags and (self.is_concurrent or not self.is_alone):
-            obstacle = "it runs beside other calls, or after a fetch or a sleep"
+        if tags and (self.is_interrupted or not self.is_alone):
+            obstacle = "it runs beside other calls, or after a fetch or a sleep that followed them"
         else:
             self.tags, self.obstacle = set(), None
         if obstacle:

@@ -103,7 +103,7 @@ class ProcedureNode(AtomicNode):
             with self._guest_code(context):
                 rounds.append((results, run.advance(context, results)))
             if requested := rounds[-1][1]:
-                self._reads.is_concurrent |= bool(requested.operations)
+                self._reads.is_interrupted |= bool(requested.operations and self._reads.tags)
                 self._add_round(service, requested.calls, self._reads)
             return requested
 

@@ -58,10 +58,13 @@ export class Reads {
   private tags = new Set<Binary>();
   /** Why a transaction cannot cover these reads. */
   private obstacle: string | undefined;
+  /** Whether an operation has followed them. */
+  private isInterrupted = false;
 
   constructor(private readonly service: Deployed) {}
 
-  addRound(calls: HostCall[]): void {
+  addRound(calls: HostCall[], hasOperations: boolean): void {
+    this.isInterrupted ||= hasOperations && this.tags.size > 0;
     let hasWritten = false;
     for (const call of calls) {
       const own = isOwn(call) && footprint(this.service, call.val);
@@ -77,8 +80,8 @@ export class Reads {
   cover(call: HostCall, isAlone: boolean): void {
     if (!isOwn(call) || call.val.command !== ATOMIC) return;
     const { tags, obstacle } = this;
-    if (!isAlone && tags.size > 0) {
-      throw uncovered('it runs beside other calls, or after a fetch or a sleep');
+    if (this.isInterrupted || (!isAlone && tags.size > 0)) {
+      throw uncovered('it runs beside other calls, or after a fetch or a sleep that followed them');
     }
     [this.tags, this.obstacle] = [new Set(), undefined];
     if (obstacle) throw uncovered(obstacle);

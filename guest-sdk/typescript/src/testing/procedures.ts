@@ -65,7 +65,7 @@ class OpenEntries {
     const { scope, used } = this;
     this.isConcurrent ||= operations.length > 0;
     this.open.push(...operations.map((begun) => scope.operations.perform(begun)));
-    scope.reads.addRound(calls);
+    scope.reads.addRound(calls, operations.length > 0);
     this.open.push(...calls.map((call) => this.call(call, calls.length === 1)));
     used.rounds++;
     if (this.isConcurrent) {
@@ -85,7 +85,7 @@ class OpenEntries {
   }
 
   private *call(call: HostCall, isAlone: boolean): Work {
-    this.scope.reads.cover(call, isAlone && !this.isConcurrent);
+    this.scope.reads.cover(call, isAlone);
     const pending = this.scope.carryOut(call);
     while (this.isConcurrent && !pending.done) yield Infinity;
     return pending.reply();

@@ -18,6 +18,7 @@ use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::atomic::{Answer, Control, Visit};
 use vnode::failure::Failure;
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 use vnode_protocol::app::atomic::{self as call, ATOMIC, COMMANDS_MAX};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -32,7 +33,6 @@ use vnode_ring::strong::encode;
 pub(crate) use self::commit::Outcome;
 pub(crate) use self::plan::{Anchor, Atomic, Located};
 pub(crate) use self::reservation::Reservation;
-use super::retry::{Backoff, is_transient, persist};
 use super::route;
 use super::submit::{Place, Submission};
 use crate::{Runtime, join_all};
@@ -245,4 +245,11 @@ fn reading(entities: Vec<u64>, owner: u64) -> Claim {
         owner,
         floor,
     }
+}
+
+/// Repeats a harmless request through a failover, and while a slow transaction has its entities.
+async fn persist<T, F: Future<Output = Result<T, Failure>>>(
+    send: impl Fn() -> F,
+) -> Result<T, Failure> {
+    Backoff::new().repeat(is_outage, send).await
 }

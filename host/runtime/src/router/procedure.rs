@@ -47,6 +47,8 @@ const ROUNDS_MAX: usize = 256;
 const CALLS_MAX: usize = 4096;
 const LOG_BYTES_MAX: usize = 16 << 20;
 const TIME_MAX: Duration = Duration::from_secs(30);
+/// How often conflicts renew the time limit, which suffices for a run with reserved entities.
+const RENEWALS_MAX: u32 = 4;
 /// The memory that a procedure is assumed to need besides its log.
 const BASE_BYTES: usize = 32 << 10;
 /// How many calls of a round are in flight at once.
@@ -130,6 +132,14 @@ impl Outcome {
     }
 }
 
+/// What a procedure has done that affects its time limit.
+#[derive(Default)]
+struct Course {
+    is_concurrent: AtomicBool,
+    /// Whether a conflict has made it run again since the limit was last checked.
+    has_rerun: AtomicBool,
+}
+
 type Running<'a> = Pin<Box<dyn Future<Output = Result<Outcome, Failure>> + Send + 'a>>;
 
 /// The future is boxed because it runs commands, and running a command may run a procedure.
@@ -139,21 +149,26 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
             return Err(Failure::Draining);
         }
         route::check_membership(runtime)?;
-        let (begun, is_concurrent) = (Instant::now(), AtomicBool::new(false));
+        let (begun, course) = (Instant::now(), Course::default());
         let (target, is_step) = (invoke.target, matches!(invoke.liveness, Liveness::Step(_)));
-        let mut running = pin!(begin(runtime, invoke, &is_concurrent));
+        let mut running = pin!(begin(runtime, invoke, &course));
         if let Ok(finished) = timeout_at(begun + TIME_MAX, &mut running).await {
             return finished;
         }
         let within = time_limit(runtime, target, is_step);
-        match timeout_at(begun + within, &mut running).await {
-            Ok(finished) => finished,
-            Err(_) if is_concurrent.load(Relaxed) => running.await,
-            Err(_) => Err(Failure::Timeout {
-                within,
-                limit: "the time limit of a procedure",
-            }),
+        let mut limit = "the time limit of a procedure that keeps meeting conflicts";
+        for periods in 1..=1 + RENEWALS_MAX {
+            match timeout_at(begun + periods * within, &mut running).await {
+                Ok(finished) => return finished,
+                Err(_) if course.is_concurrent.load(Relaxed) => return running.await,
+                Err(_) if course.has_rerun.swap(false, Relaxed) => {}
+                Err(_) => {
+                    limit = "the time limit of a procedure";
+                    break;
+                }
+            }
         }
+        Err(Failure::Timeout { within, limit })
     })
 }
 
@@ -170,7 +185,7 @@ fn time_limit(runtime: &Runtime, target: GuestCommand, is_step: bool) -> Duratio
 async fn begin(
     runtime: &Arc<Runtime>,
     invoke: Invoke,
-    is_concurrent: &AtomicBool,
+    course: &Course,
 ) -> Result<Outcome, Failure> {
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
@@ -251,6 +266,7 @@ async fn begin(
     let mut procedure = Procedure {
         runtime,
         service,
+        course,
         number,
         memory: version.procedures.reserve(invoke.address),
         serving: stepper(Execution::new(Arc::clone(&version))),
@@ -268,7 +284,7 @@ async fn begin(
             }))
         }
         Ok(Next::Round(round)) => {
-            is_concurrent.store(true, Relaxed);
+            course.is_concurrent.store(true, Relaxed);
             calls.release_entities();
             version.procedures.note_concurrent(number);
             spans::note_long_wait();
@@ -317,6 +333,7 @@ fn count(
 struct Procedure<'a> {
     runtime: &'a Runtime,
     service: &'a Service,
+    course: &'a Course,
     number: u16,
     log: Arc<Log>,
     memory: Reservation,
@@ -424,6 +441,7 @@ impl Procedure<'_> {
                 let _ = self
                     .memory
                     .resize(self.memory.bytes().saturating_sub(sizes.sum()));
+                self.course.has_rerun.store(true, Relaxed);
                 self.serving.rewind();
                 self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
                 Ok(covered)

@@ -5,7 +5,6 @@
 //! version produced the error. An error that is not known to be harmless becomes `TIMEOUT`.
 
 use vnode::failure::Failure;
-pub(crate) use vnode::retry::{Backoff, is_transient, persist};
 use vnode_protocol::descriptor::CommandKind;
 
 /// The errors after which go-redis sends a command again without telling its caller.

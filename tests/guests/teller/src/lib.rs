@@ -111,14 +111,17 @@ fn call(command: &str) -> Pending<Reply> {
 }
 
 /// Runs statements such as `ITEMS a; atomic PUSH a 1, PUSH b 1`. Returns the lists that they have
-/// read, as JSON.
+/// read, as JSON. `$` stands for the last of those.
 async fn perform(script: &str) -> Result<String> {
     let mut replies = Vec::new();
     for statement in script.split("; ") {
+        let last = replies.last().and_then(Reply::as_bytes).unwrap_or_default();
+        let statement = &statement.replace('$', &String::from_utf8_lossy(last).replace(' ', ""));
         match statement.strip_prefix("atomic ") {
             Some(all) => replies.extend(atomic(Vec::from_iter(all.split(", ").map(call))).await?),
             // No transaction covers a read that waits, unless it is of another service.
             None if statement.starts_with("AWAIT") => drop(call(statement).on("gates").await?),
+            None if statement == "sleep" => drop(procedure::sleep(Duration::ZERO).await?),
             None => replies.push(call(statement).await?),
         }
     }
@@ -133,6 +136,13 @@ procedures! {
     #[procedure]
     async fn transact(script: String) -> Result<String> {
         consistent(perform(&script)).await
+    }
+
+    /// The same, beside a sleep that begins with it
+    #[procedure]
+    async fn drowsy(script: String, ms: u64) -> Result<String> {
+        let sleep = procedure::sleep(Duration::from_millis(ms));
+        Ok(join(consistent(perform(&script)), sleep).await?.0)
     }
 
     /// Run a script's commands one by one, without any isolation

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use vnode::atomic::{Answer, Control, Ending, Proposal, Visit};
 use vnode::failure::Failure;
+use vnode::retry::{Backoff, is_outage, is_transient};
 use vnode_cluster::failpoint;
 use vnode_protocol::resp::wire;
 use vnode_replica::history::Link;
@@ -14,7 +15,7 @@ use vnode_ring::atomic::{Rank, TransactionId};
 use vnode_ring::strong::encode;
 
 use super::plan::{Atomic, Stop};
-use super::{Backoff, Ranges, is_transient, persist};
+use super::{Ranges, persist};
 use crate::join_all;
 use crate::router::{reply, retry, route};
 
@@ -122,12 +123,12 @@ impl Atomic<'_> {
                         &failure,
                     ))));
                 }
-                Err(Setback::Failed(failure)) if !is_transient(&failure) => return Err(failure),
-                Err(Setback::Failed(_)) => {
+                Err(Setback::Failed(failure)) if !is_outage(&failure) => return Err(failure),
+                Err(Setback::Failed(failure)) if is_transient(&failure) => {
                     ("CLUSTERDOWN", "a range does not answer; see `host status`")
                 }
                 Err(Setback::Yielded) if self.owner != 0 => return Ok(Outcome::Changed),
-                Err(Setback::Yielded) => {
+                Err(Setback::Yielded | Setback::Failed(_)) => {
                     service.transactions.count(Ending::Conflict);
                     (
                         "BUSY",

@@ -12,7 +12,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
 use vnode_replica::Stamp;
 use vnode_replica::tasks::{Cause, Chain, Ticket};
-use vnode_ring::atomic::{Claim, Rank, TransactionId};
+use vnode_ring::atomic::{BUCKET_HASHES, Claim, Rank, TransactionId, bucket_of};
 use vnode_workflow::Ancestor;
 
 use super::Ranges;
@@ -132,6 +132,11 @@ impl Anchor {
             chain: None,
         }
     }
+
+    /// Moves the anchor into the bucket of a hash, and so into its range in every ring.
+    pub(crate) fn move_beside(&mut self, hash: u64) {
+        self.hash = bucket_of(hash) + self.hash % BUCKET_HASHES;
+    }
 }
 
 /// A watched key's row and version.
@@ -214,6 +219,14 @@ impl<'a> Atomic<'a> {
                  {ENTITIES_MAX}; split it"
             ))),
         }
+    }
+
+    /// A hash in the range that would decide, unless the transaction is empty.
+    pub(crate) fn best_home(&self) -> Result<Option<u64>, Failure> {
+        Ok(self
+            .route(&self.entities()?, true)
+            .last()
+            .map(|stop| stop.hash))
     }
 
     /// The ranges in the order of their visits. The last one decides and locks nothing, so that is

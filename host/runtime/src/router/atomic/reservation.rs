@@ -1,17 +1,11 @@
 //! Locks that a caller takes before it reads. They only spare it conflicts: its reads are checked
 //! all the same, so it does not matter if they are lost.
 
-use std::time::Duration;
-
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 use vnode::atomic::{Answer, Control};
 use vnode_ring::atomic::{Claim, Rank};
 
 use super::Ranges;
-
-/// How long a reservation can make others wait.
-const LASTS_FOR: Duration = Duration::from_secs(4);
 
 /// Keeps entities locked until it is dropped.
 pub(crate) struct Reservation {
@@ -32,7 +26,7 @@ impl Reservation {
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                _ = timeout(LASTS_FOR, dropped) => {}
+                _ = dropped => {}
                 _ = keeper.keep_alive(owner, &hashes) => {}
             }
             // If this fails, the lease ends the locks.

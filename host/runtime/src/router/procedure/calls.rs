@@ -24,7 +24,7 @@ use vnode_outbound::{Error, Limits, Policy, Request, Response};
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::app::request_options::RequestOptions;
-use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::map::sessions::Stamp;
@@ -164,7 +164,7 @@ impl<'a> Calls<'a> {
     fn ready<'c>(&self, call: &'c Call) -> Result<Ready<'c>, Failure> {
         Ok(Ready::Function(match call {
             Call::Command(call) if call.command == ATOMIC => {
-                return Ok(Ready::Atomic(call, self.ready_blind()?));
+                return Ok(Ready::Atomic(call, self.ready_blind(call)?));
             }
             Call::Command(invocation) => match self.prepare(invocation) {
                 Ok(command) => return Ok(Ready::Command(command)),
@@ -254,7 +254,7 @@ impl<'a> Calls<'a> {
             self.service_of(call)?,
         );
         let (target, spec, words) = self.check(&table, service, (&call.command, &call.args))?;
-        if !spec.writes() && service.index == self.service.index {
+        if !spec.writes() && spec.kind != CommandKind::Any && service.index == self.service.index {
             self.has_read.store(true, Relaxed);
         }
         self.has_written.fetch_or(spec.writes(), Relaxed);

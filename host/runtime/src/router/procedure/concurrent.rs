@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,15 +14,15 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use vnode::failure::Failure;
-use vnode::procedure::Round;
+use vnode::procedure::{Log, Round};
 use vnode_operations::{Exchange, Operations};
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Operation};
+use vnode_wasm::app::Operation;
 
 use super::calls::Calls;
 use super::{
-    BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, TIME_MAX,
-    size_of_call, size_of_input,
+    BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, ROUNDS_MAX,
+    TIME_MAX, size_of_call, size_of_input,
 };
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(3600);
@@ -39,6 +40,16 @@ enum Entry {
     Call(u64),
 }
 
+/// The first round that the next transaction covers, to which a conflict takes the procedure back.
+/// Its calls then run again, but what had begun before them only ends again.
+struct Checkpoint {
+    round: usize,
+    /// What was open before the round's calls.
+    entries: Vec<(Entry, usize)>,
+    /// The results that those entries have had since.
+    ended: BTreeMap<Entry, Vec<u8>>,
+}
+
 /// What a procedure waits for.
 struct Open<'a> {
     /// In the guest's order, each with its memory.
@@ -48,14 +59,44 @@ struct Open<'a> {
     calls_made: u64,
     host: &'a Calls<'a>,
     slots: &'a Semaphore,
+    /// The results that the guest has yet to get.
+    ended: BTreeMap<Entry, Vec<u8>>,
+    checkpoint: Option<Checkpoint>,
+    /// Whether the next round is that of the checkpoint again.
+    is_rewound: bool,
 }
 
 impl Open<'_> {
-    fn begin(&mut self, operations: &[Operation], calls: &[Call]) {
-        for operation in operations {
-            self.entries
-                .push((Entry::Operation(operation.id), ENTRY_BYTES));
-            self.operations.begin(operation);
+    /// Begins the round that follows `log`.
+    fn begin(
+        &mut self,
+        Round {
+            operations, calls, ..
+        }: &Round,
+        log: &Log,
+    ) {
+        if !mem::take(&mut self.is_rewound) {
+            for operation in operations {
+                self.entries
+                    .push((Entry::Operation(operation.id), ENTRY_BYTES));
+                self.operations.begin(operation);
+                self.checkpoint = None;
+            }
+        }
+        let round = log.rounds.len();
+        if self.host.note_reads(calls) {
+            let (entries, ended) = (self.entries.clone(), BTreeMap::new());
+            self.checkpoint = Some(Checkpoint {
+                round,
+                entries,
+                ended,
+            });
+        }
+        self.checkpoint
+            .take_if(|one| !log.is_whole() || round > one.round + ROUNDS_MAX);
+        // Reserved entities must not wait for an operation.
+        if self.checkpoint.is_none() || calls.is_empty() && self.calls.is_empty() {
+            self.host.release_entities();
         }
         for call in calls.iter().cloned() {
             self.calls_made += 1;
@@ -69,9 +110,20 @@ impl Open<'_> {
         }
     }
 
+    /// Takes the checkpoint if `round` is a transaction that can cover the reads since.
+    fn checkpoint_for(&mut self, round: &Round, log: &Log) -> Option<Checkpoint> {
+        let is_alone = round.operations.is_empty() && self.calls.is_empty();
+        self.checkpoint
+            .take_if(|_| is_alone && log.is_whole() && self.host.must_cover(&round.calls))
+    }
+
+    fn rewind(&mut self, to: Checkpoint) {
+        (self.entries, self.ended, self.is_rewound) = (to.entries, to.ended, true);
+    }
+
     /// Once any entry has ended, returns a result for each, which is empty if it is still open.
     fn poll_results(&mut self, context: &mut Context<'_>) -> Poll<Vec<Vec<u8>>> {
-        let mut ended = BTreeMap::new();
+        let mut ended = mem::take(&mut self.ended);
         while let Poll::Ready((id, result)) = self.operations.poll_ended(context) {
             ended.insert(Entry::Operation(id), result);
         }
@@ -83,6 +135,12 @@ impl Open<'_> {
         }
         if ended.is_empty() {
             return Poll::Pending;
+        }
+        if let Some(checkpoint) = &mut self.checkpoint {
+            let result = |(entry, _): &(Entry, _)| Some((*entry, ended.get(entry)?.clone()));
+            checkpoint
+                .ended
+                .extend(checkpoint.entries.iter().filter_map(result));
         }
         let mut results = Vec::with_capacity(self.entries.len());
         self.entries.retain(|(entry, _)| {
@@ -166,6 +224,9 @@ impl Procedure<'_> {
             calls_made: 0,
             host,
             slots: &slots,
+            ended: BTreeMap::new(),
+            checkpoint: None,
+            is_rewound: false,
         };
         let mut clocks = Clocks {
             begun: Instant::now(),
@@ -184,7 +245,7 @@ impl Procedure<'_> {
                         host,
                     ));
                 }
-                1..=CALLS_MAX => open.begin(&round.operations, &round.calls),
+                1..=CALLS_MAX => open.begin(&round, &self.log),
                 _ => return Err(self.too_big(&format!("{CALLS_MAX} open calls"))),
             }
             if open.bytes() > LOG_BYTES_MAX {
@@ -221,7 +282,20 @@ impl Procedure<'_> {
             {
                 Box::pin(self.serving.leave_shared_instance(&self.log)).await;
             }
-            round = match self.step(host).await? {
+            let mut next = self.step(host).await?;
+            if let Next::Round(round) = &mut next
+                && let Some(checkpoint) = open.checkpoint_for(round, &self.log)
+            {
+                round.results = vec![Vec::new(); open.entries.len()];
+                let covered =
+                    Box::pin(self.transact(host, mem::take(round), checkpoint.round)).await?;
+                if covered == checkpoint.round {
+                    open.rewind(checkpoint);
+                }
+                log_bytes = self.log.rounds.iter().map(size_of_round).sum();
+                next = self.step(host).await?;
+            }
+            round = match next {
                 Next::Round(round) => round,
                 Next::Finished(outcome) => {
                     if !open.operations.is_client_gone() {

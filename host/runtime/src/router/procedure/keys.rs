@@ -24,7 +24,10 @@ pub(crate) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Se
     if runtime.cluster.feature_level() < FeatureLevel::V3 {
         return Err(failed("finish upgrading all nodes".into()));
     }
-    let key = Secret(new_token_key().map_err(|error| failed(error.to_string()))?);
+    let key = Secret(match vnode_cluster::simulation::is_active() {
+        true => vnode_wasm::random::secret_seed(runtime.router.next_id()).to_vec(),
+        false => new_token_key().map_err(|error| failed(error.to_string()))?,
+    });
     let offer = match secrets::encrypt(runtime, TOKEN_KEY, &key).map_err(unusable)? {
         Some(key) => MapChange::App(name.to_owned(), AppEvent::TokenKeyOffered(key)),
         None => MapChange::Web(name.to_owned(), WebEvent::TokenKeyOffered(key)),

@@ -11,12 +11,14 @@ use bincode::{Decode, Encode};
 use vnode::atomic::{Ending, Once};
 use vnode::failure::Failure;
 use vnode::procedure::Round;
+use vnode::retry::persist;
 use vnode::runaways::digest;
 use vnode_access::app::derive;
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::{ERASED_REPLY, Stamp};
+use vnode_ring::atomic::bucket_of;
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::app::{Call, Invocation};
 
@@ -26,7 +28,7 @@ use crate::registry::is_own_name;
 use crate::router::atomic::{self, Anchor, Atomic, Located, Outcome, Ranges, Reservation};
 use crate::router::host_commands::HostCommand;
 use crate::router::once::{self, Token};
-use crate::router::procedure::{CALLS_MAX, Liveness, query};
+use crate::router::procedure::{CALLS_MAX, Liveness, idempotency, query};
 use crate::router::{reply, retry, route};
 
 /// After this many conflicts, a procedure reserves its entities before it reads them.
@@ -40,6 +42,8 @@ pub(super) struct ReadSet {
     stamps: BTreeMap<u64, Stamp>,
     /// The reply to each read by its digest, if a client may retry.
     replies: BTreeMap<u64, Vec<u8>>,
+    /// The hash beside which the transaction's anchor is, once that is agreed.
+    home: Option<u64>,
     /// Whether the reads are already known to be inconsistent.
     is_stale: bool,
     /// The entities of this run and of those that have met conflicts.
@@ -89,6 +93,23 @@ fn uncovered(why: &str) -> Failure {
     ))
 }
 
+/// Returns the home that the first attempt with this token has proposed. A home that followed from
+/// the token would need no commit, but then even the hottest entity would have to be locked.
+async fn agree_on_home(ranges: &Ranges, token: Token, proposed: u64) -> Result<u64, Failure> {
+    let claim = format!("+{}\r\n", bucket_of(proposed));
+    let first = persist(|| {
+        idempotency::first_claim(
+            &ranges.runtime,
+            &ranges.service,
+            ranges.executor,
+            (token, &claim),
+        )
+    })
+    .await?;
+    let home = String::from_utf8_lossy(&first).trim_end().parse().ok();
+    home.ok_or_else(once::reused)
+}
+
 impl Calls<'_> {
     /// Makes later reads record their versions.
     pub(crate) fn track_reads(&self) {
@@ -108,6 +129,12 @@ impl Calls<'_> {
     pub(crate) fn must_cover(&self, calls: &[Call]) -> bool {
         matches!(calls, [Call::Command(call)] if call.command == ATOMIC)
             && self.has_read.load(Relaxed)
+    }
+
+    /// Returns whether these calls have the first read since the last transaction.
+    pub(crate) fn note_reads(&self, calls: &[Call]) -> bool {
+        let reads = |call| matches!(self.bearing_of(call), Bearing::Read | Bearing::WideRead);
+        calls.iter().any(reads) && !self.has_read.swap(true, Relaxed)
     }
 
     fn own_ranges(&self) -> Result<Ranges, Failure> {
@@ -248,13 +275,16 @@ impl Calls<'_> {
         })
     }
 
-    /// Numbers a transaction that covers no read.
-    pub(super) fn ready_blind(&self) -> Result<u32, Failure> {
+    /// Numbers a transaction that covers no read. An empty one does nothing, and uses no number.
+    pub(super) fn ready_blind(&self, call: &Invocation) -> Result<u32, Failure> {
         match self.has_read.load(Relaxed) {
             true => Err(uncovered(
-                "it runs beside other calls, or after a fetch, a stream or a sleep",
+                "it runs beside other calls, in a long stream, or after a fetch or a sleep that \
+                 followed them; put those reads in `consistent`, and read again before it",
             )),
-            false => Ok(self.transactions.fetch_add(1, Relaxed)),
+            false => Ok(self
+                .transactions
+                .fetch_add((!call.args.is_empty()).into(), Relaxed)),
         }
     }
 
@@ -356,11 +386,22 @@ impl Calls<'_> {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let mut transaction = Atomic::new(ranges, self.locate(ranges, call)?);
         (transaction.reads, transaction.owner) = (mem::take(&mut reads.stamps), reads.owner());
-        let note = self.anchor(ranges, &mut transaction, nth, mem::take(&mut reads.replies))?;
+        let is_empty = call.args.is_empty() && transaction.reads.is_empty();
+        let note = match self.may_run_again && (!is_empty || reads.earlier.is_some()) {
+            true => Box::pin(self.anchor(&mut transaction, nth, reads)).await?,
+            false => Note::default(),
+        };
         let writes = transaction.commands.iter().any(|one| one.writes);
         let mut is_retry = reads.earlier.is_some();
         let mut outcome = match reads.earlier.take() {
             Some(_) if reads.is_erased => return Ok(Some(ERASED_REPLY.to_vec())),
+            // That attempt has only read, and has stopped short of this one, for example at a call
+            // that failed. Its reads are outdated, so this one starts over under the next number.
+            Some((_, replies)) if replies.is_empty() && !is_empty => {
+                self.transactions.fetch_add(1, Relaxed);
+                reads.home = None;
+                return Ok(None);
+            }
             Some((first, replies)) if first.commands == note.commands => {
                 Outcome::Committed(replies)
             }
@@ -421,17 +462,14 @@ impl Calls<'_> {
         Ok(Some(transaction.result(&replies)))
     }
 
-    /// Makes a transaction apply once if the procedure may run again, and returns its note.
-    fn anchor(
+    /// Makes a transaction apply once however often its client retries, and returns its note.
+    async fn anchor(
         &self,
-        ranges: &Ranges,
         transaction: &mut Atomic<'_>,
         nth: u32,
-        mut reads: BTreeMap<u64, Vec<u8>>,
+        set: &mut ReadSet,
     ) -> Result<Note, Failure> {
-        if !self.may_run_again {
-            return Ok(Note::default());
-        }
+        let (ranges, mut reads) = (transaction.ranges, mem::take(&mut set.replies));
         if reads.values().map(Vec::len).sum::<usize>() > KEPT_BYTES_MAX {
             reads.clear();
         }
@@ -450,8 +488,17 @@ impl Calls<'_> {
             [ATOMIC.as_bytes(), &nth.to_le_bytes()],
         ))?;
         let once = Once::Token(token.id(Some(0)), self.is_sensitive.load(Relaxed));
-        let anchor = transaction.anchor.insert(Anchor::new(ranges, once));
+        let mut anchor = Anchor::new(ranges, once);
         anchor.note = encode(&note);
+        let home = match set.home {
+            Some(home) => home,
+            None => {
+                let best = transaction.best_home()?.unwrap_or(anchor.hash);
+                agree_on_home(ranges, token, best).await?
+            }
+        };
+        anchor.move_beside(*set.home.insert(home));
+        transaction.anchor = Some(anchor);
         Ok(note)
     }
 }

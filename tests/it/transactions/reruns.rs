@@ -1,0 +1,85 @@
+//! Procedures that run again, after a conflict or for a client's retry.
+
+use tests::resp::encode;
+
+use super::{await_pause, is_interrupted, items, transact};
+use crate::strong::{await_in_sync, deploy, in_memory};
+use crate::web::cluster_of;
+
+#[test]
+fn a_retry_reads_afresh_if_the_first_attempt_has_failed_between_its_reads() {
+    let cluster = cluster_of(1, "teller", &in_memory());
+    let node = cluster.node(1);
+    let send = |rest: &str| {
+        let script = format!("ITEMS a; AWAIT_ITEM gate; {rest}");
+        node.client()
+            .call(&["VNODE.WITH", "ID", rest, "--", "TRANSACT", &script])
+            .text()
+    };
+    let cases = [("ITEMS b", "[[1], [1]]"), ("atomic PUSH c 2", "[[1]]")];
+    for (rest, _) in cases {
+        assert!(send(rest).contains("no service"), "{rest}");
+    }
+    deploy(node, "teller", &["--as", "gates"]);
+    await_in_sync(&cluster);
+    node.client().run("gates.PUSH gate 0");
+    for _ in 0..2 {
+        transact(node, "atomic PUSH a 1, PUSH b 1");
+        for (rest, expected) in cases {
+            assert_eq!(send(rest), expected);
+        }
+    }
+    assert_eq!(items(node, &["c"]), "[[2]]");
+}
+
+#[test]
+fn a_transaction_covers_the_reads_that_no_operation_has_followed() {
+    let cluster = cluster_of(1, "teller", &in_memory());
+    let node = cluster.node(1);
+    deploy(node, "teller", &["--as", "gates"]);
+    await_in_sync(&cluster);
+    // The sleep ends before the reads, among them, or most likely after the transaction.
+    for (list, procedure, before, more) in [
+        ("a", "TRANSACT", "PUSH once 1; sleep; ", &[][..]),
+        ("b", "DROWSY", "", &["0"]),
+        ("c", "DROWSY", "", &["1500"]),
+    ] {
+        let script = format!("{before}ITEMS {list}; AWAIT_ITEM {list}; atomic PUSH {list} 2");
+        let mut client = node.client();
+        client.send(&encode(&[&[procedure, &script], more].concat()));
+        await_pause(node, list);
+        node.client().run(&format!("teller.PUSH {list} 1"));
+        node.client().run(&format!("gates.PUSH {list} 0"));
+        assert_eq!(client.reply().text(), "[[1]]", "{script}");
+        assert_eq!(items(node, &[list, "once"]), "[[1, 2], [1]]");
+    }
+    let refusal = transact(node, "ITEMS d; sleep; atomic PUSH d 1");
+    assert!(refusal.contains("cannot cover"), "{refusal}");
+    assert_eq!(items(node, &["d"]), "[[]]");
+}
+
+#[test]
+fn a_procedure_keeps_its_reserved_entities_for_as_long_as_it_runs() {
+    let cluster = cluster_of(1, "teller", &in_memory());
+    let node = cluster.node(1);
+    deploy(node, "teller", &["--as", "gates"]);
+    await_in_sync(&cluster);
+    transact(node, "ITEMS a");
+    let mut client = node.client();
+    client.send(&encode(&[
+        "TRANSACT",
+        "ITEMS a; AWAIT_ITEM $; atomic PUSH a 9",
+    ]));
+    for (seen, next) in [("[]", "1"), ("[1]", "2")] {
+        await_pause(node, seen);
+        node.client().call(&["teller.PUSH", "a", next]);
+        node.client().call(&["gates.PUSH", seen, "0"]);
+    }
+    await_pause(node, "[1,2]");
+    let reply = node
+        .client()
+        .run("VNODE.WITH TIMEOUT 6000 -- teller.ITEMS a");
+    assert!(is_interrupted(&reply), "{reply:?}");
+    node.client().run("gates.PUSH [1,2] 0");
+    assert_eq!(client.reply().text(), "[[1, 2]]");
+}
