@@ -63,14 +63,20 @@ pub(crate) fn serve(runner: &mut GuestRunner, request: Box<Request>, out: &mut O
         decoded,
         Ok((
             _,
-            Control::Reserve(_) | Control::Release(_) | Control::Renew(_)
+            Control::Reserve(_) | Control::Release(_) | Control::Renew(_) | Control::Survey
         ))
     );
+    // These release their locks at once, and only the removal of decisions awaits their answers.
+    let is_cleanup = matches!(decoded, Ok((_, Control::Resolve(..) | Control::Forget(..))));
     let answer = decoded.and_then(|(claim, control)| {
         answer(runner, &claim, control, request.now_ms).map_err(|error| error.roll_back(runner))
     });
     match answer.map(|answer| answer.to_reply()) {
         Ok(reply) if is_advisory => out.replies.answer(request.reply_to, None, false, &reply),
+        Ok(reply) if is_cleanup => {
+            out.replication
+                .submit_deferred(runner, (request, &reply), out.replies)
+        }
         reply => out.conclude_one(runner, request, reply.map(|reply| (reply, None)), None),
     }
 }

@@ -56,10 +56,7 @@ impl Replication {
         answers: impl Iterator<Item = Answered<'a>>,
         replies: &mut Replies,
     ) {
-        let published = runner.replica().map(|replica| replica.take_published());
-        let published = published.filter(|published| !published.is_empty());
-        // Publications wait for the same commit and quorum as their command's reply.
-        let subscribers = published.map(|published| ReplyTo::Subscribers(published.into()));
+        let subscribers = take_subscribers(runner);
         match self {
             Replication::Causal { .. } => submit_causal(
                 (runner, order),
@@ -69,9 +66,37 @@ impl Replication {
                 replies,
             ),
             Replication::Strong(strong) => {
-                strong.submit(runner, (answers, moments), subscribers, replies)
+                strong.submit(runner, (answers, moments), (subscribers, false), replies)
             }
         }
+    }
+
+    /// Like [`submit`](Self::submit), for a strong range's reply that no client waits for. Unless
+    /// its commit publishes something, that shares the sync and the messages of a later one.
+    pub(crate) fn submit_deferred(
+        &mut self,
+        runner: &mut GuestRunner,
+        (request, reply): (Box<Request>, &[u8]),
+        replies: &mut Replies,
+    ) {
+        let Replication::Strong(strong) = self else {
+            let partition = runner.partition();
+            return replies.fail(request.reply_to, &Failure::Moving { partition });
+        };
+        let answers = std::iter::once(Answered {
+            request,
+            result: Ok(reply),
+            wrote: true,
+        });
+        let moments = Moments::of(runner.begun(), runner.begun());
+        let subscribers = take_subscribers(runner);
+        let is_deferred = subscribers.is_none();
+        strong.submit(
+            runner,
+            (answers, moments),
+            (subscribers, is_deferred),
+            replies,
+        );
     }
 
     /// Whether the vnode takes no part in strong replication, and has no replication log left from
@@ -220,6 +245,13 @@ impl Replication {
             Replication::Causal { .. } => {}
         }
     }
+}
+
+/// Publications wait for the same commit and quorum as their command's reply.
+#[inline]
+fn take_subscribers(runner: &mut GuestRunner) -> Option<ReplyTo> {
+    let published = runner.replica()?.take_published();
+    (!published.is_empty()).then(|| ReplyTo::Subscribers(published.into()))
 }
 
 fn awaits_rows(runner: &GuestRunner) -> bool {

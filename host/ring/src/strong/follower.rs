@@ -63,6 +63,8 @@ pub(super) struct Source<'a> {
     /// The primary's rows are known to include every acknowledged write.
     pub(super) is_complete: bool,
     pub(super) ticket: u64,
+    /// The log entries after that ticket may wait.
+    pub(super) has_deferred: bool,
     pub(super) settled: u64,
 }
 
@@ -143,7 +145,8 @@ impl Follower {
             Stage::Reported => self.report.and_then(|report| report.position),
             _ => self.at(),
         };
-        if self.is_in_sync() && from == position && self.confirmed >= source.ticket {
+        let has_due_entries = from != position && !source.has_deferred;
+        if self.is_in_sync() && !has_due_entries && self.confirmed >= source.ticket {
             return None;
         }
         let Some((from, batches)) = from.and_then(|at| Some((at, source.window.since(at)?))) else {

@@ -99,6 +99,8 @@ pub struct Machine<R> {
     /// reply that was released.
     issued: u64,
     released: u64,
+    /// Whether replies wait for a ticket that has not been issued yet.
+    has_deferred: bool,
     proposal: Option<Reconfiguration>,
     /// The primary accepts no new commands, so that the commands in progress can finish.
     is_draining: bool,
@@ -129,6 +131,7 @@ impl<R> Machine<R> {
             held: VecDeque::new(),
             issued: 0,
             released: 0,
+            has_deferred: false,
             proposal: None,
             is_draining: false,
         }
@@ -156,6 +159,7 @@ impl<R> Machine<R> {
             (self.primary, self.session) = (None, Session::default());
         }
         self.context = context;
+        self.end_deferral();
         if let Some(primary) = &mut self.primary {
             primary.follow(&self.context);
         }
@@ -198,7 +202,23 @@ impl<R> Machine<R> {
     /// (rules 4 and 5).
     pub fn hold(&mut self, reply: R) {
         self.issued += 1;
+        self.has_deferred = false;
         self.held.push_back((self.issued, reply));
+    }
+
+    /// Like [`hold`](Self::hold), for a reply that is in no hurry. It shares the requests and the
+    /// sync of the next held reply, or gets its own at the next tick.
+    #[doc(hidden)]
+    pub fn defer(&mut self, reply: R) {
+        if self.window.is_long() {
+            return self.hold(reply);
+        }
+        self.has_deferred = true;
+        self.held.push_back((self.issued + 1, reply));
+    }
+
+    fn end_deferral(&mut self) {
+        self.issued += u64::from(std::mem::take(&mut self.has_deferred));
     }
 
     /// Takes the next reply that may be sent to its client.
@@ -225,6 +245,7 @@ impl<R> Machine<R> {
     /// Advances time: failed requests are retried, and unresponsive members eventually count as too
     /// slow.
     pub fn tick(&mut self) {
+        self.end_deferral();
         if let Some(primary) = &mut self.primary {
             primary.tick(self.context.patience, &self.window);
         }
@@ -342,14 +363,14 @@ impl<R> Machine<R> {
         self.trusted |= is_complete;
         primary.advance(
             context,
-            (is_complete, self.issued),
+            (is_complete, self.issued, self.has_deferred),
             &mut self.window,
             rows,
             effects,
         );
 
         let sealed = self.window.position();
-        let is_drained = primary.is_drained(context);
+        let is_drained = !self.has_deferred && primary.is_drained(context);
         (self.proposal, self.is_draining) =
             match proposal::of_primary(context, primary, own, self.released) {
                 Intent::Change(change) => (Some(change), false),

@@ -32,6 +32,8 @@ type Writes = u8;
 /// Represents a write that no client made. The model reports a violation if a reply contains this
 /// write.
 const PHANTOM: Writes = 0x80;
+/// The third write, whose reply is deferred.
+const DEFERRED: Writes = 1 << 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Store {
@@ -286,10 +288,14 @@ impl State {
                 rows: [write].into(),
             });
         }
-        machine.hold(Reply {
+        let reply = Reply {
             saw: store.rows,
             required,
-        });
+        };
+        match write {
+            Some(DEFERRED) => machine.defer(reply),
+            _ => machine.hold(reply),
+        }
         self.advance(id);
     }
 
@@ -583,6 +589,29 @@ fn strong_protocol_is_linearizable_in_an_exhaustive_bounded_model_check() {
     let checked = bounds.checker().spawn_dfs().join();
     println!("{} states", checked.unique_state_count());
     checked.assert_properties();
+}
+
+#[test]
+fn a_deferred_write_causes_no_io_until_a_command_a_tick_or_a_seal() {
+    let triggers: [fn(&mut State); 3] = [
+        |state| state.apply(Action::Read(0)),
+        |state| state.inject_fault(0, Fault::Tick),
+        |state| state.configure(0, |context| context.is_sealing = true),
+    ];
+    let answer_all = |state: &mut State| (0..3).for_each(|_| state.apply(Action::Perform(0, 0)));
+    for trigger in triggers {
+        let mut state = State::serving(3, false);
+        state.command(0, Some(1));
+        state.command(0, Some(DEFERRED));
+        answer_all(&mut state);
+        assert_eq!((state.acknowledged, state.nodes[0].effects.len()), (1, 0));
+        assert!(!state.nodes[0].machine.is_idle());
+        trigger(&mut state);
+        assert!(state.nodes[0].machine.proposal().is_none());
+        answer_all(&mut state);
+        assert_eq!(state.acknowledged, 1 | DEFERRED);
+        assert!(state.nodes.iter().all(|one| one.disk.rows == 1 | DEFERRED));
+    }
 }
 
 /// Picks actions at random. Each run draws its own weight for each kind of action on each node

@@ -188,19 +188,21 @@ impl Primary {
     }
 
     /// Emits the disk syncs and follower requests that are due. `ticket` is the sequence number of
-    /// the latest client reply that waits for replication.
+    /// the latest client reply that waits for replication. With `has_deferred`, the log entries
+    /// after that reply are not due.
     pub(super) fn advance(
         &mut self,
         context: &Context,
-        (is_complete, ticket): (bool, u64),
+        (is_complete, ticket, has_deferred): (bool, u64, bool),
         window: &mut Window,
         rows: &mut impl Rows,
         effects: &mut Vec<Effect>,
     ) {
         let (term, position) = (context.group.term, window.position());
+        let is_due = !has_deferred || self.disk.confirmed < ticket;
         if self.disk.durable == position {
             self.disk.confirmed = ticket;
-        } else if self.disk.syncing.is_none() && !self.disk.has_failed {
+        } else if is_due && self.disk.syncing.is_none() && !self.disk.has_failed {
             self.disk.syncing = Some((ticket, position));
             effects.push(Effect::Sync { term });
         }
@@ -215,6 +217,7 @@ impl Primary {
             window,
             is_complete,
             ticket,
+            has_deferred,
             settled,
         };
         for (id, follower) in &mut self.followers {

@@ -24,6 +24,8 @@ pub(super) struct Held {
     /// When the last of the requests times out.
     deadline: Option<Instant>,
     moments: Moments,
+    /// Whether the replies wait on purpose, and so do not count as slow.
+    pub(super) is_deferred: bool,
 }
 
 struct HeldReply {
@@ -52,6 +54,7 @@ impl Held {
             replies: Vec::with_capacity(count),
             deadline: None,
             moments,
+            is_deferred: false,
         };
         for Answered {
             request,
@@ -116,7 +119,7 @@ impl Held {
             replicated,
             ..self.moments
         };
-        let (mut start, tracer) = (0, site.service.tracer());
+        let (mut start, tracer) = (0, site.service.tracer().filter(|_| !self.is_deferred));
         let slow_before = tracer.and_then(|tracer| tracer.slow_before(&moments));
         for HeldReply {
             to,

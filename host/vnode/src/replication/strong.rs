@@ -105,14 +105,15 @@ impl Strong {
         &mut self,
         runner: &mut GuestRunner,
         (answers, moments): (impl Iterator<Item = Answered<'a>>, Moments),
-        subscribers: Option<ReplyTo>,
+        (subscribers, is_deferred): (Option<ReplyTo>, bool),
         replies: &mut Replies,
     ) {
         let (Site { partition, .. }, replica) = runner.split();
         let has_written = replica
             .as_ref()
             .is_some_and(|replica| replica.has_written());
-        let held = Held::new((answers, moments), subscribers, has_written);
+        let mut held = Held::new((answers, moments), subscribers, has_written);
+        held.is_deferred = is_deferred;
         if held.is_empty() {
             return;
         }
@@ -127,6 +128,7 @@ impl Strong {
             removed.map_err(|error| Failure::of_store(&error, partition))
         });
         match removed {
+            Ok(()) if is_deferred => self.machine.defer(held),
             Ok(()) => self.machine.hold(held),
             Err(failure) => held.fail(&failure, &Failure::Unconfirmed { partition }, replies),
         }
