@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use tokio::time::Instant;
-use vnode_ring::atomic::{Fence, Lock, LockMode, Locks, Rank, TransactionId};
+use vnode_ring::atomic::{Fence, Lock, LockMode, Locks, Rank, TransactionId, bucket_of};
 
 pub use self::rows::{Decision, EntityChanges, Intent, intent_times};
 
@@ -50,8 +50,10 @@ pub struct Ledger {
     holders: BTreeMap<u64, Holder>,
     /// The transaction of each entity that has an intent.
     pub(crate) intents: BTreeMap<u64, TransactionId>,
-    /// When each decision was made or found.
-    pub(crate) decisions: BTreeMap<TransactionId, Instant>,
+    /// When each decision was made or found, and the slot of its row.
+    decisions: BTreeMap<TransactionId, (Instant, u128)>,
+    /// The slots in use, each after its bucket.
+    slots: BTreeSet<(u64, u128)>,
     pub(crate) fences: BTreeMap<u64, Fence>,
     /// The buckets whose rows could not be read.
     pub(crate) unread: BTreeSet<u64>,
@@ -141,6 +143,32 @@ impl Ledger {
         }
     }
 
+    /// The slot of a transaction's decision, if it has one.
+    pub(crate) fn slot(&self, id: TransactionId) -> Option<u128> {
+        self.decisions.get(&id).map(|(_, slot)| *slot)
+    }
+
+    /// The slot in which to store a decision. Slots are reused, because each new key would leave a
+    /// tombstone for the store to flush, and for scans to cross.
+    pub(crate) fn choose_slot(&self, id: TransactionId) -> u128 {
+        let bucket = bucket_of(id.home);
+        let used = || self.slots.range((bucket, 0)..=(bucket, u128::MAX));
+        self.slot(id)
+            .or_else(|| used().next()?.1.checked_sub(1))
+            .unwrap_or_else(|| used().next_back().map_or(0, |(_, last)| last + 1))
+    }
+
+    pub(crate) fn add_decision(&mut self, id: TransactionId, slot: u128) {
+        self.decisions.insert(id, (Instant::now(), slot));
+        self.slots.insert((bucket_of(id.home), slot));
+    }
+
+    pub(crate) fn remove_decision(&mut self, id: TransactionId) {
+        if let Some((_, slot)) = self.decisions.remove(&id) {
+            self.slots.remove(&(bucket_of(id.home), slot));
+        }
+    }
+
     /// Releases the reservations whose lease has ended, and lists what needs recovery.
     pub fn survey(&mut self) -> Survey {
         let (now, mut intents, mut lapsed) = (Instant::now(), Vec::new(), Vec::new());
@@ -158,12 +186,34 @@ impl Ledger {
         let old = self
             .decisions
             .iter()
-            .filter(|(_, at)| **at + DECISION_KEPT <= now);
+            .filter(|(_, (at, _))| *at + DECISION_KEPT <= now);
         Survey {
             intents,
             decisions: old.map(|(id, _)| *id).take(SURVEY_MAX).collect(),
             locks: self.holders.values().map(|one| one.entities.len()).sum(),
             is_idle: !self.is_surveyed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decisions_reuse_a_few_slots_and_never_share_one() {
+        let id = |nonce| TransactionId {
+            number: 1,
+            nonce,
+            home: 7,
+        };
+        let mut ledger = Ledger::default();
+        for nonce in 10..1000 {
+            let slot = ledger.choose_slot(id(nonce));
+            assert!(slot < 30, "{slot}");
+            ledger.add_decision(id(nonce), slot);
+            assert_eq!(ledger.slots.len(), ledger.decisions.len());
+            ledger.remove_decision(id(nonce - 10));
         }
     }
 }

@@ -91,8 +91,8 @@ impl Place {
         Place(entity, [INTENT, &entity.to_be_bytes()].concat())
     }
 
-    pub(crate) fn of_decision(id: TransactionId) -> Place {
-        Place(id.home, [DECISION, &u128::from(id).to_be_bytes()].concat())
+    pub(crate) fn of_decision(id: TransactionId, slot: u128) -> Place {
+        Place(id.home, [DECISION, &slot.to_be_bytes()].concat())
     }
 
     /// Reads a row that the ledger lists.
@@ -147,10 +147,9 @@ pub(crate) fn load(
         if key.starts_with(INTENT) {
             let intent: Intent = decode(value()?)?;
             ledger.add_intent(intent.entity, (intent.id, intent.rank), now);
-        } else if key.starts_with(DECISION) {
-            ledger
-                .decisions
-                .insert(decode::<Decision>(value()?)?.id, now);
+        } else if let Some(slot) = key.strip_prefix(DECISION) {
+            let slot = u128::from_be_bytes(slot.try_into().ok()?);
+            ledger.add_decision(decode::<Decision>(value()?)?.id, slot);
         }
         Some(())
     };

@@ -178,17 +178,21 @@ impl Transactions<'_> {
     /// Commits a decision, the deciding range's own changes, and whatever is staged.
     pub fn decide(&mut self, decision: &Decision, changes: ByEntity) -> Result<(), ReplicaError> {
         self.fence(decision.id.home);
-        Place::of_decision(decision.id).stage(&mut self.replica.rows, decision, self.now_ms)?;
+        let slot = self.ledger().choose_slot(decision.id);
+        Place::of_decision(decision.id, slot).stage(
+            &mut self.replica.rows,
+            decision,
+            self.now_ms,
+        )?;
         self.apply(decision.link, changes)?;
-        self.ledger().decisions.insert(decision.id, Instant::now());
+        self.ledger().add_decision(decision.id, slot);
         Ok(())
     }
 
     /// A transaction's decision, if it has one.
     pub fn decision(&mut self, id: TransactionId) -> Result<Option<Decision>, StoreError> {
-        let exists = self.ledger().decisions.contains_key(&id);
-        exists
-            .then(|| Place::of_decision(id).read(&mut self.replica.rows))
+        let slot = self.ledger().slot(id);
+        slot.map(|slot| Place::of_decision(id, slot).read(&mut self.replica.rows))
             .transpose()
     }
 
@@ -219,21 +223,19 @@ impl Transactions<'_> {
     }
 
     /// Removes decisions whose intents are all resolved. The callers of orphans may not know them.
-    pub fn forget(
-        &mut self,
-        mut ids: Vec<TransactionId>,
-        are_orphans: bool,
-    ) -> Result<(), StoreError> {
-        ids.retain(|id| self.ledger().decisions.contains_key(id));
+    pub fn forget(&mut self, ids: Vec<TransactionId>, are_orphans: bool) -> Result<(), StoreError> {
         for &id in &ids {
-            Place::of_decision(id).stage_removal(&mut self.replica.rows)?;
+            let Some(slot) = self.ledger().slot(id) else {
+                continue;
+            };
+            Place::of_decision(id, slot).stage_removal(&mut self.replica.rows)?;
             if are_orphans {
                 self.fence(id.home).forget(id);
             }
         }
         self.commit()?;
-        for id in &ids {
-            self.ledger().decisions.remove(id);
+        for id in ids {
+            self.ledger().remove_decision(id);
         }
         Ok(())
     }
