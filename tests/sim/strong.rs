@@ -119,6 +119,9 @@ pub(crate) fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     // backup, once. Clients avoid a wiped node, because it forms its own cluster until it has
     // rejoined.
     let (unlucky, is_wiped) = (2 + dice.index(LASTING - 1) as u32, dice.percent(50));
+    // Transactions always meet a restored disk in the runs with a join or a resize.
+    let must_restore = served.has("teller") && seed.is_multiple_of(2);
+    let is_wiped = is_wiped && !must_restore;
     let mut nodes = NODES[..LASTING].to_vec();
     nodes.retain(|node| !is_wiped || *node != NODES[unlucky as usize - 1]);
     let (calls, stop) = (Rc::<Calls>::default(), Rc::<Cell<bool>>::default());
@@ -150,7 +153,7 @@ pub(crate) fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
 
     let (schedule, begun) = (Schedule::new(seed, &limits), world.sim.elapsed());
     let backup = (!is_wiped).then(|| world.back_up(unlucky));
-    let mut replacement = dice.percent(70).then_some(backup);
+    let mut replacement = (dice.percent(70) || must_restore).then_some(backup);
     let change_at = dice.index(schedule.steps.len());
     let rollout_at = dice.index(schedule.steps.len());
     for (nth, step) in schedule.steps.iter().enumerate() {
@@ -180,6 +183,12 @@ pub(crate) fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         {
             world.replace_disk(unlucky, backup);
         }
+    }
+    if must_restore && let Some(backup) = replacement {
+        world.inject(Fault::Kill { node: unlucky }, true);
+        world.replace_disk(unlucky, backup);
+        world.inject(Fault::Restart { node: unlucky }, true);
+        await_answers(&mut world, &calls);
     }
     if seed % 4 >= 2 {
         lose_power(&mut world);

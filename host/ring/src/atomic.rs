@@ -28,7 +28,7 @@ pub const fn bucket_of(hash: u64) -> u64 {
 pub struct TransactionId {
     /// Is compared with a [`Fence`]. It follows the clock, but safety does not depend on that.
     pub number: u64,
-    /// Is unique in the cluster.
+    /// Is unique in the cluster, even after a restore: each start counts on from a random number.
     pub nonce: u64,
     /// The hash whose range decides the transaction.
     pub home: u64,

@@ -1,4 +1,4 @@
-//! guests/bank and a list-append workload through kills, network cuts, a join and a resize.
+//! guests/bank and a list-append workload through kills, cuts, a restore, a join and a resize.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -213,10 +213,12 @@ fn join(cluster: &mut Cluster) {
 }
 
 #[test]
-fn totals_backups_and_histories_are_exact_through_kills_cuts_a_join_and_a_resize() {
+fn totals_backups_and_histories_are_exact_through_kills_cuts_a_restore_a_join_and_a_resize() {
     withstand(|cluster, back_up| {
+        let (data, image) = (cluster.node(2).data.clone(), cluster.folder().join("image"));
         back_up(cluster, "calm");
         cluster.kill(2);
+        tests::copy(&data, &image);
         back_up(cluster, "kill");
         cluster.restart(2);
         await_in_sync(cluster);
@@ -224,6 +226,12 @@ fn totals_backups_and_histories_are_exact_through_kills_cuts_a_join_and_a_resize
         back_up(cluster, "cut");
         cluster.network().heal();
         cluster.agree();
+        await_in_sync(cluster);
+        cluster.wipe(2);
+        tests::copy(&image, &data);
+        cluster.restart(2);
+        await_in_sync(cluster);
+        cluster.seated();
         join(cluster);
         back_up(cluster, "join");
         operate(cluster, &[&["cluster", "wait"]]);

@@ -1,10 +1,13 @@
 //! Model-checks transactions with stateright, using the production [`Locks`] and [`Fence`].
 //!
 //! Each range has one entity: a list to which transactions append. A range is what the model of
-//! strong services proves it to be: it keeps what its in-sync set has confirmed. A failover, which
-//! also stands for a crash or a restored disk of the primary, loses the range's memory and perhaps
-//! its unconfirmed commit. Callers die or time out, requests arrive late or never, and recovery
-//! may begin at any moment.
+//! strong services proves it to be: it keeps what its in-sync set has confirmed. A failover or a
+//! crash loses the range's memory and perhaps its unconfirmed commit. Callers die or time out,
+//! requests arrive late or never, and recovery may begin at any moment.
+//!
+//! A restored node has the disk and the clock of the initial state. As a primary, it has older rows
+//! and an older fence, and has forgotten which versions it issued. As a caller, it repeats a
+//! transaction's number while that one's intent, decision or requests may still exist.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -31,6 +34,14 @@ enum Without {
     Asking,
     /// Rule 5: a decision stays until all its intents are resolved.
     Retention,
+    /// A restored copy serves only once it equals the furthest of its in-sync set.
+    CatchUp,
+    /// The fence is replicated like any row, and not only synced.
+    ReplicatedFence,
+    /// Versions name a start of their node by a random number, and not by a count on its disk.
+    RandomVersions,
+    /// Nonces begin at a random number at each start.
+    RandomNonces,
 }
 
 thread_local! {
@@ -97,6 +108,7 @@ enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Caller {
+    id: TransactionId,
     phase: Phase,
     seen: [(Vec<usize>, (u8, u8)); 2],
     /// Whether the other transaction was acknowledged before this one's first request.
@@ -122,6 +134,9 @@ enum Action {
     Die(usize),
     Deliver(usize, Request),
     Failover(usize),
+    RestorePrimary(usize),
+    /// The first transaction's node is restored, and then makes the second.
+    RestoreCaller,
 }
 
 #[derive(Clone, Copy)]
@@ -131,18 +146,13 @@ struct Protocol {
     without: Option<Without>,
 }
 
-fn id(of: usize) -> TransactionId {
-    let number = of as u64 + 1;
-    TransactionId {
-        number,
-        nonce: number,
-        home: 0,
-    }
+fn number(of: usize) -> u64 {
+    of as u64 + 1
 }
 
 impl Range {
     fn lock(&mut self, of: usize) {
-        let (owner, mode, rank) = (id(of).nonce, LockMode::Intent, Rank::new(0, 0));
+        let (owner, mode, rank) = (number(of), LockMode::Intent, Rank::new(0, 0));
         self.locks.insert(ENTITY, Lock { owner, mode, rank });
     }
 
@@ -158,6 +168,20 @@ impl Range {
             && has(Without::Reload)
         {
             self.lock(of);
+        }
+    }
+
+    fn restore(&mut self) {
+        let image = Range::default();
+        if !has(Without::ReplicatedFence) {
+            self.rows.fence = image.rows.fence;
+        }
+        if !has(Without::CatchUp) {
+            self.rows = image.rows;
+        }
+        self.fail_over();
+        if !has(Without::RandomVersions) {
+            self.version = image.version;
         }
     }
 
@@ -190,6 +214,8 @@ impl Protocol {
     /// Serves a request, and returns what its answer makes the caller do. `None` if it waits.
     fn serve(&self, state: &mut State, of: usize, request: Request) -> Option<Phase> {
         let (at, script) = (self.range_of(of, request), self.scripts[of]);
+        let ids = state.callers.each_ref().map(|caller| caller.id);
+        let is_own = |other: &usize| ids[*other] == ids[of];
         let (range, seen) = (&mut state.ranges[at], &mut state.callers[of].seen[at]);
         match range.access(request) {
             Access::Run => {}
@@ -218,20 +244,20 @@ impl Protocol {
                 }
                 Phase::Awaits(Request::Decide)
             }
-            Request::Decide if range.rows.fence.admit(id(of)).is_err() => Phase::Aborted,
+            Request::Decide if range.rows.fence.admit(ids[of]).is_err() => Phase::Aborted,
             Request::Decide => {
                 range.write(list);
                 range.rows.decisions.insert(of);
                 Phase::Committed
             }
-            Request::Ask if range.rows.decisions.contains(&of) => Phase::Committed,
-            Request::Ask => match range.rows.fence.close(id(of)) {
+            Request::Ask if range.rows.decisions.iter().any(is_own) => Phase::Committed,
+            Request::Ask => match range.rows.fence.close(ids[of]) {
                 true => Phase::Aborted,
                 false => Phase::Unknown,
             },
             Request::Resolve(commits) => {
-                if let Some((_, list)) = range.rows.intent.take_if(|(owner, _)| *owner == of) {
-                    range.locks.remove(ENTITY, id(of).nonce);
+                if let Some((owner, list)) = range.rows.intent.take_if(|one| is_own(&one.0)) {
+                    range.locks.remove(ENTITY, number(owner));
                     if commits {
                         range.write(list);
                     }
@@ -240,7 +266,7 @@ impl Protocol {
             }
             Request::Forget(is_orphan) => {
                 if range.rows.decisions.remove(&of) && is_orphan {
-                    range.rows.fence.forget(id(of));
+                    range.rows.fence.forget(ids[of]);
                 }
                 Phase::Unknown
             }
@@ -303,6 +329,22 @@ impl Protocol {
         Some(())
     }
 
+    /// Returns `None` unless the first transaction has begun, and the second has not.
+    fn restore_caller(&self, state: &mut State) -> Option<()> {
+        let [first, second] = &mut state.callers;
+        if first.is_second.is_none() || second.is_second.is_some() {
+            return None;
+        }
+        second.id.number = first.id.number;
+        if !has(Without::RandomNonces) {
+            second.id.nonce = first.id.nonce;
+        }
+        match first.phase {
+            Phase::Awaits(_) => self.call(state, 0, Action::Die(0)),
+            _ => Some(()),
+        }
+    }
+
     /// Whether running these transactions one by one explains the rows and every answer.
     fn explains(&self, state: &State, order: &[usize]) -> bool {
         let mut lists = [Vec::new(), Vec::new()];
@@ -327,8 +369,13 @@ impl Model for Protocol {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let caller = |script: Script| Caller {
-            phase: Phase::Awaits(if script.reads {
+        let caller = |of: usize| Caller {
+            id: TransactionId {
+                number: number(of),
+                nonce: number(of),
+                home: self.scripts[of].home as u64,
+            },
+            phase: Phase::Awaits(if self.scripts[of].reads {
                 Request::Read(0)
             } else {
                 Request::Prepare
@@ -338,7 +385,7 @@ impl Model for Protocol {
         };
         vec![State {
             ranges: Default::default(),
-            callers: self.scripts.map(caller),
+            callers: [0, 1].map(caller),
             network: BTreeSet::new(),
             faults: self.faults,
         }]
@@ -352,11 +399,13 @@ impl Model for Protocol {
                 .iter()
                 .map(|&(of, one)| Action::Deliver(of, one)),
         );
+        actions.extend((state.faults > 0).then_some(Action::RestoreCaller));
         for (nth, Range { rows, .. }) in state.ranges.iter().enumerate() {
             use Action::{Call, CallAndLose, Deliver, Die, Failover, TimeOut};
             actions.push(Call(nth));
             if state.faults > 0 {
                 actions.extend([CallAndLose(nth), TimeOut(nth), Die(nth), Failover(nth)]);
+                actions.push(Action::RestorePrimary(nth));
             }
             actions.extend(rows.intent.iter().map(|(of, _)| Deliver(*of, Request::Ask)));
             let cleanup = match has(Without::Retention) {
@@ -374,6 +423,8 @@ impl Model for Protocol {
         match action {
             Action::Deliver(of, request) => self.deliver(&mut next, of, request)?,
             Action::Failover(at) => next.ranges[at].fail_over(),
+            Action::RestorePrimary(at) => next.ranges[at].restore(),
+            Action::RestoreCaller => self.restore_caller(&mut next)?,
             Action::Call(of) | Action::CallAndLose(of) | Action::TimeOut(of) | Action::Die(of) => {
                 self.call(&mut next, of, action)?;
             }
@@ -459,6 +510,10 @@ fn every_rule_is_needed() {
         Confirmation,
         Asking,
         Retention,
+        CatchUp,
+        ReplicatedFence,
+        RandomVersions,
+        RandomNonces,
     ];
     for rule in shared.into_iter().chain(others) {
         let property = match rule {
