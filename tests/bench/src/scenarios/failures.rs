@@ -130,7 +130,7 @@ pub(super) fn failover(bench: &Bench) {
 }
 
 /// Waits until all nodes are Raft voters. Until then the cluster does not survive a failure.
-fn await_voters(nodes: &Nodes) {
+pub(super) fn await_voters(nodes: &Nodes) {
     tests::eventually("the nodes to become voters", || {
         let view = nodes[0].json("/v1/cluster");
         view["members"]

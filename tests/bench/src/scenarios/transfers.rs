@@ -1,18 +1,19 @@
 //! Transfers of the bank guest, beside a stored procedure in PostgreSQL at `SERIALIZABLE`.
 
-use std::cell::LazyCell;
+use std::cell::{Cell, LazyCell};
 use std::path::PathBuf;
 
 use tests::dice::Dice;
 use tests::resp::Reply;
 
 use super::SIZES;
+use super::failures::await_voters;
 use crate::Bench;
 use crate::load::{Load, Target};
-use crate::nodes::{Hosts, Nodes};
+use crate::nodes::{Build, Hosts, Nodes};
 use crate::postgres::Postgres;
 use crate::row::Figures;
-use crate::system::output;
+use crate::system::{output, time};
 use crate::wire::Protocol;
 
 const BALANCE: i64 = 1_000_000_000;
@@ -21,6 +22,7 @@ const CLIENTS: [usize; 2] = [4, 64];
 
 pub(super) fn run(bench: &Bench) {
     let accounts = bench.size(100_000, 100);
+    let runs = Cell::new(0);
     for (size, copies) in SIZES {
         let hosts = Hosts::new(|build| {
             let nodes = build.start(copies, &["bank"], "");
@@ -41,11 +43,50 @@ pub(super) fn run(bench: &Bench) {
                     best(load, |load| pgbench(&database, skew, load))
                 })
                 .run();
-            if !rates.is_empty() {
+            let keyed_rates = bench
+                .row(&format!("{size}, {name}, keyed"), |build| {
+                    best(load, |load| {
+                        let keyed = with_keys(&payments, runs.replace(runs.get() + 1));
+                        pay(hosts.of(build), &keyed, load)
+                    })
+                })
+                .run();
+            if !rates.is_empty() || !keyed_rates.is_empty() {
                 check_total(hosts.of(bench.build()), accounts);
             }
         }
     }
+    bench
+        .row("killed caller", |build| kill_caller(bench, build))
+        .run_cold();
+}
+
+/// Adds idempotency keys. They name the run, since each run draws the same random numbers.
+fn with_keys(payments: &[String], run: u32) -> Vec<String> {
+    let keyed = |payment| format!("VNODE.WITH ID {run}-{{key}}-{{any}} -- {payment}");
+    payments.iter().map(keyed).collect()
+}
+
+/// Kills the node that makes all payments, and times a read of every account. That includes the
+/// failover of the node's ranges.
+fn kill_caller(bench: &Bench, build: Build) -> Figures {
+    let (nodes, accounts) = (build.start(3, &["bank"], ""), 100);
+    await_voters(&nodes);
+    nodes.run((0..accounts).map(|number| format!("OPEN {number:012} {BALANCE}")));
+    let clients = Vec::from_iter(payments(accounts, 0.0).into_iter().take(32).map(|payment| {
+        let mut client = nodes[2].client();
+        std::thread::spawn(move || {
+            let words = Vec::from_iter(payment.split(' '));
+            while client.attempt(&words).is_ok() {}
+        })
+    }));
+    std::thread::sleep(bench.seconds / 2);
+    tests::signal("KILL", &nodes[2].pid().to_string());
+    let held = time(|| check_total(&nodes, accounts));
+    for client in clients {
+        client.join().expect("a client");
+    }
+    vec![("entities held, ms", held)]
 }
 
 fn best(load: Load, rate: impl Fn(Load) -> f64) -> Figures {
