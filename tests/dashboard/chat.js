@@ -40,6 +40,7 @@ const server = createServer(async (request, response) => {
   for (let at = draft.split(' ').length - 1; at < PIECES.length; await setTimeout(PAUSE_MS)) {
     if (response.destroyed) return;
     if (at < model.released) send({ delta: { content: PIECES[at++] } });
+    else await setTimeout(50);
   }
   send({ delta: {}, finish_reason: 'stop' });
   response.end('data: [DONE]\n\n');

@@ -34,7 +34,6 @@ impl Example {
 
     fn join(&mut self) {
         let fourth = self.cluster.add(&[]);
-        tests::bring_guest(&self.cluster.node(fourth).data, &guest(self.name));
         self.cluster.join(fourth);
         self.cluster.commit();
         await_in_sync(&self.cluster);
@@ -51,7 +50,11 @@ impl Example {
         std::fs::write(&file, [&component, CUSTOM_SECTION].concat()).unwrap();
         host(
             node,
-            &format!("guest upgrade {} --soak 200ms --wait", arg(&file)),
+            &format!(
+                "guest upgrade {} {} --soak 200ms --wait",
+                self.name,
+                arg(&file)
+            ),
         );
         let rollout = node.json(&format!("/v1/services/{}/rollouts/current", self.name));
         assert_eq!(rollout["state"], "done");

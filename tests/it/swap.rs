@@ -97,14 +97,20 @@ fn running(node: &Node) -> BTreeMap<String, u64> {
 fn replace_at_once(node: &Node, variant: &str, soak: &str) -> String {
     let file = guest(variant);
     let how = ["--all-at-once", "--soak", soak, "--wait"];
-    node.must(&[&["guest", "upgrade", &file][..], &how].concat())
+    node.must(&[&["guest", "upgrade", "clerk", &file][..], &how].concat())
 }
 
 /// Rolls out the second version. The rollout allows the two versions' replies to `WHO` to differ,
 /// so clients get the new version's reply.
 fn upgrade_to_second_version(node: &Node) -> String {
     let how = ["--expect-divergence=WHO", "--soak", "0s", "--wait"];
-    node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat())
+    node.must(
+        &[
+            &["guest", "upgrade", "clerk", &guest("clerk-two")][..],
+            &how,
+        ]
+        .concat(),
+    )
 }
 
 /// Waits until every `clerk` vnode on these nodes runs `version`.

@@ -258,7 +258,10 @@ impl Cluster {
     fn arm_failpoint(&self, number: usize, place: &str, times: usize) {
         let failpoint_dir = self.failpoint_dir(number);
         std::fs::create_dir_all(&failpoint_dir).expect("a directory");
-        std::fs::write(failpoint_dir.join(place), times.to_string()).expect("a file");
+        // A node would take an empty file for a count of zero.
+        let draft = failpoint_dir.join(format!("{place}.new"));
+        std::fs::write(&draft, times.to_string()).expect("a file");
+        std::fs::rename(draft, failpoint_dir.join(place)).expect("a file");
     }
 
     /// The node with this number, counted from 1. It must be running.
@@ -300,6 +303,7 @@ impl Cluster {
 
     /// Runs `cluster join` on node `number`, to join the first node's cluster.
     pub fn join(&self, number: usize) {
+        crate::compiled::share(&self.node(1).data, &self.node(number).data);
         let first = self.node(1).http.to_string();
         self.node(number).must(&["cluster", "join", &first]);
     }

@@ -31,11 +31,34 @@ fn built_in() -> PathBuf {
 /// Adds the guests that `args` name to the cache of `data`, if [`bring`] has created that cache.
 pub(crate) fn bring_named(data: &Path, args: &[impl AsRef<Path>]) {
     let folder = crate::root().join("target/guests");
-    let key = |cache: PathBuf| fs::read(cache.join("key")).ok();
     for path in args.iter().map(AsRef::as_ref) {
-        if path.starts_with(&folder) && path.is_file() && key(data.join("cache")) == key(built_in())
-        {
+        if path.starts_with(&folder) && path.is_file() && has_shared_key(data) {
             bring_guest(data, path);
+        }
+    }
+}
+
+fn has_shared_key(data: &Path) -> bool {
+    let key = |cache: PathBuf| fs::read(cache.join("key")).ok();
+    key(data.join("cache")) == key(built_in())
+}
+
+/// Gives a node the compiled guests of another, if [`bring`] has created both caches.
+pub(crate) fn share(from: &Path, to: &Path) {
+    if !has_shared_key(from) || !has_shared_key(to) {
+        return;
+    }
+    for entry in fs::read_dir(from.join("cache"))
+        .expect("a folder")
+        .flatten()
+    {
+        let path = entry.path();
+        if path.extension().is_some_and(|one| one == "cwasm") {
+            // This fails if the one node has the file already, or the other has just removed it.
+            drop(fs::hard_link(
+                path,
+                to.join("cache").join(entry.file_name()),
+            ));
         }
     }
 }

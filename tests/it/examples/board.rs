@@ -38,20 +38,19 @@ fn two_windows_converge_and_see_only_their_boards_through_a_kill_a_join_and_a_ro
 
 #[test]
 fn the_committed_client_is_the_generated_one() {
-    check_client("board");
+    check_client("board", &["client", "generate", arg(&guest("board"))]);
 }
 
-pub(super) fn check_client(name: &str) {
-    let (folder, file) = (tempfile::tempdir().unwrap(), guest(name));
-    let generate = [
-        "client",
-        "generate",
-        arg(&file),
-        "--lang",
-        "typescript",
-        "--out",
-    ];
-    succeeds(tests::command().args(generate).arg(folder.path()));
+/// Compares an example's client with the one that this command writes.
+pub(super) fn check_client(name: &str, generate: &[&str]) {
+    let folder = tempfile::tempdir().unwrap();
+    let flags = ["--lang", "typescript", "--out"];
+    succeeds(
+        tests::command()
+            .args(generate)
+            .args(flags)
+            .arg(folder.path()),
+    );
     let committed = root().join(format!("guests/{name}/src/page/client"));
     let [generated, committed] = [folder.path(), &committed]
         .map(|folder| Vec::from_iter(tree(folder).into_iter().map(|(_, bytes)| bytes)));

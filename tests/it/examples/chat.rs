@@ -5,13 +5,14 @@ use std::process::Stdio;
 
 use tests::site::Site;
 
-use super::Example;
 use crate::dashboard::scenario_at;
-use crate::web::{host, host_with_input, primary_of};
+use crate::strong::in_memory;
+use crate::web::{cluster_of, host, host_with_input, primary_of};
 
 #[test]
 fn an_answer_streams_to_two_windows_through_a_reload_and_the_loss_of_its_primary() {
-    let Example { mut cluster, .. } = Example::start("chat");
+    // The scenario counts the model's requests, so no stalled disk may cause a failover.
+    let mut cluster = cluster_of(3, "chat", &in_memory());
     let [ada, bob] = [1, 3].map(|number| Site::of(cluster.node(number)).url);
     let Some(mut command) = scenario_at("chat", &ada) else {
         return;
@@ -48,5 +49,12 @@ fn an_answer_streams_to_two_windows_through_a_reload_and_the_loss_of_its_primary
 
 #[test]
 fn the_committed_client_is_the_generated_one() {
-    super::board::check_client("chat");
+    // Unlike the CLI, a node need not compile the guest again.
+    let cluster = cluster_of(1, "chat", &in_memory());
+    Site::of(cluster.node(1));
+    let endpoint = format!("http://{}", cluster.node(1).http);
+    super::board::check_client(
+        "chat",
+        &["--endpoint", &endpoint, "client", "generate", "chat"],
+    );
 }

@@ -214,7 +214,10 @@ fn an_oversized_component_is_refused_and_the_error_names_the_limit() {
     let cluster = cluster(1, MEMORY);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("large.wasm");
-    std::fs::write(&file, vec![0; 136 << 20]).unwrap();
+    std::fs::File::create(&file)
+        .unwrap()
+        .set_len(136 << 20)
+        .unwrap();
     let file = file.display().to_string();
     for what in ["upgrade", "shadow"] {
         // The error must name the limit whether the CLI first reads the node's response or sees the
