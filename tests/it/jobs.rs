@@ -9,17 +9,21 @@ use tests::socket::Socket;
 use tests::{Node, arg, eventually, guest, text};
 
 use crate::dashboard::{scenario_at, succeeds};
-use crate::strong::{SMALL, await_in_sync, in_memory, retry};
+use crate::strong::{SMALL, await_in_sync, in_memory, is_failover, retry};
 use crate::web::{assert_has, cluster_of, host};
 
 fn json_of(node: &Node, line: &str) -> Value {
     serde_json::from_str(&host(node, &format!("--format json {line}"))).unwrap()
 }
 
-fn run_all(node: &Node, commands: impl IntoIterator<Item = String>) -> Vec<Reply> {
+fn send_all(node: &Node, commands: impl IntoIterator<Item = String>) -> Vec<Reply> {
     let commands = Vec::from_iter(commands.into_iter().map(|one| line(&one)));
     let mut client = node.client();
-    let replies = Vec::from_iter(commands.chunks(100).flat_map(|some| client.pipeline(some)));
+    Vec::from_iter(commands.chunks(100).flat_map(|some| client.pipeline(some)))
+}
+
+fn run_all(node: &Node, commands: impl IntoIterator<Item = String>) -> Vec<Reply> {
+    let replies = send_all(node, commands);
     assert_eq!(
         replies.iter().find(|one| matches!(one, Reply::Error(_))),
         None
@@ -185,9 +189,18 @@ fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
         let counts = retry(cluster.node(1), &format!("FOUND n{n}-")).items();
         assert_eq!(counts, [2 * n, 2].map(Reply::Int));
     }
-    let fund = |node: &Node| run_all(node, (0..PROJECTS).map(|n| format!("FUND project:{n} 0")));
-    fund(cluster.node(1));
-    let (victim, survivor) = (cluster.claimant(), cluster.claimant() % 3 + 1);
+    // A stalled disk may cause a failover, and adding nothing is safe to repeat.
+    let fund = |node: &Node| {
+        let commands = Vec::from_iter((0..PROJECTS).map(|n| format!("FUND project:{n} 0")));
+        let replies = send_all(node, commands.clone()).into_iter().zip(commands);
+        BTreeSet::from_iter(replies.map(|(reply, command)| match is_failover(&reply) {
+            true => retry(node, &command).int(),
+            false => reply.int(),
+        }))
+    };
+    assert_eq!(fund(cluster.node(1)), [0].into());
+    let victim = cluster.claimant();
+    let survivor = victim % 3 + 1;
     let first = start(cluster.node(survivor), "FUND 1");
     await_job(cluster.node(survivor), &first, |job| {
         job["done"].as_u64() > Some(0)
@@ -208,10 +221,7 @@ fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
         assert_eq!(job["done"], PROJECTS + 20, "{job}");
     }
     await_in_sync(&cluster);
-    assert_eq!(
-        BTreeSet::from_iter(fund(node).iter().map(Reply::int)),
-        [111].into()
-    );
+    assert_eq!(fund(node), [111].into());
 }
 
 #[test]
@@ -249,10 +259,16 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
         )
     };
     // One table is too large to be scanned in place of its index.
-    run_all(
-        node,
-        (0..41).map(|n| format!("FILE project:big {} {} nobody", n * 500, n * 500 + 499)),
-    );
+    for n in 0..41 {
+        run_all(
+            node,
+            [format!(
+                "FILE project:big {} {} nobody",
+                n * 500,
+                n * 500 + 499
+            )],
+        );
+    }
     host(node, "service set tracker --history 1h");
     retry(node, "FILE project:a 1 2 ann");
     retry(node, "FILE project:b 1 1 ann");

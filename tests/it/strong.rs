@@ -70,15 +70,16 @@ pub(crate) fn in_memory() -> Vec<&'static str> {
     [SMALL, &["--storage", "memory"]].concat()
 }
 
+pub(crate) fn is_failover(reply: &Reply) -> bool {
+    let codes = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
+    codes.iter().any(|code| reply.is_error(code))
+}
+
 /// Runs a command, and retries while it fails with a failover error.
 pub(crate) fn retry(node: &Node, command: &str) -> Reply {
     let mut client = node.client();
-    let is_final = |reply: &Reply| {
-        let interrupted = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
-        !interrupted.iter().any(|code| reply.is_error(code))
-    };
     eventually("a reply other than a failover error", || {
-        Some(client.run(command)).filter(is_final)
+        Some(client.run(command)).filter(|reply| !is_failover(reply))
     })
 }
 

@@ -12,7 +12,7 @@ use tests::resp::Reply;
 use tests::{Cluster, Node, eventually};
 
 use crate::examples::SetOnDrop;
-use crate::strong::{SMALL, await_in_sync, deploy};
+use crate::strong::{SMALL, await_in_sync, deploy, is_failover};
 
 /// Three nodes with failpoints that serve `teller`, deployed with these flags.
 fn tellers(flags: &[&str]) -> Cluster {
@@ -29,9 +29,7 @@ fn transact(node: &Node, script: &str) -> String {
 }
 
 fn is_interrupted(reply: &Reply) -> bool {
-    ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN", "BUSY"]
-        .iter()
-        .any(|code| reply.is_error(code))
+    is_failover(reply) || reply.is_error("BUSY") || reply.is_error("LOADING")
 }
 
 /// Repeats a command through a failover.
@@ -58,7 +56,12 @@ fn await_pause(node: &Node, gate: &str) {
 /// Sends a command to a node that dies at this failpoint.
 fn die_at(cluster: &mut Cluster, number: usize, point: &str, words: &[&str]) {
     cluster.end_at(number, point, 0);
-    let reply = cluster.node(number).client().attempt(words);
+    let mut client = cluster.node(number).client();
+    // A node that has just restarted may refuse the command. Only a timeout can have had an effect.
+    let is_refusal = |reply: &Reply| is_interrupted(reply) && !reply.is_error("TIMEOUT");
+    let reply = eventually("the command to be accepted", || {
+        Some(client.attempt(words)).filter(|reply| !reply.as_ref().is_ok_and(is_refusal))
+    });
     eventually(&format!("a crash at {point}, after {reply:?}"), || {
         cluster.node_mut(number).has_ended().then_some(())
     });

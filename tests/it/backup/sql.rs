@@ -140,7 +140,10 @@ fn redis_keys_appear_as_their_values_in_sql_the_feed_and_the_inspector() {
         assert!(!retry(node, command).is_error(""), "{command}");
     }
     let copied = json(node, &["sql", "redis", "SELECT * FROM _keys ORDER BY key"]);
-    let feed = node.json("/v1/services/redis/changes");
+    // A page may end early on a busy machine.
+    let feed = eventually("the whole feed", || {
+        Some(node.json("/v1/services/redis/changes")).filter(|page| page["more"] != true)
+    });
     for (at, (_, kind, value)) in cases.iter().enumerate() {
         let (row, key) = (&copied[at], copied[at]["key"].as_str().unwrap());
         let stored = value.as_str().map_or(value.to_string(), str::to_owned);

@@ -22,7 +22,9 @@ fn open_bank(cluster: &Cluster) {
     await_in_sync(cluster);
     host(node, "service set bank --history 1h");
     for nth in 0..ACCOUNTS {
-        assert_eq!(retry(node, &format!("OPEN a{nth} 1000")).int(), 1000);
+        // An attempt that has timed out may have opened the account.
+        retry(node, &format!("OPEN a{nth} 1000"));
+        assert_eq!(retry(node, &format!("BALANCE a{nth}")).int(), 1000);
     }
 }
 
@@ -218,15 +220,15 @@ fn every_copy_has_the_exact_total_while_transfers_run_through_a_failover() {
             }
         }
     });
-    while ledger.read(cluster.node(2), 999) {}
-    let squares = ledger
-        .balances
-        .values()
-        .map(|balance| balance * balance)
-        .sum();
-    await_number(&file, "SELECT sum(value * value) FROM _keys", squares);
+    // A transfer that has timed out may still commit.
+    eventually("the copy to agree with the feed", || {
+        while ledger.read(cluster.node(2), 999) {}
+        let squares: i64 = ledger.balances.values().map(|one| one * one).sum();
+        number_in(&file, "SELECT sum(value * value) FROM _keys").filter(|sum| *sum == squares)
+    });
 
     let target = Node::in_memory();
+    tests::bring_guest(&target.data, &guest("bank"));
     for id in &backups {
         target.must(&["backup", "restore", arg(&folder), "--id", id, "--yes"]);
         assert_eq!(total(&target, "bank"), TOTAL, "{id}");

@@ -51,7 +51,7 @@ fn whole_files_survive_a_crash_damage_and_a_new_ring_and_partial_ones_vanish() {
     await_chunks(cluster.node(2), 16);
     cluster.restart(1);
     await_in_sync(&cluster);
-    await_chunks(cluster.node(1), 16);
+    cluster.nodes().for_each(|node| await_chunks(node, 16));
 
     host(cluster.node(2), "scrub --wait");
     let bulk = cluster.node(3).data.join("store/tables/bulk");
@@ -66,6 +66,9 @@ fn whole_files_survive_a_crash_damage_and_a_new_ring_and_partial_ones_vanish() {
         (is_whole && fs::read(&chunks[0]).ok()? == intact).then_some(())
     });
     assert!(!without_stub.exists());
+    // The repair has restarted the node.
+    cluster.agree();
+    await_in_sync(&cluster);
 
     let joined = cluster.add(&[]);
     cluster.join(joined);

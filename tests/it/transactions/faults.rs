@@ -19,7 +19,7 @@ use tests::{Cluster, Node, Starter, arg, eventually};
 use super::{Turn, during, is_interrupted, persist, tellers};
 use crate::replication::nemesis::{limits, seeds};
 use crate::strong::nemesis::{change, operate, run_schedule};
-use crate::strong::{PACE, SMALL, await_in_sync, connect, deploy, in_memory};
+use crate::strong::{PACE, SMALL, await_in_sync, connect, deploy, in_memory, retry};
 
 const ACCOUNTS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 const TOTAL: i64 = 1200;
@@ -134,6 +134,9 @@ fn assert_exact(message: &Value) {
 
 fn assert_backups_are_exact(folder: &Path) {
     let node = Starter::three(&in_memory()).start();
+    for name in ["bank", "teller"] {
+        tests::bring_guest(&node.data, &tests::guest(name));
+    }
     for backup in folder.read_dir().unwrap() {
         let backup = backup.unwrap().path();
         node.must(&["backup", "restore", arg(&backup), "--yes"]);
@@ -154,13 +157,11 @@ fn withstand(faults: impl FnOnce(&mut Cluster, &dyn Fn(&Cluster, &str))) {
         deploy(node, guest, &[]);
     }
     await_in_sync(&cluster);
-    for account in ACCOUNTS {
-        assert_eq!(
-            node.client().call(&["OPEN", account, "100"]),
-            Reply::Int(100)
-        );
+    let balances = ACCOUNTS.map(|account| (account, 100));
+    for (account, balance) in balances.into_iter().chain([("outside", TOTAL)]) {
+        let open = format!("VNODE.WITH ID {account} -- OPEN {account} {balance}");
+        assert_eq!(retry(node, &open), Reply::Int(balance));
     }
-    node.client().run(&format!("OPEN outside {TOTAL}"));
     let mut socket = Socket::open(&Site::of(node));
     assert_eq!(
         socket.watch(1, "bank/TOTAL", &json!([ACCOUNTS]))["value"],
@@ -196,13 +197,13 @@ fn withstand(faults: impl FnOnce(&mut Cluster, &dyn Fn(&Cluster, &str))) {
             .lists
             .read_all(async |words: &[&str]| caller.send(words)),
     );
-    progress.lists.require_valid();
     persist(cluster.node(1), &["SWEEP", "outside", "a"]);
     // The watch shows that it is alive when money comes in from outside.
     std::iter::repeat_with(|| socket.receive())
         .take_while(|message| message["value"] != 2 * TOTAL)
         .for_each(|message| assert_exact(&message));
     drop(cluster);
+    progress.lists.require_valid();
     assert_backups_are_exact(backups.path());
 }
 

@@ -4,6 +4,7 @@ use tests::{Cluster, Node, arg, eventually, guest};
 
 use super::{die_at, is_interrupted, items, persist, tellers, transact};
 use crate::strong::await_in_sync;
+use crate::strong::nemesis::operate;
 use crate::swap::await_service_version;
 use crate::web::host;
 
@@ -82,6 +83,7 @@ impl Doubt {
 
     pub(super) fn end(&mut self) {
         self.cluster.restart(CALLER);
+        self.cluster.agree();
         await_in_sync(&self.cluster);
     }
 
@@ -204,16 +206,14 @@ fn a_held_entity_stays_held_when_it_moves_to_another_node_and_when_that_restarts
     let fourth = doubt.cluster.add(&[]);
     doubt.cluster.join(fourth);
     doubt.commit(&format!("PUSH {list} 1"));
-    for line in [
-        "cluster replace node2@test node4@test",
-        "cluster plan",
-        "cluster commit",
-    ] {
-        let words = Vec::from_iter(line.split(' '));
-        eventually(line, || {
-            doubt.node().cli(&words).status.success().then_some(())
-        });
-    }
+    operate(
+        &doubt.cluster,
+        &[&["cluster", "replace", "node2@test", "node4@test"]],
+    );
+    operate(
+        &doubt.cluster,
+        &[&["cluster", "plan"], &["cluster", "commit"]],
+    );
     eventually("the list to move", || {
         (place(doubt.node(), &list).1 == "node4@test").then_some(())
     });
@@ -235,7 +235,10 @@ fn a_guard_compares_the_commands_of_a_transaction_and_the_old_writes_outlast_the
     );
     host(
         doubt.node(),
-        &format!("guest upgrade {} --all-at-once --soak 1h", arg(&other)),
+        &format!(
+            "guest upgrade teller {} --all-at-once --soak 1h",
+            arg(&other)
+        ),
     );
     await_service_version(doubt.cluster.nodes(), "teller", "2");
     doubt.interrupt(DECIDED, &format!("atomic PUSH {list} 1, PUSH {last} 1"));

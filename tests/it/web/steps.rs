@@ -7,7 +7,7 @@ use tests::peer::{Listener, Peer};
 use tests::{Node, eventually, signal};
 
 use super::{assert_has, cluster_of, host, primary_of};
-use crate::strong::{SMALL, in_memory, retry};
+use crate::strong::{in_memory, retry};
 
 /// Waits until a note ends with this text, and returns all of it.
 fn note(node: &Node, name: &str, end: &str) -> String {
@@ -64,10 +64,9 @@ fn a_step_streams_paced_and_whole_batches_until_it_is_cancelled() {
     assert!(begun.elapsed().as_millis() >= 5 * 50);
     start("FOLLOW request");
     let open = [("paced", source), ("request", endpoint.accept().0)];
-    assert_eq!(
-        node.metric(r#"vnode_outbound_open{service="relay"}"#),
-        Some(2.0)
-    );
+    eventually("two open requests", || {
+        (node.metric(r#"vnode_outbound_open{service="relay"}"#) == Some(2.0)).then_some(())
+    });
     for (id, source) in open {
         retry(node, &format!("WORKFLOW.CANCEL {id}"));
         source.until_closed();
@@ -89,7 +88,7 @@ fn a_step_streams_paced_and_whole_batches_until_it_is_cancelled() {
 
 #[test]
 fn the_attempt_of_a_stalled_primary_does_not_mix_with_the_next() {
-    let cluster = cluster_of(3, "relay", SMALL);
+    let cluster = cluster_of(3, "relay", &in_memory());
     let (node, primary) = (cluster.node(1), |key: &str| {
         primary_of(&cluster, "relay", key)
     });
