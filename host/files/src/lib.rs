@@ -18,9 +18,9 @@ use bincode::Decode;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 use vnode::failure::Failure;
 use vnode::replica::DONE;
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 pub use vnode_outbound::{Body, Error};
 pub use vnode_replica::files::Head;
@@ -37,8 +37,6 @@ pub const FILE_BYTES_MAX: u64 = 5 << 30;
 
 /// How long a request is retried, which covers a failover.
 const RETRY_FOR: Duration = Duration::from_secs(20);
-const BACKOFF_FIRST: Duration = Duration::from_millis(2);
-const BACKOFF_MAX: Duration = Duration::from_millis(100);
 const TRANSIENT: [&str; 6] = [
     "BUSY",
     "CLUSTERDOWN",
@@ -155,35 +153,27 @@ impl Files {
         };
         let is_write = matches!(request, FileRequest::Write(..));
         drop(request);
-        let (begun, mut backoff) = (Instant::now(), BACKOFF_FIRST);
-        loop {
-            let sending = self.node.send(hash, &encoded);
+        let (node, encoded) = (&self.node, &encoded);
+        let send = move || async move {
+            let sending = node.send(hash, encoded);
             let reply = match is_write {
-                true => {
-                    self.node
-                        .lanes()
-                        .write(|| self.node.commands(), sending)
-                        .await
-                }
-                false => sending.await,
+                true => node.lanes().write(|| node.commands(), sending).await?,
+                false => sending.await?,
             };
-            let error = match reply {
-                Ok(reply) if reply.starts_with(DONE) => {
-                    let answer = Bytes::from(reply).slice(DONE.len()..);
-                    match awaited.filter(|_| decode(&answer) == Some(false)) {
-                        Some(why) => refused("BUSY", why),
-                        None => return Ok(answer),
-                    }
-                }
-                Ok(reply) => failed(Failure::of_answer(&reply)),
-                Err(failure) => failed(failure),
-            };
-            if !TRANSIENT.contains(&error.code()) || begun.elapsed() > RETRY_FOR {
-                return Err(error);
+            if !reply.starts_with(DONE) {
+                return Err(Failure::of_answer(&reply));
             }
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
-        }
+            let answer = Bytes::from(reply).slice(DONE.len()..);
+            match awaited.filter(|_| decode(&answer) == Some(false)) {
+                Some(why) => Err(Failure::Refused {
+                    code: "BUSY".into(),
+                    message: why.into(),
+                }),
+                None => Ok(answer),
+            }
+        };
+        let answer = Backoff::within(RETRY_FOR).repeat(is_outage, send).await;
+        answer.map_err(failed)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts, shows and cancels jobs. Any node can do so.
 
 use vnode::failure::Failure;
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 use vnode_api::jobs::{JobFailure, JobReport};
 use vnode_api::time;
@@ -15,7 +16,7 @@ use vnode_ring::service::ServiceEvent;
 use vnode_runtime::peer::rpc;
 use vnode_runtime::tasks::entities::command_of;
 
-use crate::{Jobs, Scope, refused, retrying};
+use crate::{Jobs, Scope, refused};
 
 /// How many jobs of a service may run, and how many it keeps in all.
 const RUNNING_MAX: usize = 8;
@@ -125,7 +126,7 @@ impl Jobs {
             let woken = rpc::call(&self.runtime, claimant, &WakeJobs {}).await;
             woken.map_err(|error| refused("TRYAGAIN", error.to_string()))
         };
-        drop(retrying(wake).await);
+        drop(Backoff::new().repeat(is_outage, wake).await);
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_protocol::resp::value::Value;
@@ -23,7 +24,7 @@ use vnode_runtime::join_all;
 use vnode_runtime::router::call::Invocation;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 
-use crate::{Filling, Jobs, Scope, is_outage, listing, retrying};
+use crate::{Filling, Jobs, Scope, listing};
 
 /// The number of entities that are filled at once.
 const PAGE: usize = 32;
@@ -217,7 +218,10 @@ async fn fill(scope: Scope<'_>, begun_on: u64, entity: &[u8]) -> Result<Receipt,
     let mut cursor = Vec::new();
     while basis(scope) == Some(begun_on) {
         let args = [entity, cursor.as_slice(), b"step"];
-        cursor = match retrying(|| run(scope, FILL, &args)).await {
+        cursor = match Backoff::new()
+            .repeat(is_outage, || run(scope, FILL, &args))
+            .await
+        {
             Err(failure) if !is_outage(&failure) && failure.code() != "NOTACTIVE" => {
                 return Ok(Err(format!("{} {failure}", failure.code())));
             }

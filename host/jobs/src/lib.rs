@@ -21,7 +21,6 @@ use std::time::Duration;
 use bincode::Decode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_protocol::app::end_user::EndUser;
@@ -36,8 +35,7 @@ use vnode_runtime::tasks::entities;
 pub use self::control::{Start, WakeJobs};
 pub use self::driver::drive;
 
-/// How long a request is retried, which covers a failover, and the pause between its attempts.
-const RETRY_FOR: Duration = Duration::from_secs(8);
+/// The pause between two looks at a backup's hold or at a new index.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// A node's part in the jobs of all services.
@@ -100,11 +98,11 @@ pub struct Scope<'a> {
 impl Scope<'_> {
     /// Sends a request to the vnode of a hash, through a failover or a resize.
     async fn call<T: Decode<()>>(self, hash: u64, request: EntityRequest) -> Result<T, Failure> {
-        retrying(|| entities::call(self.runtime, self.service, hash, &request)).await
+        entities::call(self.runtime, self.service, hash, &request).await
     }
 
     async fn jobs(self) -> Result<JobList, Failure> {
-        retrying(|| entities::jobs(self.runtime, self.service)).await
+        entities::jobs(self.runtime, self.service).await
     }
 
     /// Changes the service's jobs atomically. After a lost reply, `change` sees its own result.
@@ -170,39 +168,13 @@ impl Scope<'_> {
 
     /// Waits until an entity's writes so far are in the shared indexes. Returns false on a timeout.
     async fn await_indexed(self, entity: &[u8], within: Duration) -> Result<bool, Failure> {
-        let (hash, begun, mut last) = (self.service.hash_of(entity), Instant::now(), None);
-        loop {
-            last = self.call(hash, EntityRequest::Unindexed(last)).await?;
-            if last.is_none() || begun.elapsed() > within {
-                return Ok(last.is_none());
-            }
-            sleep(RETRY_EVERY.min(begun.elapsed() / 4)).await;
-        }
-    }
-}
-
-/// Repeats a request that is safe to repeat while the cluster fails to answer it.
-async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
-    request: impl Fn() -> F,
-) -> Result<T, Failure> {
-    let begun = Instant::now();
-    loop {
-        match request().await {
-            Err(failure) if is_outage(&failure) && begun.elapsed() < RETRY_FOR => {}
-            result => return result,
-        }
-        sleep(RETRY_EVERY).await;
-    }
-}
-
-/// Whether a failure comes from the cluster's state, and not from the request.
-fn is_outage(failure: &Failure) -> bool {
-    match failure.code() {
-        "TIMEOUT" => !failure.to_string().starts_with("guest exceeded"),
-        code => matches!(
-            code,
-            "BUSY" | "CLUSTERDOWN" | "LOADING" | "NOREPLICAS" | "TRYAGAIN"
-        ),
+        entities::await_indexed(
+            self.runtime,
+            self.service,
+            self.service.hash_of(entity),
+            within,
+        )
+        .await
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::failure::Failure;
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -15,7 +16,7 @@ use vnode_replica::entities::jobs::{Halt, Job, JobList, Progress, TAG};
 use vnode_runtime::join_all;
 use vnode_runtime::tasks::entities::{command_of, deliver};
 
-use crate::{Jobs, RETRY_EVERY, Scope, listing, removed, retrying};
+use crate::{Jobs, RETRY_EVERY, Scope, listing, removed};
 
 /// The number of entities whose commands run at once.
 const PAGE: usize = 128;
@@ -122,7 +123,7 @@ async fn run_page(
     let page = listing::page(scope, &listing::with_prefix(&job.prefix), from, PAGE).await?;
     let mut deliveries = Vec::new();
     for key in &page.keys {
-        deliveries.push(retrying(move || {
+        deliveries.push(Backoff::new().repeat(is_outage, move || {
             deliver(scope.runtime, (scope.service, target), (job, read_ms), key)
         }));
     }

@@ -55,8 +55,8 @@ use std::time::Duration;
 
 use vnode::service::Service;
 use vnode_access::AccessControl;
-use vnode_cluster::{Cluster, FeatureLevel};
-use vnode_ring::{RingSize, View};
+use vnode_cluster::{Cluster, FeatureLevel, ProposeError};
+use vnode_ring::{MapChange, RingSize, View};
 use vnode_store::{Acknowledge, Engine};
 
 pub use self::blocking::join_all;
@@ -187,6 +187,15 @@ impl Runtime {
     #[doc(hidden)]
     pub fn is_at_level_4(&self) -> bool {
         self.cluster.feature_level() >= FeatureLevel::V4
+    }
+
+    /// Commits a change of the cluster map, and returns its epoch once this node's view has it.
+    #[doc(hidden)]
+    pub async fn change_map(&self, change: MapChange) -> Result<u64, ProposeError> {
+        let epoch = self.cluster.change_map(change).await?;
+        let mut views = self.router.views();
+        drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
+        Ok(epoch)
     }
 
     /// The services that clients can call: all but those that an operator has removed.

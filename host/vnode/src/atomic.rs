@@ -23,8 +23,8 @@ use crate::failure::Failure;
 use crate::op::{Transaction, codec};
 use crate::replica::DONE;
 
-/// Why a page of a coverage command is refused. Its sender then reserves the range.
-pub const HAS_INTENTS: &str = "a transaction has locked entities of the range";
+/// The code with which a range refuses a page of a coverage command, whose sender then reserves it.
+pub const HAS_INTENTS: &str = "HASINTENTS";
 
 /// The entity that is locked for a command on this hash. With single placement, a command may touch
 /// any row of its range.

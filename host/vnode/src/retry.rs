@@ -13,7 +13,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Paces the attempts of one operation.
 pub struct Backoff {
-    deadline: Instant,
+    /// When the operation began.
+    pub begun: Instant,
+    limit: Duration,
     pause: Duration,
 }
 
@@ -30,16 +32,20 @@ impl Backoff {
     }
 
     /// One that gives up after this time.
-    pub fn within(time: Duration) -> Backoff {
-        let (deadline, pause) = (Instant::now() + time, PAUSE_FIRST);
-        Backoff { deadline, pause }
+    pub fn within(limit: Duration) -> Backoff {
+        let (begun, pause) = (Instant::now(), PAUSE_FIRST);
+        Backoff {
+            begun,
+            limit,
+            pause,
+        }
     }
 
     /// Waits for the next attempt. Returns false if the time is up.
     pub async fn wait(&mut self) -> bool {
         sleep(self.pause).await;
         self.pause = PAUSE_MAX.min(self.pause * 2);
-        Instant::now() < self.deadline
+        self.begun.elapsed() < self.limit
     }
 
     /// Repeats a harmless request for as long as `may_pass` accepts its failure.

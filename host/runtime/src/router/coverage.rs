@@ -593,12 +593,17 @@ impl Reader<'_> {
     async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
         let (begun, mut reserved) = (Instant::now(), None);
         loop {
-            match self.try_page(place.map(<[u8]>::to_vec)).await {
-                Err(failure)
-                    if reserved.is_none() && failure.to_string().ends_with(HAS_INTENTS) =>
-                {
-                    reserved = Some(Box::pin(self.reserve()).await);
+            let page = match self.try_page(place.map(<[u8]>::to_vec)).await {
+                Err(failure) if failure.code() == HAS_INTENTS => {
+                    if reserved.is_none() {
+                        reserved = Some(Box::pin(self.reserve()).await);
+                        continue;
+                    }
+                    Err(Failure::Incomplete(failure.to_string()))
                 }
+                page => page,
+            };
+            match page {
                 Err(failure)
                     if is_retryable(&failure, self.command.scope.writes)
                         && begun.elapsed() < MOVES_WITHIN =>

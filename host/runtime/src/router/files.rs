@@ -69,21 +69,15 @@ impl Node for Link {
     fn enable(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             self.check()?;
-            let (name, mut views) = (self.service.name(), self.runtime.router.views());
+            let name = self.service.name();
             if self.runtime.view().map().has_files(name) {
                 return Ok(());
             }
             let event = MapChange::App(name.to_owned(), AppEvent::FilesUsed);
-            let epoch = self
-                .runtime
-                .cluster
-                .change_map(event)
-                .await
-                .map_err(|error| {
-                    Failure::NotActive(format!("cannot record that {name} has files: {error}"))
-                })?;
-            drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
-            Ok(())
+            let recorded = self.runtime.change_map(event).await.map(drop);
+            recorded.map_err(|error| {
+                Failure::NotActive(format!("cannot record that {name} has files: {error}"))
+            })
         })
     }
 

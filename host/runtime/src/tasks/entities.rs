@@ -1,12 +1,14 @@
 //! The requests with which listings and jobs reach a service's entities.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bincode::Decode;
 use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, receipt_of};
+use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_protocol::descriptor::CommandKind;
@@ -22,7 +24,7 @@ use crate::Runtime;
 use crate::router::permissions;
 use crate::router::submit::Submission;
 
-/// Sends a request to the vnode that runs the commands of a hash.
+/// Sends a request to the vnode that runs the commands of a hash, through a failover or a resize.
 pub async fn call<T: Decode<()>>(
     runtime: &Runtime,
     service: &Service,
@@ -33,10 +35,29 @@ pub async fn call<T: Decode<()>>(
         let why = "listings, jobs and shared indexes need every member to run 0.1.3 or later";
         return Err(Failure::NotActive(why.into()));
     }
-    let request = encode(&(hash, request));
-    let mut submission = Submission::for_tag(runtime, service, hash, Serial::Entities(&request));
-    submission.now_ms = Some(time_of(runtime, service));
-    answer_of(&submission.send(runtime, false).await?)
+    let request = &encode(&(hash, request));
+    let send = move || async move {
+        let mut submission = Submission::for_tag(runtime, service, hash, Serial::Entities(request));
+        submission.now_ms = Some(time_of(runtime, service));
+        answer_of::<T>(&submission.send(runtime, false).await?)
+    };
+    Backoff::new().repeat(is_outage, send).await
+}
+
+/// Waits until an entity's writes so far are in the shared indexes. Returns false on a timeout.
+pub async fn await_indexed(
+    runtime: &Runtime,
+    service: &Service,
+    hash: u64,
+    within: Duration,
+) -> Result<bool, Failure> {
+    let (mut backoff, mut last) = (Backoff::within(within), None);
+    loop {
+        last = call(runtime, service, hash, &EntityRequest::Unindexed(last)).await?;
+        if last.is_none() || !backoff.wait().await {
+            return Ok(last.is_none());
+        }
+    }
 }
 
 /// Reads the jobs of a service.

@@ -230,17 +230,12 @@ pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Pr
     }))
 }
 
-/// Commits an event to the cluster map and returns the new epoch.
+/// Commits an event to the cluster map and returns the new epoch. The client's next request sees it.
 pub(super) async fn propose(node: &Shared, event: MapChange) -> Result<u64, Problem> {
-    let epoch = node
-        .cluster
+    node.runtime()
         .change_map(event)
         .await
-        .map_err(propose_problem)?;
-    // Wait until this node's view includes the change, so that the client's next request sees it.
-    let mut views = node.runtime().router.views();
-    drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
-    Ok(epoch)
+        .map_err(propose_problem)
 }
 
 pub(super) fn propose_problem(error: ProposeError) -> Problem {

@@ -35,7 +35,10 @@ impl Vnode {
             .replica()
             .is_some_and(|one| !one.intents().is_empty())
         {
-            return Err(Failure::Incomplete(HAS_INTENTS.into()));
+            return Err(Failure::Elsewhere {
+                code: HAS_INTENTS.into(),
+                message: "a transaction has locked entities of the range".into(),
+            });
         }
         let (page, commit, number) =
             contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;

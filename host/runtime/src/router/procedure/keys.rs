@@ -13,7 +13,7 @@ use crate::secrets::{self, Unusable};
 
 /// The service's key. If several nodes offer one, the first offer in the Raft log wins.
 pub(crate) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Secret, Failure> {
-    let (name, mut views) = (service.name(), runtime.router.views());
+    let name = service.name();
     let read = || secrets::read(runtime, runtime.view().map(), name, TOKEN_KEY);
     let unusable = |why: Unusable| Failure::NotActive(why.describe(name, TOKEN_KEY));
     match read() {
@@ -32,8 +32,7 @@ pub(crate) async fn token_key(runtime: &Runtime, service: &Service) -> Result<Se
         Some(key) => MapChange::App(name.to_owned(), AppEvent::TokenKeyOffered(key)),
         None => MapChange::Web(name.to_owned(), WebEvent::TokenKeyOffered(key)),
     };
-    let epoch = runtime.cluster.change_map(offer).await;
-    let epoch = epoch.map_err(|error| failed(error.to_string()))?;
-    drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
+    let offered = runtime.change_map(offer).await;
+    offered.map_err(|error| failed(error.to_string()))?;
     read().map_err(unusable)
 }
