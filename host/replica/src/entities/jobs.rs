@@ -150,3 +150,48 @@ impl Job {
 pub fn family(id_or_stream: u64) -> u64 {
     id_or_stream & FAMILY
 }
+
+#[cfg(test)]
+mod tests {
+    use vnode_ring::strong::{decode, encode};
+
+    use super::*;
+
+    #[test]
+    fn the_list_has_a_fixed_format() {
+        let job = |halt| Job {
+            id: 2,
+            prefix: "p".into(),
+            run: Invocation {
+                command: "R".into(),
+                args: vec!["x".into()],
+            },
+            caller: Some("u".into()),
+            started_ms: 3,
+            halt: Some(halt),
+            progress: Progress::default(),
+        };
+        let list = JobList {
+            revision: 1,
+            jobs: vec![job(Halt::Cancelled), job(Halt::Failed("w".into()))],
+            filling: Progress {
+                basis: 4,
+                next: Some(Position {
+                    hash: 5,
+                    key: "k".into(),
+                }),
+                attempt: 6,
+                done: 7,
+                failed: 8,
+                failures: vec![("m".into(), "n".into())],
+            },
+            filled: ["t.i".into()].into(),
+        };
+        let golden = b"\x01\x02\
+            \x02\x01p\x01R\x01\x01x\x01\x01u\x03\x01\0\0\0\0\0\0\0\
+            \x02\x01p\x01R\x01\x01x\x01\x01u\x03\x01\x01\x01w\0\0\0\0\0\0\
+            \x04\x01\x05\x01k\x06\x07\x08\x01\x01m\x01n\x01\x03t.i";
+        assert_eq!(encode(&list), golden);
+        assert_eq!(decode(golden), Some(list));
+    }
+}
