@@ -180,6 +180,59 @@ fn a_job_reports_its_failures_and_can_be_cancelled_or_started_by_a_procedure() {
 }
 
 #[test]
+fn a_copy_from_before_a_job_has_run_still_runs_it_after_an_erasure() {
+    let cluster = cluster_of(1, "tracker", &in_memory());
+    let node = cluster.node(1);
+    host(node, "service set tracker --history 1h");
+    retry(node, "FILE project:frozen 1 1 nobody");
+    host(node, "effects pause tracker");
+    let id = start(node, "FUND 5");
+    retry(node, "FUND project:a 1");
+    let time = json_of(node, "entity history tracker project:a")["changes"][0]["time"].take();
+    host(node, "effects resume tracker");
+    await_job(node, &id, |job| {
+        job["failed"] == 1 && job["state"] == "completed"
+    });
+    host(node, "entity erase tracker project:frozen --yes");
+    let time = time.as_str().unwrap();
+    host(
+        node,
+        &format!("history restore-service tracker --to {time} --as copy"),
+    );
+    host(node, "effects resume copy");
+    await_reply(node, "copy.FUND project:a 0", Reply::Int(6));
+}
+
+#[test]
+fn a_version_without_indexes_holds_up_neither_their_messages_nor_an_erasure() {
+    let cluster = cluster_of(1, "tracker_old", &in_memory());
+    let (node, new) = (cluster.node(1), guest("tracker"));
+    let upgrade = format!(
+        "guest upgrade tracker {} --all-at-once --soak 0s --wait",
+        arg(&new)
+    );
+    retry(node, "FILE project:a 1 2 ann");
+    retry(node, "FILE project:b 1 1 ann");
+    host(node, &upgrade);
+    await_reply(node, "ASSIGNED ann", "project:a#1 project:b#1 project:a#2");
+    host(node, "effects pause tracker");
+    retry(node, "CLOSE project:a 1");
+    retry(node, "FILE project:a 3 4 ann");
+    let pending = || json_of(node, "entity show tracker project:a")["tasks"].take();
+    assert_has(&pending().to_string(), "INDEX.SET");
+    host(node, "guest rollback tracker");
+    host(node, "effects resume tracker");
+    eventually("the messages to leave", || {
+        (pending() == json!([])).then_some(())
+    });
+    host(node, "entity erase tracker project:b --yes");
+    retry(node, "CLOSE project:a 4");
+    host(node, &upgrade);
+    await_reply(node, "ASSIGNED ann", "project:a#2 project:a#3");
+    assert_eq!(retry(node, "FOUND ann").items(), [3, 4].map(Reply::Int));
+}
+
+#[test]
 fn jobs_apply_once_through_the_loss_of_the_claimant_and_a_resize() {
     const PROJECTS: usize = 1500;
     let mut cluster = cluster_of(3, "tracker", SMALL);

@@ -3,14 +3,16 @@
 //! The cluster map records the intent before the first row is deleted. All later steps can be
 //! repeated by any node, so an erasure that has deleted a row always finishes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
+use vnode::retry::persist;
 use vnode::service::Service;
+use vnode_replica::anchors::AnchorPage;
 use vnode_replica::cursor;
 use vnode_replica::entities::EntityRequest;
 use vnode_replica::entities::jobs::TAG;
@@ -54,7 +56,7 @@ pub async fn erase(
     }
     history.settle(BucketSpan::of_hash(hash)).await?;
     // If a workflow cannot record its reply, this fails before any row is deleted.
-    entity.erase_step_replies().await?;
+    entity.erase_step_replies(Vec::new()).await?;
     let intent = Intent {
         service: service.name().into(),
         hash,
@@ -80,7 +82,8 @@ pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failu
         };
         while entity.step(Erase::Continue).await? {}
         entity.erase_records().await?;
-        entity.erase_step_replies().await?;
+        let (anchored, has_transactions) = entity.erase_at_anchors().await?;
+        entity.erase_step_replies(anchored).await?;
         if view.map().has_files(name) {
             let swept = files::of(runtime, service)
                 .sweep(Some(intent.hash), || ())
@@ -88,7 +91,7 @@ pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failu
             swept.map_err(|why| Failure::NotActive(format!("cannot erase its files: {why}")))?;
         }
         entity.await_indexes().await?;
-        entity.erase_traces().await?;
+        entity.erase_traces(has_transactions).await?;
     }
     propose(
         runtime,
@@ -97,18 +100,9 @@ pub async fn finish(runtime: &Arc<Runtime>, intent: &Intent) -> Result<(), Failu
     .await
 }
 
-/// Commits an event, and waits until this node's view has it.
 async fn propose(runtime: &Runtime, event: MapChange) -> Result<(), Failure> {
-    match runtime.cluster.change_map(event).await {
-        Ok(epoch) => {
-            let mut views = runtime.router.views();
-            drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
-            Ok(())
-        }
-        Err(error) => Err(Failure::NotActive(format!(
-            "cannot record the erasure: {error}"
-        ))),
-    }
+    let recorded = runtime.change_map(event).await.map(drop);
+    recorded.map_err(|why| Failure::NotActive(format!("cannot record the erasure: {why}")))
 }
 
 #[derive(Clone, Copy)]
@@ -120,7 +114,7 @@ struct Entity<'a> {
 impl Entity<'_> {
     /// Returns whether more rows may be left.
     async fn commit(self, request: HistoryRequest) -> Result<bool, Failure> {
-        let span = BucketSpan::of_hash(self.hash);
+        let span = BucketSpan::of_hash(request.entity().unwrap_or(self.hash));
         let (has_more, _): (bool, Option<ChangeId>) = self.history.call(span, request).await?;
         Ok(has_more)
     }
@@ -147,8 +141,24 @@ impl Entity<'_> {
         Ok(())
     }
 
-    /// Erases it from the service's jobs, and from the history of those and of shared indexes.
-    async fn erase_traces(self) -> Result<(), Failure> {
+    /// Erases the outcomes of its transactions that are kept for clients. Returns the steps for
+    /// which others are kept, and whether the service has made any transaction.
+    async fn erase_at_anchors(self) -> Result<(Vec<(u64, StepId)>, bool), Failure> {
+        let (mut next, mut steps, mut has_transactions) = (Some(0), Vec::new(), false);
+        while let Some(from) = next {
+            let send = move || {
+                let request = HistoryRequest::EraseAtAnchors(self.hash, from);
+                self.history.call(BucketSpan::of_hash(from), request)
+            };
+            let (page, has_ledger): (AnchorPage, bool) = Box::pin(persist(send)).await?;
+            steps.extend(page.steps);
+            (next, has_transactions) = (page.next, has_transactions || has_ledger);
+        }
+        Ok((steps, has_transactions))
+    }
+
+    /// Erases it from the service's jobs, and from the history of jobs, shared indexes and anchors.
+    async fn erase_traces(self, has_transactions: bool) -> Result<(), Failure> {
         let History {
             runtime,
             service,
@@ -157,7 +167,9 @@ impl Entity<'_> {
         let has_traces = loop {
             let mut list = entities::jobs(runtime, service).await?;
             if !list.forget(self.hash, &|key| service.hash_of(key)) {
-                break list.revision > 0 || service.command_number(FILL).is_some();
+                break has_transactions
+                    || list.revision > 0
+                    || service.command_number(FILL).is_some();
             }
             list.revision += 1;
             let request = EntityRequest::SetJobs(list);
@@ -195,18 +207,22 @@ impl Entity<'_> {
 
     /// Erases the replies that the entity has given to workflows so far, each once its call has
     /// left the workflow's outbox. Until then, the workflow may have to fetch the reply again.
-    async fn erase_step_replies(self) -> Result<(), Failure> {
-        let (mut waiting, begun) = (self.answered_steps().await?, Instant::now());
+    /// `waiting` has those that are stored under other hashes.
+    async fn erase_step_replies(self, mut waiting: Vec<(u64, StepId)>) -> Result<(), Failure> {
+        let (own, begun) = (self.answered_steps().await?, Instant::now());
+        waiting.extend(own.into_iter().map(|step| (self.hash, step)));
         while !waiting.is_empty() {
             let is_last_check = begun.elapsed() > RECORDED_WITHIN;
             let pending = pending_streams(self.history.runtime).await?;
-            let recorded: Vec<StepId>;
-            (waiting, recorded) = waiting
-                .into_iter()
-                .partition(|(stream, _)| pending.contains(stream));
-            for some in recorded.chunks(REPLIES_MAX) {
-                let some = BTreeSet::from_iter(some.iter().copied());
-                self.step(Erase::Replies(some)).await?;
+            let mut recorded = BTreeMap::<u64, Vec<StepId>>::new();
+            for (hash, step) in waiting.extract_if(.., |(_, step)| !pending.contains(&step.0)) {
+                recorded.entry(hash).or_default().push(step);
+            }
+            for (hash, steps) in recorded {
+                for some in steps.chunks(REPLIES_MAX) {
+                    let erase = Erase::Replies(BTreeSet::from_iter(some.iter().copied()));
+                    self.commit(HistoryRequest::EraseStep(hash, erase)).await?;
+                }
             }
             if waiting.is_empty() {
                 break;
@@ -224,22 +240,11 @@ impl Entity<'_> {
     /// the next backup would otherwise keep.
     async fn await_indexes(self) -> Result<(), Failure> {
         let (runtime, service) = (self.history.runtime, self.history.service);
-        let (begun, mut last) = (Instant::now(), None);
-        while begun.elapsed() < RECORDED_WITHIN {
-            let request = EntityRequest::Unindexed(last);
-            last = entities::call::<Option<u64>>(runtime, service, self.hash, &request).await?;
-            if last.is_none() {
-                return Ok(());
-            }
-            sleep(CHECK_EVERY).await;
+        if entities::await_indexed(runtime, service, self.hash, RECORDED_WITHIN).await? {
+            return Ok(());
         }
-        let commands = runtime.registry.command_table();
-        let next = match commands.find(service.index.into(), FILL) {
-            Some(_) => "see `host effects status`",
-            None => "deploy a version that lists the table in its `indexes`",
-        };
-        let why = format!("a shared index still has records of the entity; {next}");
-        Err(Failure::NotActive(why))
+        let why = "a shared index still has records of the entity; see `host effects status`";
+        Err(Failure::NotActive(why.into()))
     }
 
     async fn answered_steps(self) -> Result<Vec<StepId>, Failure> {

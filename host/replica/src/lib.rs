@@ -19,12 +19,14 @@
 //!
 //! Beside the parts:
 //!
-//! - `ledger` has the rows and locks of transactions across entities.
+//! - `ledger` has the rows and locks of transactions across entities, and `anchors` their outcomes.
 //! - `read` answers other replicas' queries, and `range_counters` feeds the metrics.
 //! - `id` identifies replicas, and `gaps` lists those that are incomplete or are aliases.
 //! - `entities` lists the entities, and stores a service's jobs.
 //! - `salvage` reads and clears log positions while a damaged store is repaired.
 
+#[doc(hidden)]
+pub mod anchors;
 mod backup;
 mod changes;
 pub mod cursor;

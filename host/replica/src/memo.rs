@@ -141,6 +141,14 @@ pub(crate) fn ordinary_reply(value: &[u8]) -> &[u8] {
         .unwrap_or(value)
 }
 
+/// Strips the kind and the digest from a decrypted value.
+pub(crate) fn any_reply(value: &[u8]) -> &[u8] {
+    match value {
+        [ORDINARY | SENSITIVE, rest @ ..] => rest.get(size_of::<u64>()..).unwrap_or_default(),
+        reply => reply,
+    }
+}
+
 fn is_slot(key: &[u8]) -> bool {
     key.ends_with(SLOT) || key.ends_with(RESERVATION)
 }

@@ -41,6 +41,7 @@ mod slots;
 mod step;
 mod suspects;
 mod trouble;
+mod unlisted;
 mod watchdog;
 #[doc(hidden)]
 pub mod workflows;

@@ -4,6 +4,7 @@
 //! record whose commit could still be lost.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use vnode_replica::entities::shared::{FILL, Updates};
@@ -11,13 +12,14 @@ use vnode_replica::entities::traces;
 use vnode_replica::erasure::Erase;
 use vnode_replica::files::{Head, is_head_key};
 use vnode_replica::history::{BucketSpan, Call, ChangeId, OlderQuery, Record, Source};
-use vnode_replica::tasks::{Kind, task_in};
+use vnode_replica::tasks::{Invocation, Kind, Ticket, task_in};
 use vnode_replica::{Replica, ReplicaError, is_command_key, is_internal};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::{Batch, RowKey};
 use vnode_wasm::{Refusal, Scope};
 
 use crate::failure::Failure;
+use crate::index_update;
 use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;
@@ -62,6 +64,13 @@ pub enum HistoryRequest {
     /// Like `Scrub`, but removes only the [`traces`] of the entity with this hash. Needs feature
     /// level 4.
     Redact(OlderQuery, u64),
+    /// Erases an entity from the anchors at and after a hash. Returns an
+    /// [`AnchorPage`](vnode_replica::anchors::AnchorPage), and whether the range has seen a
+    /// transaction. Needs feature level 4.
+    EraseAtAnchors(u64, u64),
+    /// Applies a message to the shared index with this hash, without the guest. Returns its encoded
+    /// receipt and the time. Needs feature level 4.
+    UpdateIndex(u64, Ticket, Invocation),
 }
 
 impl HistoryRequest {
@@ -69,7 +78,8 @@ impl HistoryRequest {
     pub fn entity(&self) -> Option<u64> {
         match self {
             HistoryRequest::Restore(Rewind { hash, .. }, _)
-            | HistoryRequest::EraseStep(hash, _) => Some(*hash),
+            | HistoryRequest::EraseStep(hash, _)
+            | HistoryRequest::UpdateIndex(hash, ..) => Some(*hash),
             _ => None,
         }
     }
@@ -131,7 +141,11 @@ pub(crate) fn serve(
     let needs_era = erased.is_none()
         && !matches!(
             operation,
-            HistoryRequest::Sweep | HistoryRequest::Intents | HistoryRequest::Rows(_)
+            HistoryRequest::Sweep
+                | HistoryRequest::Intents
+                | HistoryRequest::Rows(_)
+                | HistoryRequest::EraseAtAnchors(..)
+                | HistoryRequest::UpdateIndex(..)
         );
     if era != runner.service().timeline.era() || needs_era && era == 0 {
         let why = "the history of the service has just been turned on or off";
@@ -171,6 +185,20 @@ pub(crate) fn serve(
             let redact =
                 |one: &mut Record| traces::redact(one, hash, &|key| placement.hash_of(key));
             history.redact(query, at, redact).map(encoded_answer)
+        }
+        HistoryRequest::EraseAtAnchors(entity, from) => {
+            let keyring = Arc::clone(runner.service().keyring());
+            let replica = runner.try_replica()?;
+            let page =
+                replica
+                    .history()
+                    .erase_at_anchors((entity, from), request.now_ms, |key, value| {
+                        keyring.decrypt_reply(key, value)
+                    });
+            page.map(|page| encoded_answer((page, replica.ledger().is_some())))
+        }
+        HistoryRequest::UpdateIndex(hash, ticket, run) => {
+            return index_update::apply(runner, request, (hash, ticket), run).map(encoded_answer);
         }
         HistoryRequest::Scrub(query) => history.scrub(query, at).map(encoded_answer),
     };

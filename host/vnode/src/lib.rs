@@ -52,6 +52,7 @@ pub mod guard;
 pub mod guest_version;
 #[doc(hidden)]
 pub mod history;
+mod index_update;
 mod job;
 #[doc(hidden)]
 pub mod memory_budget;

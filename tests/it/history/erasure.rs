@@ -154,6 +154,32 @@ fn the_reply_to_a_step_leaves_the_files_with_the_entity_that_gave_it() {
 }
 
 #[test]
+fn what_a_transaction_keeps_for_a_retry_leaves_the_files_with_the_entity_that_it_has_read() {
+    let cluster = cluster_of(1, "teller", SMALL);
+    let (node, number) = (cluster.node(1), "7391548260173945");
+    let transact = |list: &str| {
+        let script = format!("ITEMS {list}; atomic PUSH log 1");
+        node.client()
+            .call(&["VNODE.WITH", "ID", list, "--", "TRANSACT", &script])
+    };
+    for (list, item) in [("ann", number), ("bob", "2")] {
+        retry(node, &format!("PUSH {list} {item}"));
+        assert_eq!(transact(list).text(), format!("[[{item}]]"));
+    }
+    eventually("the files to have it", || {
+        holds(&node.data, number).then_some(())
+    });
+    host(node, "entity erase teller ann --yes");
+    eventually("the files to lose it", || {
+        let is_done = node.metric("vnode_storage_erasure_pending") == Some(0.0);
+        (is_done && !holds(&node.data, number)).then_some(())
+    });
+    assert!(transact("ann").is_error("ERASED"));
+    assert_eq!(transact("bob").text(), "[[2]]");
+    assert_eq!(retry(node, "ITEMS log").text(), "[1, 1]");
+}
+
+#[test]
 fn an_erasure_takes_timers_and_finished_workflows_and_waits_for_running_ones() {
     let cluster = cluster_of(1, "parity-rust", &in_memory());
     let node = cluster.node(1);

@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use serde::Serialize;
 use vnode_ring::HashId;
 use vnode_ring::strong::decode;
 use vnode_store::{RowKey, StoreError};
 
 use crate::rows::RowStore;
-use crate::tables::{TableKey, value_of};
+use crate::tables::{TableKey, start_of_records, start_of_tables, value_of};
 use crate::tasks::{Action, Deferred, Invocation, Kind, LAST_SEQ_KEY, TaskId, task_in};
 
 /// The prefix of the entities that hold shared indexes.
@@ -24,6 +25,8 @@ pub const NAMES: &str = "INDEX.NAMES";
 pub const FILL: &str = "INDEX.FILL";
 /// `key entity changes`: sets and removes entries of an entity's record.
 const SET: &str = "INDEX.SET";
+/// The table in which the entity of an index has its entries.
+const TABLE: &str = "vnode.entries";
 /// Stands for the number of an entity's last update while a fill may still send more.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -41,11 +44,65 @@ pub fn is_update(action: &Action) -> bool {
 }
 
 /// The entity whose entries a command changes, if it updates a shared index.
-pub(super) fn source_of(run: &Invocation) -> Option<&[u8]> {
+pub fn source_of(run: &Invocation) -> Option<&[u8]> {
     let [index, entity, _] = run.args.as_slice() else {
         return None;
     };
     (run.command == SET && index.starts_with(PREFIX.as_bytes())).then_some(entity.as_slice())
+}
+
+/// Whether a message is a step of a fill.
+pub fn is_fill(run: &Invocation) -> bool {
+    run.command == FILL && matches!(run.args.as_slice(), [_, _, mode] if mode == b"all")
+}
+
+/// The rows that an SDK writes for an update.
+pub struct EntryRows {
+    /// The key of the table's header.
+    pub header: Vec<u8>,
+    /// The key of each entry, and its value unless it is removed.
+    pub entries: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    position: &'a str,
+    entity: &'a str,
+    record: &'a str,
+}
+
+impl EntryRows {
+    /// `None` unless this is a valid update. `hash` is that of its key.
+    pub fn of(hash: u64, run: &Invocation) -> Option<EntryRows> {
+        let [index, entity, changes] = run.args.as_slice() else {
+            return None;
+        };
+        let changes: BTreeMap<String, Option<String>> = serde_json::from_slice(changes).ok()?;
+        let (records, entity) = (
+            start_of_records(hash, index, TABLE),
+            String::from_utf8_lossy(entity),
+        );
+        let mut entries = Vec::new();
+        for (position, record) in &changes {
+            let key = [records.as_slice(), b"\x02", position.as_bytes(), b"\0"].concat();
+            let entry = record.as_deref().map(|record| Entry {
+                position,
+                entity: &entity,
+                record,
+            });
+            entries.push((
+                key,
+                entry.as_ref().map(serde_json::to_vec).transpose().ok()?,
+            ));
+        }
+        let header = [
+            start_of_tables(hash, index).as_slice(),
+            TABLE.as_bytes(),
+            b"\0\x14",
+        ]
+        .concat();
+        Some(EntryRows { header, entries })
+    }
 }
 
 /// A message that updates a shared index.

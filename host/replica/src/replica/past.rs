@@ -8,6 +8,7 @@ use vnode_ring::strong::Position;
 use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, Commit, RowKey, StoreError};
 
+use crate::anchors::{self, AnchorPage};
 use crate::backup::{PAGE_BYTES, RowPage, page_of};
 use crate::entities::shared::Updates;
 use crate::erasure::{self, Erase};
@@ -283,6 +284,31 @@ impl History<'_> {
         staged
     }
 
+    /// A new version for an erased reply, so that a copy that catches up sees the difference. A memo
+    /// expires by the log position in its dot, and a receipt by its time.
+    fn erased_version(&self, now_ms: u64) -> Result<(Dot, Hlc), StoreError> {
+        let Position { term, number } = self.log.next_position().ok_or(StoreError::Closed)?;
+        let dot = Dot {
+            actor: Actor(term),
+            seq: number,
+        };
+        Ok((dot, Hlc::next(Hlc::default(), now_ms)))
+    }
+
+    /// Erases the stored replies that quote an entity, in the page of anchors that starts at a hash.
+    pub fn erase_at_anchors(
+        &mut self,
+        (entity, from): (u64, u64),
+        now_ms: u64,
+        decrypt: impl Fn(&[u8], Vec<u8>) -> Option<Vec<u8>>,
+    ) -> Result<AnchorPage, StoreError> {
+        self.roll_back();
+        let version = self.erased_version(now_ms)?;
+        let page = anchors::stage_erasure(self.rows, (entity, from), version, decrypt)
+            .inspect_err(|_| self.rows.roll_back())?;
+        self.append_unrecorded().map(|_| page)
+    }
+
     /// Commits one step of the erasure of the entity with this hash, and records only its call.
     /// Returns whether more may be left, and the id of that record if there is one.
     pub fn erase(
@@ -293,14 +319,7 @@ impl History<'_> {
         is_deleted: impl Fn(RowKey<'_>, &[u8]) -> bool,
     ) -> Result<(bool, Option<ChangeId>), ReplicaError> {
         self.roll_back();
-        // A new version, so that a copy that catches up sees the difference. A memo expires by the
-        // log position in its dot, and a receipt by its time.
-        let Position { term, number } = self.log.next_position().ok_or(StoreError::Closed)?;
-        let dot = Dot {
-            actor: Actor(term),
-            seq: number,
-        };
-        let version = (dot, Hlc::next(Hlc::default(), now_ms));
+        let version = self.erased_version(now_ms)?;
         let staged = erasure::stage(self.rows, (hash, step), version, |row, object| {
             let is_deleted = is_deleted(row, object);
             if is_deleted {

@@ -5,11 +5,12 @@ use vnode_store::RowKey;
 
 use super::strong::primary;
 use super::{NOW_MS, object, row, write};
+use crate::anchors::{anchor_of, label};
 use crate::entities::shared::Updates;
 use crate::erasure::{Erase, UNFINISHED};
 use crate::history::Call;
 use crate::tasks::Ticket;
-use crate::{ERASED_REPLY, Replica, is_internal};
+use crate::{ERASED_REPLY, Memo, Replica, is_internal};
 
 /// Returns whether more may be left.
 fn erase(replica: &mut Replica, step: &Erase) -> bool {
@@ -84,4 +85,42 @@ fn the_steps_have_a_fixed_encoding() {
     assert_eq!(encode(&Erase::Begin(Call::default()))[0], 0);
     assert_eq!(encode(&Erase::Continue), [1]);
     assert_eq!(encode(&Erase::Replies([(4, 5)].into())), [2, 1, 4, 5]);
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "any instant will do")]
+fn only_the_outcomes_that_quote_an_entity_leave_their_anchors() {
+    let (mut replica, first) = (primary(), vnode_ring::atomic::bucket_of(row(1).hash));
+    let slot = |nth: u64| Memo::slot(anchor_of(first + nth), nth);
+    let cases = [(0, 7, false), (1, 8, false), (2, 7, true)];
+    for (nth, entity, is_sensitive) in cases {
+        let value = Memo::wrap(&label(&[5, entity], b"+"), 0, is_sensitive);
+        replica
+            .stage_memo(&slot(nth), &value, std::time::Instant::now())
+            .unwrap();
+    }
+    let ticket = Ticket {
+        stream: 1,
+        seq: 2,
+        nonce: 3,
+        attempt: 0,
+    };
+    let anchor = anchor_of(first);
+    replica
+        .tasks()
+        .stage_receipt((anchor, &ticket), &Ok(label(&[7], b"+")), NOW_MS)
+        .unwrap();
+    replica.commit().unwrap();
+    let (mut from, mut steps) = (first, Vec::new());
+    for (nth, entity, _) in cases {
+        let page = replica
+            .history()
+            .erase_at_anchors((7, from), NOW_MS, |_, value| Some(value))
+            .unwrap();
+        from = page.next.unwrap_or_default();
+        steps.extend(page.steps);
+        let is_erased = replica.recall(&slot(nth)).unwrap() == Some(ERASED_REPLY);
+        assert_eq!(is_erased, entity == 7);
+    }
+    assert_eq!(steps, [(anchor, (1, 3))]);
 }

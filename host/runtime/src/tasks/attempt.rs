@@ -24,7 +24,7 @@ use vnode_ring::strong::encode;
 use super::clearance::{self, Unanswered, decrypted};
 use super::{
     cleanup, http, is_own_name, is_paused, procedure, request, step, stream_as, stream_of, time_of,
-    trouble,
+    trouble, unlisted,
 };
 use crate::Runtime;
 use crate::observe::spans;
@@ -203,6 +203,12 @@ async fn attempt(
     let action = decrypted(runtime, service, &task.action)?;
     match &*action {
         Action::Timer { run, .. } => complete(run).await,
+        Action::Message { service: to, run }
+            if unlisted::applies(runtime, service, run) && is_own_name(service, to) =>
+        {
+            Box::pin(unlisted::deliver(runtime, service, taken, run)).await?;
+            Ok(Some(Settlement::Succeeded))
+        }
         Action::Message { service: to, run } => {
             let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let (ticket, cause) = taken.ticket(runtime, (service, receiver));

@@ -51,6 +51,16 @@ impl VnodeState {
         ))
     }
 
+    /// Writes or deletes a value as a command would, and returns the one before.
+    pub fn replace(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let old = self.txn.get(key)?;
+        self.txn.put(key, value, Lifetime::Unlimited).map(|_| old)
+    }
+
     /// Writes the value and the deadline of a recorded object, as a command would.
     pub fn put_recorded(&mut self, key: &[u8], object: Option<&[u8]>) -> Result<(), Refusal> {
         let (values, lifetime) = self.recorded_values(key, object)?;

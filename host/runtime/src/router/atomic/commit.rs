@@ -10,6 +10,7 @@ use vnode::failure::Failure;
 use vnode::retry::{Backoff, is_outage, is_transient};
 use vnode_cluster::failpoint;
 use vnode_protocol::resp::wire;
+use vnode_replica::anchors;
 use vnode_replica::history::Link;
 use vnode_ring::atomic::{Rank, TransactionId};
 use vnode_ring::strong::encode;
@@ -84,8 +85,9 @@ impl Atomic<'_> {
         }
         let mut refusal = Atomic::new(self.ranges, Vec::new());
         refusal.anchor.clone_from(&self.anchor);
+        let kept = self.labelled(&error);
         Ok(
-            match Box::pin(refusal.attempt_until_decided(Some(&error))).await? {
+            match Box::pin(refusal.attempt_until_decided(Some(&kept))).await? {
                 Outcome::Committed(_) => Outcome::Refused(error),
                 earlier => earlier,
             },
@@ -240,7 +242,7 @@ impl Atomic<'_> {
             once: None,
         });
         proposal.once = self.anchor.as_ref().map(|anchor| {
-            let kept = || encode(&(COMMITTED, &anchor.note, &replies));
+            let kept = || self.labelled(&encode(&(COMMITTED, &anchor.note, &replies)));
             (anchor.once, error.map_or_else(kept, <[u8]>::to_vec))
         });
         let request = self.request((id, last, floor), |part| Visit::Decide(part, proposal))?;
@@ -270,7 +272,10 @@ impl Atomic<'_> {
         match answer {
             Answer::Refused(error) => Ok(Outcome::Refused(error)),
             Answer::Changed => Ok(Outcome::Changed),
-            Answer::Earlier(kept) => Ok(earlier(&kept).unwrap_or(Outcome::Refused(kept))),
+            Answer::Earlier(kept) => {
+                let (_, kept) = anchors::split(&kept);
+                Ok(earlier(kept).unwrap_or_else(|| Outcome::Refused(kept.to_vec())))
+            }
             Answer::Fenced(number) => {
                 self.ranges
                     .service

@@ -11,6 +11,7 @@ use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
 use vnode_replica::Stamp;
+use vnode_replica::anchors::{anchor_of, label};
 use vnode_replica::tasks::{Cause, Chain, Ticket};
 use vnode_ring::atomic::{BUCKET_HASHES, Claim, Rank, TransactionId, bucket_of};
 use vnode_workflow::Ancestor;
@@ -125,7 +126,7 @@ impl Anchor {
             .placement
             .hash_of(format!("{name:x}").as_bytes());
         Anchor {
-            hash,
+            hash: anchor_of(hash),
             once,
             note: Vec::new(),
             step: None,
@@ -272,6 +273,13 @@ impl<'a> Atomic<'a> {
         }
         stops.sort_by_key(|stop| stop.rank);
         stops
+    }
+
+    /// An outcome as its anchor keeps it.
+    pub(super) fn labelled(&self, outcome: &[u8]) -> Vec<u8> {
+        let mut all = BTreeSet::from_iter(self.commands.iter().map(|one| one.hash));
+        all.extend(self.reads.keys());
+        label(&Vec::from_iter(all), outcome)
     }
 
     /// The request for one part.
