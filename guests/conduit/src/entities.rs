@@ -3,12 +3,13 @@
 pub(crate) mod accounts;
 pub(crate) mod author;
 pub(crate) mod list;
+mod old_lists;
 
 use guest_sdk::app::prelude::*;
 
 pub(crate) use self::accounts::Accounts;
 pub(crate) use self::author::Author;
-pub(crate) use self::list::{Favorites, List, Tags};
+pub(crate) use self::list::{List, Stored, Tags, favorites_of};
 
 pub(crate) type UserId = u64;
 

@@ -10,12 +10,12 @@ use serde_json::json;
 
 use crate::api::{articles, comments, profiles, users};
 use crate::entities::author::Article;
-use crate::entities::{Accounts, Author, Favorites, Tags};
+use crate::entities::{Accounts, Author, Stored, Tags};
 
 app! {
     /// The service.
     pub struct Conduit as "conduit" = App::new()
-        .entities(&[Accounts::COMMANDS, Author::COMMANDS, Favorites::COMMANDS, Tags::COMMANDS])
+        .entities(&[Accounts::COMMANDS, Author::COMMANDS, Stored::COMMANDS, Tags::COMMANDS])
         .indexes(indexes![Article])
         .routes(routes![
             POST "/api/users" => users::register for anyone,

@@ -169,6 +169,9 @@ fn the_rows_of_release_0_1_2_give_the_same_answers_and_can_be_changed() {
     let node =
         Starter::new(&[&["--vnode", arg(&guest("conduit"))], &in_memory()[..]].concat()).start();
     let folder = tests::root().join("tests/upgrade/conduit-0.1.2");
+    host(&node, "service set conduit --set old_lists=true");
+    // The index cannot be filled meanwhile.
+    host(&node, "effects pause conduit");
     node.must(&["import", arg(&folder.join("export.jsonl"))]);
     let site = Site::of(&node);
     let [ada, eve] = ["ada@example.com", "eve@example.com"].map(|email| {
@@ -176,6 +179,9 @@ fn the_rows_of_release_0_1_2_give_the_same_answers_and_can_be_changed() {
         let answer = site.send("POST /api/users/login", &user.to_string()).json();
         site.signed_in(answer["user"]["token"].as_str().unwrap())
     });
+    assert_eq!(eve.get("/api/articles").json()["articlesCount"], 3);
+    host(&node, "effects resume conduit");
+    host(&node, "service set conduit --unset old_lists");
     for line in std::fs::read_to_string(folder.join("answers.txt"))
         .unwrap()
         .lines()
@@ -186,6 +192,7 @@ fn the_rows_of_release_0_1_2_give_the_same_answers_and_can_be_changed() {
         });
         assert_eq!(answer.text, recorded, "{path}");
     }
+    host(&node, "service set conduit --set old_lists=true");
     assert_eq!(register(&site, "bob", "new@example.com").status, 422);
     for (user, request, list, count) in [
         (
@@ -203,6 +210,17 @@ fn the_rows_of_release_0_1_2_give_the_same_answers_and_can_be_changed() {
             count
         );
     }
+    let draft = json!({"article": {"title": "t", "description": "d", "body": "b"}});
+    assert_eq!(
+        eve.send("POST /api/articles", &draft.to_string()).status,
+        201
+    );
+    let query = "SELECT group_concat(entity, ' ') FROM (SELECT entity FROM entries ORDER BY 1)";
+    let lists = "list:all list:all list:all list:author/1 list:author/2 list:author/3 list:tag/sun";
+    eventually("the lists that a rollback needs", || {
+        node.must(&["--format", "json", "sql", "conduit", query])
+            .find(&format!("{lists:?}"))
+    });
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::listing::{self, Paging};
 use super::{article_of, unwrap, wrap};
 use crate::entities::author::Draft;
 use crate::entities::author::views::ArticleView;
-use crate::entities::{Accounts, Author, Favorites, List, Tags, UserId, me};
+use crate::entities::{Accounts, Author, List, Tags, UserId, favorites_of, me};
 
 pub(crate) async fn list(request: Request) -> Result<Response> {
     #[derive(Deserialize)]
@@ -51,13 +51,13 @@ pub(crate) async fn show(request: Request) -> Result<Response> {
 
 pub(crate) async fn create(request: Request) -> Result<Response> {
     let author = Author(me()?);
-    let article = author.publish(unwrap::<Draft>(&request, "article")?).await?;
+    let article = author.add_article(unwrap::<Draft>(&request, "article")?).await?;
     Ok(listed(&author, article).await?.with_status(201))
 }
 
 pub(crate) async fn update(request: Request) -> Result<Response> {
     let (author, slug) = article_of(&request)?;
-    listed(&author, author.edit(slug, unwrap::<Draft>(&request, "article")?).await?).await
+    listed(&author, author.edit_article(slug, unwrap::<Draft>(&request, "article")?).await?).await
 }
 
 /// Answers with an article once the lists and the tags show it.
@@ -69,7 +69,7 @@ async fn listed(author: &Author, article: ArticleView) -> Result<Response> {
 
 pub(crate) async fn delete(request: Request) -> Result<Response> {
     let (author, slug) = article_of(&request)?;
-    author.unpublish(slug).await?;
+    author.delete_article(slug).await?;
     author.indexed().await?;
     Ok(Response::empty())
 }
@@ -77,6 +77,6 @@ pub(crate) async fn delete(request: Request) -> Result<Response> {
 /// `POST` adds an article to the user's favorites, and `DELETE` takes it out.
 pub(crate) async fn favorite(request: Request) -> Result<Response> {
     let ((author, slug), likes) = (article_of(&request)?, request.method() == "POST");
-    let listed = Favorites(me()?).set_entry(author.entry(&slug).await?, likes);
-    wrap("article", atomic((author.favorite(slug, likes), listed)).await?.0)
+    let listed = favorites_of(me()?).set_entry(author.entry(&slug).await?, likes);
+    wrap("article", atomic((author.set_favorite(slug, likes), listed)).await?.0)
 }

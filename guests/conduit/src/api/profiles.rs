@@ -12,7 +12,7 @@ pub(crate) async fn show(request: Request) -> Result<Response> {
 /// `POST` follows, and `DELETE` stops following.
 pub(crate) async fn follow(request: Request) -> Result<Response> {
     let (author, follows) = (author_of(&request).await?, request.method() == "POST");
-    let following = Author(me()?).follow(author.0, follows);
+    let following = Author(me()?).set_followed(author.0, follows);
     let calls = (following, author.set_follower(me()?, follows), author.profile());
     wrap("profile", atomic(calls).await?.2)
 }

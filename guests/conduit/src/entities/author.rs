@@ -11,7 +11,7 @@ pub(crate) use self::records::{Article, Comment, Profile, Slug};
 use self::records::{Body, Favorite, Followed, Follower, Sequence};
 use self::views::{ArticleView, ProfileView};
 use super::list::Entry;
-use super::{Favorites, Tags, UserId, check, me, set_member, viewer};
+use super::{Tags, UserId, check, favorites_of, me, old_lists, set_member, viewer};
 
 /// A feed asks every followed author, so their number is limited.
 const FOLLOWED_MAX: u64 = 1000;
@@ -50,7 +50,7 @@ entity! {
 
         /// Follow an author, or stop following
         #[write(internal)]
-        fn follow(&self, author: UserId, follows: bool) -> Result<()> {
+        fn set_followed(&self, author: UserId, follows: bool) -> Result<()> {
             self.require_owner()?;
             set_member(self, &Followed(author), follows)?;
             if self.table::<Followed>()?.count()? > FOLLOWED_MAX {
@@ -74,7 +74,7 @@ entity! {
 
         /// Publish an article
         #[write(internal)]
-        fn publish(&self, draft: Draft) -> Result<ArticleView> {
+        fn add_article(&self, draft: Draft) -> Result<ArticleView> {
             self.require_owner()?;
             check("body", draft.body.as_deref().unwrap_or_default(), usize::MAX)?;
             let (author, id, created_ms) = (self.0, self.next_id()?, context::now_ms());
@@ -83,7 +83,7 @@ entity! {
 
         /// Change an article
         #[write(internal)]
-        fn edit(&self, slug: Slug, draft: Draft) -> Result<ArticleView> {
+        fn edit_article(&self, slug: Slug, draft: Draft) -> Result<ArticleView> {
             let article = self.find(&slug)?;
             self.require_owner()?;
             self.save(article, draft)
@@ -91,11 +91,12 @@ entity! {
 
         /// Delete an article
         #[write(internal)]
-        fn unpublish(&self, slug: Slug) -> Result<()> {
+        fn delete_article(&self, slug: Slug) -> Result<()> {
             let article = self.find(&slug)?;
             self.require_owner()?;
             self.table::<Article>()?.delete(&article.id)?;
             self.table::<Body>()?.delete(&article.id)?;
+            old_lists::update(Some(&article), None)?;
             article.tags.iter().try_for_each(|tag| Tags.count_tag(tag, -1).send())?;
             self.sweep(article).send()
         }
@@ -110,7 +111,7 @@ entity! {
             }
             for favorite in favorites.all().equal(article.id).limit(SWEPT_AT_ONCE).rows()? {
                 has_more |= favorites.delete(&favorite.key())?.is_some();
-                Favorites(favorite.user).set_entry(article.entry(), false).send()?;
+                favorites_of(favorite.user).set_entry(article.entry(), false).send()?;
             }
             if has_more { self.sweep(article).send() } else { Ok(()) }
         }
@@ -138,7 +139,7 @@ entity! {
 
         /// Add an article to the signed-in user's favorites, or take it out
         #[write(internal)]
-        fn favorite(&self, slug: Slug, likes: bool) -> Result<ArticleView> {
+        fn set_favorite(&self, slug: Slug, likes: bool) -> Result<ArticleView> {
             let mut article = self.find(&slug)?;
             let liked = set_member(self, &Favorite { article: article.id, user: me()? }, likes)?;
             article.favorites = article.favorites + u64::from(likes) - u64::from(liked);
@@ -214,7 +215,9 @@ impl Author {
             check("body", &text, 256 << 10)?;
             self.table()?.put(&Body { article: article.id, text })?;
         }
-        let before = self.table()?.put(&article)?.unwrap_or_default();
+        let before = self.table()?.put(&article)?;
+        old_lists::update(before.as_ref(), Some(&article))?;
+        let before = before.unwrap_or_default();
         for tag in before.tags.symmetric_difference(&article.tags) {
             Tags.count_tag(tag, if before.tags.contains(tag) { -1 } else { 1 }).send()?;
         }

@@ -1,12 +1,13 @@
 //! What spans authors: the lists of articles, and the number of articles with each tag.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use guest_sdk::app::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::author::Article;
-use super::{UserId, set_member};
+use super::{UserId, old_lists, set_member};
 
 /// When an article was created, its author and its id. Lists are sorted by it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -14,11 +15,14 @@ pub(crate) struct Entry(pub(crate) u64, pub(crate) UserId, pub(crate) u64);
 
 record!(Entry in "entries", (u64, UserId, u64), |entry| (entry.0, entry.1, entry.2));
 
-/// Has each article under `all`, under its author and under each of its tags.
+pub(super) fn lists_of(article: &Article) -> BTreeSet<String> {
+    let tags = article.tags.iter().map(|tag| format!("tag/{tag}"));
+    tags.chain(["all".into(), format!("author/{}", article.author)]).collect()
+}
+
 pub(super) const BY_LIST: SharedIndex<Article, (String, u64, UserId), Entry> =
     SharedIndex::each("list", |article: &Article| {
-        let tags = article.tags.iter().map(|tag| format!("tag/{tag}"));
-        let lists = tags.chain(["all".into(), format!("author/{}", article.author)]);
+        let lists = lists_of(article).into_iter();
         lists.map(|list| (list, article.created_ms, article.author)).collect()
     })
     .storing(Article::entry);
@@ -39,23 +43,32 @@ pub(crate) struct Listing {
 
 impl List {
     pub(crate) async fn entries(&self, offset: u32, limit: u32) -> Result<Listing> {
-        let list = match self {
+        let list: String = match self {
             List::All => "all".into(),
             List::Tag(tag) => format!("tag/{tag}"),
             List::Author(author) => format!("author/{author}"),
-            List::Favorites(user) => return Favorites(*user).entries(offset, limit).await,
+            List::Favorites(user) => return favorites_of(*user).entries(offset, limit).await,
         };
-        let page = BY_LIST.of(list).reverse().offset(offset).limit(limit).page().await?;
+        let page = match BY_LIST.of(&list).reverse().offset(offset).limit(limit).page().await {
+            Err(error) if error.code() == "INDEXING" && old_lists::are_kept()? => {
+                return Stored(list).entries(offset, limit).await;
+            }
+            page => page?,
+        };
         Ok(Listing { entries: page.rows.iter().map(|row| row.record).collect(), count: page.count })
     }
 }
 
-entity! {
-    #[key = "list:favorites/"]
-    pub(crate) struct Favorites(pub(crate) UserId);
+pub(crate) fn favorites_of(user: UserId) -> Stored {
+    Stored(format!("favorites/{user}"))
+}
 
-    impl Favorites {
-        /// Add an article to a user's favorites, or remove it
+entity! {
+    #[key = "list:"]
+    pub(crate) struct Stored(pub(crate) String);
+
+    impl Stored {
+        /// Add an article to a list that is not in the index, or remove it
         #[write(internal)]
         fn set_entry(&self, entry: Entry, is_listed: bool) -> Result<()> {
             set_member(self, &entry, is_listed).map(drop)
