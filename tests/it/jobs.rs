@@ -180,11 +180,12 @@ fn a_job_reports_its_failures_and_can_be_cancelled_or_started_by_a_procedure() {
 }
 
 #[test]
-fn a_copy_from_before_a_job_has_run_still_runs_it_after_an_erasure() {
+fn a_copy_from_before_an_erasure_runs_its_jobs_and_counts_no_erased_entry() {
     let cluster = cluster_of(1, "tracker", &in_memory());
     let node = cluster.node(1);
     host(node, "service set tracker --history 1h");
-    retry(node, "FILE project:frozen 1 1 nobody");
+    await_reply(node, "ASSIGN frozen 1 ann", "project:frozen#1");
+    retry(node, "ASSIGN a 1 ann");
     host(node, "effects pause tracker");
     let id = start(node, "FUND 5");
     retry(node, "FUND project:a 1");
@@ -193,6 +194,7 @@ fn a_copy_from_before_a_job_has_run_still_runs_it_after_an_erasure() {
     await_job(node, &id, |job| {
         job["failed"] == 1 && job["state"] == "completed"
     });
+    retry(node, "ASSIGN a 2 ann");
     host(node, "entity erase tracker project:frozen --yes");
     let time = time.as_str().unwrap();
     host(
@@ -201,6 +203,11 @@ fn a_copy_from_before_a_job_has_run_still_runs_it_after_an_erasure() {
     );
     host(node, "effects resume copy");
     await_reply(node, "copy.FUND project:a 0", Reply::Int(6));
+    await_reply(node, "copy.ASSIGNED ann", "project:a#1");
+    assert_eq!(
+        retry(node, "copy.FOUND ann").items(),
+        [3, 3].map(Reply::Int)
+    );
 }
 
 #[test]

@@ -4,11 +4,12 @@
 //!   remembers where there are none.
 //! - [`jobs`] defines the row with a service's jobs.
 //! - [`shared`] keeps shared indexes right when the host itself changes an entity's rows.
-//! - [`traces`] removes an erased entity from the history of both.
+//! - [`traces`] removes an erased entity from the history of both, and [`recount`] allows for that.
 
 mod filter;
 pub mod jobs;
 mod reader;
+pub mod recount;
 pub mod shared;
 mod spans;
 pub mod traces;

@@ -1,7 +1,7 @@
 //! Applies a message to a shared index in place of a guest that lacks the command for it, such as
 //! the version that a rollback has brought back.
 
-use vnode_replica::entities::shared::EntryRows;
+use vnode_replica::entities::shared::{EntryRows, header_value};
 use vnode_replica::history::{Call, Source};
 use vnode_replica::tables::Header;
 use vnode_replica::tasks::{Invocation, Ticket};
@@ -67,11 +67,7 @@ fn write(state: &mut VnodeState, rows: &EntryRows) -> Result<(), Refusal> {
         let old = state.replace(key, entry.as_deref())?;
         count = (count + u64::from(entry.is_some())).saturating_sub(old.is_some().into());
     }
-    if count > 0 {
-        state.replace(
-            &rows.header,
-            Some(format!(r#"{{"count":{count}}}"#).as_bytes()),
-        )?;
-    }
-    Ok(())
+    state
+        .replace(&rows.header, header_value(count).as_deref())
+        .map(drop)
 }

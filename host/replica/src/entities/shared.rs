@@ -26,7 +26,7 @@ pub const FILL: &str = "INDEX.FILL";
 /// `key entity changes`: sets and removes entries of an entity's record.
 const SET: &str = "INDEX.SET";
 /// The table in which the entity of an index has its entries.
-const TABLE: &str = "vnode.entries";
+pub(super) const TABLE: &str = "vnode.entries";
 /// Stands for the number of an entity's last update while a fill may still send more.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -95,14 +95,19 @@ impl EntryRows {
                 entry.as_ref().map(serde_json::to_vec).transpose().ok()?,
             ));
         }
-        let header = [
-            start_of_tables(hash, index).as_slice(),
-            TABLE.as_bytes(),
-            b"\0\x14",
-        ]
-        .concat();
+        let header = header_key(hash, index);
         Some(EntryRows { header, entries })
     }
+}
+
+pub(super) fn header_key(hash: u64, index: &[u8]) -> Vec<u8> {
+    let tables = start_of_tables(hash, index);
+    [tables.as_slice(), TABLE.as_bytes(), b"\0\x14"].concat()
+}
+
+/// The header of a table of this many entries. An empty table has none.
+pub fn header_value(count: u64) -> Option<Vec<u8>> {
+    (count > 0).then(|| format!(r#"{{"count":{count}}}"#).into_bytes())
 }
 
 /// A message that updates a shared index.
