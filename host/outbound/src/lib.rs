@@ -4,9 +4,9 @@
 //! [`Client::send`] checks each hop of a [`Request`] against a [`Policy`], and returns a
 //! [`Response`] whose [`Body`] is read on demand, within the request's [`Limits`].
 
+mod admission;
 mod client;
 mod connector;
-mod ledger;
 mod limits;
 mod policy;
 mod request;
@@ -14,8 +14,8 @@ mod request;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
+pub use self::admission::{Admitted, Counts, OpenRequests};
 pub use self::client::{Client, Response};
-pub use self::ledger::{Admitted, Counts, Ledger};
 pub use self::limits::Limits;
 pub use self::policy::{Denial, Policy, authorize};
 pub use self::request::{Payload, Request};

@@ -35,7 +35,7 @@ pub struct ServiceRegistry {
     outbound: vnode_outbound::Client,
     /// The HTTP requests of the services.
     #[doc(hidden)]
-    pub requests: vnode_outbound::Ledger,
+    pub requests: vnode_outbound::OpenRequests,
 }
 
 impl ServiceRegistry {
@@ -53,7 +53,7 @@ impl ServiceRegistry {
             request_timeout,
             large_requests: OnceLock::new(),
             outbound: vnode_outbound::Client::default(),
-            requests: vnode_outbound::Ledger::default(),
+            requests: vnode_outbound::OpenRequests::default(),
         }
     }
 

@@ -23,7 +23,7 @@ pub struct Counts {
 
 /// The counts of all services, by index.
 #[derive(Default)]
-pub struct Ledger(Arc<Mutex<State>>);
+pub struct OpenRequests(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -38,7 +38,7 @@ pub struct Admitted {
     outcome: &'static str,
 }
 
-impl Ledger {
+impl OpenRequests {
     /// Sets how many requests may be open.
     pub fn limit(&self, open_max: usize) {
         self.0.lock().open_max = Some(open_max);
@@ -110,14 +110,14 @@ mod tests {
 
     #[test]
     fn a_service_that_fills_the_limit_leaves_a_few_requests_to_the_others() {
-        let ledger = Ledger::default();
-        ledger.limit(20);
-        let fill = |service| Vec::from_iter((0..100).map_while(|_| ledger.admit(service).ok()));
+        let requests = OpenRequests::default();
+        requests.limit(20);
+        let fill = |service| Vec::from_iter((0..100).map_while(|_| requests.admit(service).ok()));
         let (first, second) = (fill(0), fill(1));
         assert_eq!((first.len(), second.len()), (20, ASSURED));
         drop((first, second));
         assert_eq!(fill(1).len(), 20);
-        let ended = ledger.counts(0).unwrap().ended;
+        let ended = requests.counts(0).unwrap().ended;
         assert_eq!(Vec::from_iter(ended), [("aborted", 20), ("refused", 1)]);
     }
 }
