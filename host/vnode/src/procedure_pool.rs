@@ -24,14 +24,18 @@ const SPARES_MAX: usize = 4;
 const LONG_FOR: Duration = Duration::from_secs(600);
 /// The memory of the instances that long streams and long computations keep to themselves.
 const INSTANCE_BYTES_MAX: usize = 256 << 20;
+/// How many instances are set aside for streams that have neither a log nor one of their own.
+const STREAM_SLOTS: usize = 16;
 /// The memory of all unfinished procedures, as their [`Reservation`]s count it.
 const BYTES_MAX: usize = 256 << 20;
 
 /// See the module's description.
 pub struct ProcedurePool {
-    /// Two for each executor. The second is for procedures that have been concurrent: a long stream
-    /// cannot be replayed, so the failures of other procedures must not discard its instance.
+    /// Two for each executor, followed by the stream slots. The second is for procedures that have
+    /// been concurrent, whose replay is costly.
     slots: Vec<Mutex<Slot>>,
+    /// The indexes of each executor's stream slots. Every stream holds a reference to its index.
+    stream_slots: Vec<Vec<Arc<usize>>>,
     private: Arc<Semaphore>,
     clients: Lanes,
     /// One permit for each thread that may run a long computation.
@@ -66,10 +70,16 @@ pub(crate) struct Slot {
 
 impl ProcedurePool {
     pub(crate) fn new(executors: usize) -> ProcedurePool {
+        let each = STREAM_SLOTS.div_ceil(executors.max(1));
+        let of_executor = |executor: usize| {
+            let first = 2 * executors + executor * each;
+            Vec::from_iter((first..first + each).map(Arc::new))
+        };
         ProcedurePool {
             slots: std::iter::repeat_with(Mutex::default)
-                .take(2 * executors)
+                .take((2 + each) * executors)
                 .collect(),
+            stream_slots: (0..executors).map(of_executor).collect(),
             private: Arc::new(Semaphore::new(PRIVATE_MAX)),
             clients: Lanes::default(),
             computing: Arc::new(Semaphore::new(executors.max(1))),
@@ -105,7 +115,8 @@ impl ProcedurePool {
     /// take longer than an executor can wait.
     pub(crate) fn offer(&self, instance: Box<ProcedureInstance>, preferred: Option<usize>) {
         let preferred = preferred.and_then(|slot| self.slots.get(slot));
-        let slots = preferred.into_iter().chain(self.slots.iter().step_by(2));
+        let ordinary = self.slots.iter().step_by(2).take(self.stream_slots.len());
+        let slots = preferred.into_iter().chain(ordinary);
         let mut slots = slots.filter_map(Mutex::try_lock);
         if let Some(mut slot) = slots.find(|slot| slot.instance.is_none()) {
             slot.generation += 1;
@@ -196,6 +207,13 @@ impl ProcedurePool {
         )
     }
 
+    /// The emptiest stream slot on the executor of a slot from [`place`](Self::place). No procedure
+    /// starts there. The stream counts as its occupant until it drops the result.
+    pub fn stream_slot(&self, placed: usize) -> Option<Arc<usize>> {
+        let slots = self.stream_slots.get(placed / 2)?.iter();
+        slots.min_by_key(|slot| Arc::strong_count(slot)).cloned()
+    }
+
     /// Whether procedures should give up the memory that they can do without.
     pub fn is_short_of_memory(&self) -> bool {
         self.memory.used() > BYTES_MAX / 4
@@ -204,5 +222,20 @@ impl ProcedurePool {
     /// An empty reservation, for a web client if it has an address.
     pub fn reserve(&self, address: Option<IpAddr>) -> Reservation {
         self.memory.reserve(address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_share_a_slot_only_when_their_executor_has_no_empty_one() {
+        let pool = ProcedurePool::new(2);
+        let take = |executor| pool.stream_slot(pool.place(0, executor).0).unwrap();
+        let mut taken = Vec::from_iter((0..STREAM_SLOTS).map(|n| take(2 * n / STREAM_SLOTS)));
+        assert!(taken.iter().map(|slot| **slot).eq(4..pool.slots.len()));
+        let freed = *taken.remove(3);
+        assert_eq!(*take(0), freed);
     }
 }

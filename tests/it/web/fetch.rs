@@ -316,6 +316,35 @@ fn bodies_exceed_the_limits_of_a_log_and_a_drain_ends_them() {
 }
 
 #[test]
+fn a_stream_outlives_its_neighbours_while_memory_is_short() {
+    let relay = Relay::start();
+    // From its second run on, a procedure shares the instance of streams.
+    assert_completes(relay.stream("upper", &[]));
+    let mut streams = Vec::from_iter((0..4).map(|_| relay.stream("upper", &[])));
+    let call = json!({"args": [relay.endpoint.url]}).to_string();
+    let length = format!("content-length: {}", call.len());
+    let _unfinished = [(); 12].map(|()| {
+        let mut client = relay.request("POST /_vnode/call/relay/LOAD", &[&length]);
+        client.send(&call);
+        let (mut source, _) = relay.endpoint.accept();
+        source.send("HTTP/1.1 200 OK\r\n\r\n");
+        source.send(&"x".repeat(7 << 20));
+        (client, source)
+    });
+    // The first stream drops its log.
+    let (mut client, mut source) = streams.remove(0);
+    for _ in 0..4 {
+        source.chunk(&("y".repeat(8 << 10) + "."));
+        client.until(".\r\n");
+    }
+    for mut neighbour in streams {
+        neighbour.1.chunk("trap");
+        assert_breaks(neighbour);
+    }
+    assert_completes((client, source));
+}
+
+#[test]
 fn stored_requests_see_headers_and_do_not_repeat_an_oversized_response() {
     let relay = Relay::start();
     let send = |command: &str| {

@@ -251,7 +251,10 @@ impl Procedure<'_> {
             if open.bytes() > LOG_BYTES_MAX {
                 return Err(self.too_big(&format!("{LOG_BYTES_MAX} bytes of open calls")));
             }
-            if self.must_drop_log(log_bytes, open.operations.has_responded()) {
+            if !self.log.is_whole()
+                || self.is_log_full(log_bytes, open.operations.has_responded())
+                    && self.serving.may_drop_log()
+            {
                 Arc::make_mut(&mut self.log).drop_rounds();
                 // Without a log, a difference between the versions could not be diagnosed.
                 (round, log_bytes, self.candidate) = (Round::default(), 0, None);
@@ -275,11 +278,7 @@ impl Procedure<'_> {
             };
             log_bytes += size_of_round(&round);
             Arc::make_mut(&mut self.log).rounds.push(round);
-            // Under a shortage of memory, streams are too many to get an instance each.
-            if self.log.is_whole()
-                && self.must_drop_log(log_bytes, open.operations.has_responded())
-                && !self.serving.version().procedures.is_short_of_memory()
-            {
+            if self.log.is_whole() && self.is_log_full(log_bytes, open.operations.has_responded()) {
                 Box::pin(self.serving.leave_shared_instance(&self.log)).await;
             }
             let mut next = self.step(host).await?;
@@ -333,7 +332,7 @@ impl Procedure<'_> {
         self.service.log.line(None, tracing::Level::WARN, &line);
     }
 
-    fn must_drop_log(&self, bytes: usize, is_streaming: bool) -> bool {
+    fn is_log_full(&self, bytes: usize, is_streaming: bool) -> bool {
         let bytes_max = match (
             is_streaming,
             self.serving.version().procedures.is_short_of_memory(),
@@ -345,7 +344,7 @@ impl Procedure<'_> {
             (true, true) => 8 << 10,
             _ => 1 << 20,
         };
-        !self.log.is_whole() || bytes > bytes_max && self.serving.is_suspended()
+        bytes > bytes_max
     }
 
     fn reason_to_stop(&self) -> Option<&'static str> {

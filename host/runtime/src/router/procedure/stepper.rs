@@ -41,6 +41,8 @@ pub(super) struct Stepper<'a> {
     address: Option<IpAddr>,
     /// The slot of the pool whose shared instance may be used.
     slot: Option<usize>,
+    /// Set once `slot` is one of those for streams without a log.
+    stream_slot: Option<Arc<usize>>,
     is_private: bool,
     failures: u8,
     version: Arc<GuestVersion>,
@@ -72,6 +74,7 @@ impl<'a> Stepper<'a> {
             address,
             slot: place.map(|(slot, _)| slot),
             is_private: place.is_none_or(|(_, is_isolated)| is_isolated),
+            stream_slot: None,
             failures: 0,
             version,
             execution: Some(execution),
@@ -94,8 +97,10 @@ impl<'a> Stepper<'a> {
         self.is_personal
     }
 
-    pub(super) fn is_suspended(&self) -> bool {
-        self.execution.as_ref().is_some_and(Execution::is_suspended)
+    /// Whether the procedure waits in an instance that no new procedure can enter.
+    pub(super) fn may_drop_log(&self) -> bool {
+        (self.is_private || self.stream_slot.is_some())
+            && self.execution.as_ref().is_some_and(Execution::is_suspended)
     }
 
     /// Runs the next round, and then waits if the service has used up its CPU quota.
@@ -155,14 +160,28 @@ impl<'a> Stepper<'a> {
         None
     }
 
-    /// Moves a procedure that is about to drop its log into an instance that no other can discard.
-    /// It stays where it is if there is no memory for that, or if its replay fails.
+    /// Moves a procedure that is about to drop its log into an instance of its own, or else into a
+    /// stream slot, where its next step replays it.
     pub(super) async fn leave_shared_instance(&mut self, log: &Arc<Log>) {
+        // Under a shortage of memory, streams are too many to get an instance each.
+        if !self.is_private && !self.version.procedures.is_short_of_memory() {
+            self.take_own_instance(log).await;
+        }
+        if !self.is_private && self.stream_slot.is_none() {
+            self.execution.iter_mut().for_each(Execution::unload);
+            let pool = &self.version.procedures;
+            self.stream_slot = self.slot.and_then(|slot| pool.stream_slot(slot));
+            self.slot = self.stream_slot.as_deref().copied();
+        }
+    }
+
+    /// Does nothing if there is no memory for another instance, or if the replay fails.
+    async fn take_own_instance(&mut self, log: &Arc<Log>) {
         let (version, log) = (Arc::clone(&self.version), Arc::clone(log));
         let memory = version
             .procedures
             .reserve_instance(self.address, INSTANCE_BYTES);
-        let Some(mut memory) = memory.filter(|_| !self.is_private) else {
+        let Some(mut memory) = memory else {
             return;
         };
         let replayed = self
@@ -173,7 +192,7 @@ impl<'a> Stepper<'a> {
             && memory.resize(own.private_bytes().unwrap_or(0))
         {
             (self.execution, self.instance_memory) = (Some(own), Some(memory));
-            (self.is_private, self.slot) = (true, None);
+            (self.is_private, self.slot, self.stream_slot) = (true, None, None);
         }
     }
 
