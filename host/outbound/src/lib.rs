@@ -17,7 +17,7 @@ use futures_util::stream::BoxStream;
 pub use self::admission::{Admitted, Counts, OpenRequests};
 pub use self::client::{Client, Response};
 pub use self::limits::Limits;
-pub use self::policy::{Denial, Policy, authorize};
+pub use self::policy::{Denial, Policy, SECRET_URLS, authorize};
 pub use self::request::{Payload, Request};
 
 /// The names and values of headers.

@@ -1,8 +1,9 @@
 //! Applies a service's allowlist, secrets and limits to its HTTP requests.
 
 use vnode::service::Service;
-use vnode_outbound::{Error, Limits, Policy, Request, Response};
+use vnode_outbound::{Error, Limits, Policy, Request, Response, SECRET_URLS};
 use vnode_ring::map::http_limits::HttpLimits;
+use vnode_ring::service::Endpoints;
 
 use crate::Runtime;
 use crate::observe::overloads::Cause;
@@ -41,6 +42,16 @@ impl Sender<'_> {
 impl Policy for Sender<'_> {
     fn allows(&self, url: &str) -> bool {
         self.service.settings().endpoints.allows(url)
+    }
+
+    fn allows_secret(&self, name: &str, url: &str) -> bool {
+        let config = self.service.settings().config;
+        let covers = |prefix: &str| {
+            let mut only = Endpoints::default();
+            only.set(prefix, true).is_ok() && only.allows(url)
+        };
+        let prefixes = config.get(&format!("{SECRET_URLS}{name}"));
+        prefixes.is_none_or(|all| all.split_whitespace().any(covers))
     }
 
     fn secret(&self, name: &str) -> Result<String, String> {

@@ -238,6 +238,10 @@ impl Policy for Secure {
         check_issuer(url).is_ok()
     }
 
+    fn allows_secret(&self, _: &str, _: &str) -> bool {
+        false
+    }
+
     fn secret(&self, _: &str) -> Result<String, String> {
         Err("an issuer gets no secrets".into())
     }

@@ -166,6 +166,23 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
     third.answer("200 OK\r\nLink: next", "");
     assert_has(&client.until_closed(), r#""link":"next""#);
 
+    // A restricted secret reaches no other URL, not even by a redirect within its origin.
+    let restrict = "service set relay --set vnode:secret-urls:KEY";
+    host(&relay.node, &format!("{restrict}={}", other.url));
+    let misdirected = relay.request("POST /whole", &["x-secret-key: KEY"]);
+    assert_has(&misdirected.until_closed(), "FETCHDENIED");
+    let url = &relay.endpoint.url;
+    host(
+        &relay.node,
+        &format!("{restrict}={url} --allow-http {url}b"),
+    );
+    let client = relay.request("POST /whole", &["x-secret-key: KEY"]);
+    let (mut first, head) = relay.endpoint.accept();
+    assert_has(&head, "s3cret");
+    first.answer("303 Go\r\nlocation: /v1b", "");
+    assert_has(&client.until_closed(), "FETCHDENIED");
+    relay.endpoint.assert_idle();
+
     relay.node.refuses(
         &["quota", "http", "relay", "--timeout", "16m"],
         &["15 minutes"],

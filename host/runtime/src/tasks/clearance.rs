@@ -39,6 +39,7 @@ pub(super) fn clear(
     match authorize(&Sender { runtime, service }, &request.url, &request.headers) {
         Ok(_) => Ok(()),
         Err(Denial::Secret(name, why)) => Err(blocked(why, Obstacle::Secret(name))),
+        Err(denial @ Denial::Restricted { .. }) => Err(Unanswered::Failed(denial.to_string())),
         Err(Denial::Url(_)) => Err(match suspended_prefix(runtime, service, &request.url) {
             Some(prefix) => blocked(NOT_ALLOWED.into(), Obstacle::Endpoint(prefix)),
             None => Unanswered::Failed(NOT_ALLOWED.into()),
