@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tests::site::Site;
+use tests::socket::Socket;
 use tests::{Node, Starter, arg, eventually};
 
 use crate::strong::{SMALL, deploy, retry};
@@ -114,6 +115,7 @@ fn files_are_stored_and_served_through_routes_urls_and_the_cli() {
     check_active_content(&site);
     check_forms(&node, &site);
     check_signed_urls(&node, &site);
+    check_live_urls(&node, &site);
     check_cli(&node);
 }
 
@@ -218,6 +220,30 @@ fn check_signed_urls(node: &Node, site: &Site) {
     });
     host(node, &format!("file remove album {id}"));
     assert_eq!((send((png, "two")), site.get(&url).status), (201, 404));
+}
+
+fn check_live_urls(node: &Node, site: &Site) {
+    let watch = |name: &str, args: Value| {
+        let mut socket = Socket::open(site);
+        (socket.watch(1, &format!("album/{name}"), &args), socket)
+    };
+    let (absent, mut lasting) = watch("LINK", json!(["live", 600_000]));
+    assert_eq!(absent, json!({"id": 1, "value": null}));
+    host(node, "file put album live /dev/null");
+    let url = lasting.receive()["value"].take();
+    for (name, args) in [("DISCARD", json!(["live"])), ("LINK", json!(["live", 1]))] {
+        assert_eq!(watch(name, args).0["error"]["code"], "INVALID");
+    }
+    assert_eq!(site.get(url.as_str().unwrap()).status, 200);
+
+    // Each new watcher causes a run. The URL is replaced at most once during three of them.
+    let [second, third] = [(); 2].map(|()| watch("LINK", json!(["live", 600_000])).0);
+    assert!(second["value"] == url || second == third);
+    let (first, mut brief) = watch("LINK", json!(["live", 2]));
+    let renewed = brief.receive();
+    assert!(renewed["value"].is_string() && renewed != first);
+    host(node, "file remove album live");
+    while lasting.receive() != absent {}
 }
 
 fn check_cli(node: &Node) {

@@ -1,5 +1,7 @@
 //! Signed URLs. Each carries a [`Grant`], its expiry and their MAC, so any node can verify it.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bincode::{Decode, Encode};
@@ -12,6 +14,8 @@ use crate::{Error, Files, NewFile, failed, refused};
 
 const LIFETIME_DEFAULT_MS: u64 = 3_600_000;
 const LIFETIME_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// A live query runs twice in a URL's lifetime, which must therefore not be shorter than this.
+const LIVE_LIFETIME_MIN_MS: u64 = 2000;
 
 /// What the holder of a URL may do. The order of the variants is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -82,11 +86,28 @@ impl Files {
         let lifetime_ms @ 1..=LIFETIME_MAX_MS = lifetime_ms.unwrap_or(LIFETIME_DEFAULT_MS) else {
             return Err(refused("INVALID", "a URL must expire after 1 ms to 7 days"));
         };
-        let token = grant.sign(&self.url_key().await?, self.node.now_ms() + lifetime_ms);
+        let token = grant.sign(&self.url_key().await?, self.expiry(lifetime_ms)?);
         Ok(format!(
             "/{RESERVED}/file/{}/{token}",
             self.node.service().name()
         ))
+    }
+
+    /// The runs of a live query sign the same URL for half of its lifetime, so that a browser does
+    /// not load the file again at each change. The query then runs again.
+    fn expiry(&self, lifetime_ms: u64) -> Result<u64, Error> {
+        let now_ms = self.node.now_ms();
+        let Some((query, _)) = &self.query else {
+            return Ok(now_ms + lifetime_ms);
+        };
+        if lifetime_ms < LIVE_LIFETIME_MIN_MS {
+            let why = format!("a live query's URL must last {LIVE_LIFETIME_MIN_MS} ms or more");
+            return Err(refused("INVALID", why));
+        }
+        let period_ms = lifetime_ms / 2;
+        let age_ms = now_ms % period_ms;
+        query.renew_after(Duration::from_millis(period_ms - age_ms));
+        Ok(now_ms - age_ms + lifetime_ms)
     }
 
     async fn url_key(&self) -> Result<[u8; 32], Error> {

@@ -23,6 +23,7 @@ use vnode::replica::DONE;
 use vnode::retry::{Backoff, is_outage};
 use vnode::service::Service;
 pub use vnode_outbound::{Body, Error};
+use vnode_replica::Watcher;
 pub use vnode_replica::files::Head;
 use vnode_replica::files::{FileKey, FileRequest};
 use vnode_ring::strong::{decode, encode};
@@ -82,10 +83,20 @@ pub trait Node: Send + Sync {
     fn now_ms(&self) -> u64;
 }
 
+/// A run of a live query, which must be repeated when what it has learnt of a file is outdated.
+pub trait LiveQuery: Send + Sync {
+    /// Notes that it will read a file of the entity with this hash.
+    fn will_read(&self, owner: u64);
+
+    /// Requests another run after at most this time.
+    fn renew_after(&self, time: Duration);
+}
+
 /// The files of one service.
 #[derive(Clone)]
 pub struct Files {
     node: Arc<dyn Node>,
+    query: Option<(Arc<dyn LiveQuery>, Watcher)>,
 }
 
 impl Files {
@@ -93,15 +104,32 @@ impl Files {
     pub fn new(node: impl Node + 'static) -> Files {
         Files {
             node: Arc::new(node),
+            query: None,
         }
+    }
+
+    /// The same files for a live query, whose node is `watcher`.
+    #[must_use]
+    pub fn watched_by(mut self, query: Arc<impl LiveQuery + 'static>, watcher: Watcher) -> Files {
+        let query: Arc<dyn LiveQuery> = query;
+        self.query = Some((query, watcher));
+        self
     }
 
     /// The file with this id, if it exists.
     pub async fn find(&self, id: &str) -> Result<Option<Head>, Error> {
-        match self.node.may_have_files() {
-            true => self.call(FileRequest::Get(self.key_of(id))).await,
-            false => Ok(None),
+        if !self.node.may_have_files() {
+            return Ok(None);
         }
+        let key = self.key_of(id);
+        let request = match &self.query {
+            Some((query, watcher)) => {
+                query.will_read(key.owner);
+                FileRequest::Watch(key, *watcher)
+            }
+            None => FileRequest::Get(key),
+        };
+        self.call(request).await
     }
 
     /// Like [`find`](Self::find), but fails with `NOTFOUND`.

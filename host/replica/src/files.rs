@@ -18,7 +18,7 @@ pub use self::rows::{
     is_head_key,
 };
 use crate::rows::RowStore;
-use crate::{Replica, ReplicaError, tasks};
+use crate::{Replica, ReplicaError, Watcher, tasks};
 
 /// The number of entries in a full page of the catalog.
 pub const PAGE_ENTRIES: usize = 1000;
@@ -48,6 +48,8 @@ pub enum FileRequest {
     Read(Chunk),
     /// Removes a chunk. Returns false if it must wait for a backup.
     Remove(Chunk),
+    /// Like `Get`, and tells a node of the owner's next change.
+    Watch(FileKey, Watcher),
 }
 
 /// Which claims no longer keep their content.
@@ -64,6 +66,7 @@ impl FileRequest {
     pub fn hash(&self) -> u64 {
         match self {
             Self::Get(file)
+            | Self::Watch(file, _)
             | Self::Claim(file, _)
             | Self::Publish(file, _)
             | Self::Delete(file, _)
@@ -85,7 +88,9 @@ impl FileRows<'_> {
     /// Stages a request's changes, and appends its answer to `out`.
     pub fn serve(&mut self, request: &FileRequest, out: &mut Vec<u8>) -> Result<(), ReplicaError> {
         match request {
-            FileRequest::Get(file) => out.extend(encode(&self.head(*file)?)),
+            FileRequest::Get(file) | FileRequest::Watch(file, _) => {
+                out.extend(encode(&self.head(*file)?))
+            }
             FileRequest::Claim(_, content) => {
                 self.store.check_room(self.row(b""), 1)?;
                 if self.get::<Claim>(&content.claim_key())?.is_none() {

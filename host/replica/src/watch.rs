@@ -8,6 +8,7 @@ use bincode::{Decode, Encode};
 use vnode_ring::NodeName;
 use vnode_store::Batch;
 
+use crate::files::is_head_key;
 use crate::internal::{is_internal_key, is_workflow_key};
 use crate::tasks::{Agenda, digest};
 
@@ -48,14 +49,14 @@ pub(crate) struct Watched {
 
 impl Watched {
     /// Reports each watched tag that `batch` changed. Of the host's internal rows, only those of
-    /// workflows count.
+    /// workflows and the heads of files count.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.tags.is_empty() {
             return;
         }
         for row in batch.changes().map(|change| change.row) {
-            if !is_internal_key(row.key) || is_workflow_key(row.key) {
+            if !is_internal_key(row.key) || is_workflow_key(row.key) || is_head_key(row.key) {
                 let watched = [row.hash, ALL_TAGS].map(|hash| self.tags.remove_entry(&hash));
                 self.report(watched.into_iter().flatten());
             }

@@ -33,6 +33,9 @@ pub(crate) fn serve(
         if replica.timeline().era() != 0 {
             involve_history(replica, &mut operation, request.now_ms)?;
         }
+        if let FileRequest::Watch(_, watcher) = operation {
+            replica.watch_for(hash, watcher);
+        }
         let mut reply = DONE.to_vec();
         replica
             .files(hash, request.now_ms)

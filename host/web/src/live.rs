@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, spawn_local};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use vnode::memory_budget::{MemoryBudget, Reservation};
 use vnode_protocol::app::Visibility;
 use vnode_runtime::pubsub::Dependencies;
@@ -248,14 +248,19 @@ impl Query {
     async fn follow(self: Arc<Self>, web: Arc<Web>, place: (IpAddr, usize)) {
         // When the runs began to fail, and the pause before the next one.
         let (mut served, mut outage) = (0, None::<(Instant, Duration)>);
+        let mut renewal = None;
         loop {
-            match outage {
-                None => self.dependencies.requested_after(served).await,
-                Some((_, backoff)) => sleep(backoff).await,
+            let requested = self.dependencies.requested_after(served);
+            match (outage, renewal) {
+                (Some((_, backoff)), _) => sleep(backoff).await,
+                (None, Some(at)) => timeout_at(at, requested).await.unwrap_or_default(),
+                (None, None) => requested.await,
             }
             let permit = web.live.running.acquire().await;
             served = self.dependencies.begin_run();
-            let (result, audience, is_complete) = Box::pin(self.run(&web, place)).await;
+            let run = Arc::new(QueryRun::new(&self.dependencies));
+            let (result, audience, is_complete) = Box::pin(self.run(&web, &run, place)).await;
+            renewal = run.renewal();
             drop(permit);
             outage = (!is_complete).then(|| match outage {
                 None => (Instant::now(), BACKOFF_FIRST),
@@ -272,6 +277,7 @@ impl Query {
     async fn run(
         &self,
         web: &Web,
+        run: &Arc<QueryRun>,
         (address, executor): (IpAddr, usize),
     ) -> (Found, Audience, bool) {
         let (
@@ -289,7 +295,6 @@ impl Query {
             };
             return (Err(Refusal::not_found()), audience, true);
         };
-        let run = Arc::new(QueryRun::new(&self.dependencies));
         let invoke = Invoke {
             target,
             input: Input::Args(args.clone()),
@@ -298,7 +303,7 @@ impl Query {
             token: None,
             executor: Some(executor),
             exchange: None,
-            liveness: Liveness::Query(Arc::clone(&run)),
+            liveness: Liveness::Query(Arc::clone(run)),
         };
         web.live.runs.fetch_add(1, Relaxed);
         let value = exchange::value(

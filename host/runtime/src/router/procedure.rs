@@ -275,16 +275,9 @@ async fn begin(
     };
     let outcome = match procedure.run_rounds(&calls).await {
         Ok(Next::Finished(outcome)) => Ok(outcome),
-        Ok(Next::Round(round)) if matches!(invoke.liveness, Liveness::Query(_)) => {
-            let operation = round.operations.first().map(|one| one.name.as_str());
-            Err(query::refusal(match operation {
-                Some("file-url") => "it signs a file's URL; return the file's id instead",
-                Some(name) if name.starts_with("file-") => "it uses files",
-                _ => "it fetches, streams or sleeps",
-            }))
-        }
         Ok(Next::Round(round)) => {
-            course.is_concurrent.store(true, Relaxed);
+            // A live query keeps the time limit of an ordinary procedure.
+            course.is_concurrent.store(calls.query().is_none(), Relaxed);
             calls.release_entities();
             version.procedures.note_concurrent(number);
             spans::note_long_wait();

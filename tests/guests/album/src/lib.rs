@@ -6,13 +6,16 @@ use guest_sdk::app::prelude::*;
 use guest_sdk::files::{self, NewFile};
 
 app! {
-    pub struct Albums as "album" = App::new().entities(&[Album::COMMANDS]).routes(routes![
-        PUT "/albums/{album}" [upload 5 << 30] => upload for anyone,
-        POST "/albums/{album}" [upload 64 << 20] => form for anyone,
-        GET "/albums/{album}" => show for anyone,
-        GET "/albums/{album}/tail" => tail for anyone,
-        POST "/albums/{album}/invite" => invite for anyone,
-    ]);
+    pub struct Albums as "album" = App::new()
+        .entities(&[Album::COMMANDS])
+        .procedures(&[PROCEDURES])
+        .routes(routes![
+            PUT "/albums/{album}" [upload 5 << 30] => upload for anyone,
+            POST "/albums/{album}" [upload 64 << 20] => form for anyone,
+            GET "/albums/{album}" => show for anyone,
+            GET "/albums/{album}/tail" => tail for anyone,
+            POST "/albums/{album}/invite" => invite for anyone,
+        ]);
 }
 
 entity! {
@@ -39,6 +42,26 @@ entity! {
                 _ => store::put(self.key(), id),
             }
         }
+    }
+}
+
+procedures! {
+    const PROCEDURES;
+
+    /// The URL of a file, if it exists
+    #[procedure(anonymous)]
+    async fn link(id: String, seconds: u64) -> Result<Option<String>> {
+        match files::info(&id).await? {
+            Some(_) => Ok(Some(files::url(&id, Duration::from_secs(seconds)).await?)),
+            None => Ok(None),
+        }
+    }
+
+    /// Delete a file, after a look at it
+    #[procedure(anonymous)]
+    async fn discard(id: String) -> Result<bool> {
+        files::info(&id).await?;
+        files::remove(&id).await
     }
 }
 

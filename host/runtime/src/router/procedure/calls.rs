@@ -27,12 +27,13 @@ use vnode_protocol::app::request_options::RequestOptions;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
+use vnode_replica::Watcher;
 use vnode_ring::map::sessions::Stamp;
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
 use self::atomic::ReadSet;
 pub(super) use self::atomic::Sequel;
-use super::{Liveness, idempotency, keys, query};
+use super::{Liveness, QueryRun, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
 use crate::registry::command_table::CommandTable;
@@ -129,6 +130,14 @@ impl<'a> Calls<'a> {
                 .map()
                 .app(service.name())
                 .map_or(0, |app| app.sessions.era()),
+        }
+    }
+
+    /// The run of a live query, if the procedure is one.
+    pub(super) fn query(&self) -> Option<&Arc<QueryRun>> {
+        match self.liveness {
+            Liveness::Query(query) => Some(query),
+            _ => None,
         }
     }
 
@@ -555,10 +564,12 @@ impl vnode_operations::Host for Calls<'_> {
     fn files(&self, writes: bool) -> Result<Files, Error> {
         self.has_written.fetch_or(writes, Relaxed);
         let service = self.runtime.service_at(self.service.index.into());
-        Ok(files::of(
-            self.runtime,
-            service.ok_or(Error::Aborted("the service was removed"))?,
-        ))
+        let service = service.ok_or(Error::Aborted("the service was removed"))?;
+        let (files, view) = (files::of(self.runtime, service), self.runtime.view());
+        Ok(match self.query() {
+            Some(query) => files.watched_by(Arc::clone(query), Watcher::of(view.me())),
+            None => files,
+        })
     }
 
     fn file_token(&self, owner: &str) -> Result<Vec<u8>, Error> {

@@ -20,6 +20,7 @@ use vnode_wasm::GuestError;
 use vnode_wasm::app::Operation;
 
 use super::calls::Calls;
+use super::query::check_operation;
 use super::{
     BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, ROUNDS_MAX,
     TIME_MAX, size_of_call, size_of_input,
@@ -125,6 +126,9 @@ impl Open<'_> {
     fn poll_results(&mut self, context: &mut Context<'_>) -> Poll<Vec<Vec<u8>>> {
         let mut ended = mem::take(&mut self.ended);
         while let Poll::Ready((id, result)) = self.operations.poll_ended(context) {
+            if let Some(query) = self.host.query() {
+                query.note_failure(&result);
+            }
             ended.insert(Entry::Operation(id), result);
         }
         for _ in 0..CALLS_AT_ONCE {
@@ -238,6 +242,9 @@ impl Procedure<'_> {
         let base_bytes = BASE_BYTES + size_of_input(&self.log.input);
         let mut log_bytes = self.memory.bytes() - base_bytes;
         loop {
+            if host.query().is_some() {
+                round.operations.iter().try_for_each(check_operation)?;
+            }
             match open.entries.len() + round.operations.len() + round.calls.len() {
                 0 => {
                     return Err(self.report(

@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::Annotated;
 use vnode::service::Service;
+use vnode_files::LiveQuery;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_wasm::app::Operation;
 
 use crate::Runtime;
 use crate::pubsub::Dependencies;
@@ -19,6 +24,7 @@ pub struct QueryRun {
     dependencies: Arc<Dependencies>,
     is_personal: AtomicBool,
     is_incomplete: AtomicBool,
+    renewal: Mutex<Option<Instant>>,
 }
 
 impl QueryRun {
@@ -28,6 +34,7 @@ impl QueryRun {
             dependencies: Arc::clone(dependencies),
             is_personal: AtomicBool::new(false),
             is_incomplete: AtomicBool::new(false),
+            renewal: Mutex::default(),
         }
     }
 
@@ -40,6 +47,12 @@ impl QueryRun {
     /// nothing, even if the guest has handled the error, and no change will make it run again.
     pub fn is_incomplete(&self) -> bool {
         self.is_incomplete.load(Relaxed)
+    }
+
+    /// When the query must run again to replace the URLs that it has signed.
+    #[doc(hidden)]
+    pub fn renewal(&self) -> Option<Instant> {
+        *self.renewal.lock()
     }
 
     pub(super) fn note_personal(&self, is_personal: bool) {
@@ -78,6 +91,26 @@ impl QueryRun {
         self.note_personal(true);
         self.note_failure(&reply);
         reply
+    }
+}
+
+impl LiveQuery for QueryRun {
+    fn will_read(&self, owner: u64) {
+        self.dependencies.will_read(owner);
+    }
+
+    fn renew_after(&self, time: Duration) {
+        let (mut renewal, at) = (self.renewal.lock(), Instant::now() + time);
+        *renewal = Some(renewal.map_or(at, |other| other.min(at)));
+    }
+}
+
+/// Refuses an operation that has an effect, or whose result a live query could not follow.
+pub(super) fn check_operation(operation: &Operation) -> Result<(), Failure> {
+    match operation.name.as_str() {
+        "file-info" | "file-url" | "abort" => Ok(()),
+        name if name.starts_with("file-") => Err(refusal("it opens, uploads or deletes a file")),
+        _ => Err(refusal("it fetches, streams or sleeps")),
     }
 }
 
