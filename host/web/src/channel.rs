@@ -19,13 +19,15 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
 use vnode::memory_budget::Reservation;
 use vnode::streaks::Streaks;
+use vnode_cluster::failpoint::fails;
 use vnode_ring::NodeName;
 use vnode_runtime::peer::{peers_up, rpc};
 
 use self::roster::{Members, Roster};
-use crate::Web;
 use crate::live::Answer;
 use crate::refusal::Refusal;
+use crate::watch::Client;
+use crate::{Web, clients};
 
 /// The limits on the members of a channel, and on a node's channels and announcements in flight.
 const MEMBERS_MAX: usize = 500;
@@ -75,6 +77,7 @@ struct Channel {
 }
 
 struct State {
+    /// The memory of the members on other nodes.
     memory: Reservation,
     roster: Roster,
     /// The list that members are shown; `None` until it includes the newest of them.
@@ -86,6 +89,7 @@ struct State {
 struct Seat {
     channel: Arc<Channel>,
     id: u64,
+    memory: Reservation,
 }
 
 impl Default for Channels {
@@ -113,14 +117,11 @@ impl Announcement {
 }
 
 impl Seat {
-    /// Adds a member, whose `wake` is notified when the list changes.
-    fn take(
-        web: &Arc<Web>,
-        name: Name,
-        id: u64,
-        entry: String,
-        wake: &Arc<Notify>,
-    ) -> Result<Seat, Refusal> {
+    /// Adds a member, whose client is woken when the list changes.
+    fn take(client: &Client, name: Name, id: u64, entry: String) -> Result<Seat, Refusal> {
+        let (web, address) = (&client.web, clients::network(client.address));
+        let mut memory = web.live.reserve_members(Some(address));
+        make_room(&mut memory, &entry)?;
         let mut open = web.channels.open.lock();
         if open.len() >= CHANNELS_MAX && !open.contains_key(&name) {
             return Err(Refusal::busy());
@@ -130,7 +131,7 @@ impl Seat {
                 name: name.clone(),
                 changed: Notify::new(),
                 state: Mutex::new(State {
-                    memory: web.live.reserve_members(),
+                    memory: web.live.reserve_members(None),
                     roster: Roster::default(),
                     list: None,
                     wakers: BTreeMap::new(),
@@ -148,24 +149,23 @@ impl Seat {
                 why,
             ));
         }
-        // Even a refusal must wake a new channel, so that it closes.
         channel.changed.notify_one();
-        state.make_room(entry.len())?;
         if state.roster.own().is_empty() {
             state.refresh(web);
         }
         state.roster.set(id, Some(entry));
-        state.wakers.insert(id, Arc::clone(wake));
+        state.wakers.insert(id, Arc::clone(&client.wake));
         state.list = None;
         let channel = Arc::clone(channel);
-        Ok(Seat { channel, id })
+        Ok(Seat {
+            channel,
+            id,
+            memory,
+        })
     }
 
-    fn update(&self, entry: String) -> Result<(), Refusal> {
-        let mut state = self.channel.state.lock();
-        let old = state.roster.own().get(&self.id).map_or(0, String::len);
-        state.make_room(entry.len().saturating_sub(old))?;
-        drop(state);
+    fn update(&mut self, entry: String) -> Result<(), Refusal> {
+        make_room(&mut self.memory, &entry)?;
         self.set(Some(entry));
         Ok(())
     }
@@ -192,17 +192,17 @@ impl State {
         self.roster
             .refresh(peers_up(&web.runtime.view()).cloned().collect());
     }
+}
 
-    /// Fails unless the memory of live queries has room for further bytes of members. A member
-    /// counts twice, since the list repeats it. The next pass corrects the reservation.
-    fn make_room(&mut self, bytes: usize) -> Result<(), Refusal> {
-        let before = self.memory.bytes();
-        if bytes == 0 || self.memory.grow(2 * bytes) {
-            return Ok(());
-        }
-        _ = self.memory.resize(before);
-        Err(Refusal::busy())
+/// Fails unless the memory of live queries has room for a member's entry. That counts twice, since
+/// the list repeats it.
+fn make_room(memory: &mut Reservation, entry: &str) -> Result<(), Refusal> {
+    let before = memory.bytes();
+    if memory.resize(2 * entry.len()) {
+        return Ok(());
     }
+    _ = memory.resize(before);
+    Err(Refusal::busy())
 }
 
 impl Channel {
@@ -246,7 +246,7 @@ impl Channel {
     fn publish(&self) {
         let mut state = self.state.lock();
         // The members of peers are counted but never refused, since their own nodes bound them.
-        let bytes = 2 * state.roster.bytes();
+        let bytes = 2 * state.roster.peer_bytes();
         _ = state.memory.resize(bytes);
         let list = Answer::public(state.roster.to_json());
         if state
@@ -280,6 +280,7 @@ impl Channel {
         let reply = rpc::call(&web.runtime, &node, &AnnounceMembers { announcement }).await;
         drop(permit);
         let has_channel = rpc::if_supported(reply).ok().map(Option::unwrap_or_default);
+        let has_channel = has_channel.filter(|_| !fails("channel-announced"));
         let failing = &web.channels.failing;
         if has_channel.is_some() {
             failing.end(&node);
@@ -288,5 +289,28 @@ impl Channel {
             sleep(RETRY_AFTER).await;
         }
         (node, has_channel)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+    use crate::live::Live;
+
+    #[test]
+    fn the_members_of_one_address_are_bounded_and_leave_room_for_others() {
+        let (live, entry) = (Live::default(), "x".repeat(2 << 10));
+        let join = |host: u8| {
+            let mut memory = live.reserve_members(Some(IpAddr::from([192, 0, 2, host])));
+            make_room(&mut memory, &entry).ok().map(|()| memory)
+        };
+        let mut members = Vec::from_iter((0..100_000).map_while(|_| join(1)));
+        assert_eq!(members.len(), 65_536);
+        assert!(join(2).is_some());
+        assert!(make_room(&mut members[0], &entry.repeat(2)).is_err());
+        members.pop();
+        assert!(join(1).is_some());
     }
 }

@@ -154,9 +154,9 @@ impl Live {
         (self.queries.lock().len(), self.runs.load(Relaxed))
     }
 
-    /// An empty reservation for the members of a channel.
-    pub(crate) fn reserve_members(&self) -> Reservation {
-        self.values.reserve(None)
+    /// An empty reservation for the members of a channel, or for the one with this address.
+    pub(crate) fn reserve_members(&self, address: Option<IpAddr>) -> Reservation {
+        self.values.reserve(address)
     }
 
     /// Reserves memory for a value, on the account of the address that has started its query.

@@ -219,7 +219,7 @@ impl<R> Watch<R> {
         let mut answer = self.permitted_answer(client).await?;
         if let Some(membership) = &mut self.membership {
             let question = self.subscription.question();
-            answer = membership.follow(&client.web, &client.wake, question, answer)?;
+            answer = membership.follow(client, question, answer)?;
         }
         let Some(answer) = answer.filter(|answer| self.is_new(answer)) else {
             return Ok(None);

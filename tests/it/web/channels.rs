@@ -1,11 +1,15 @@
 //! Channels, and version 2 of the socket protocol.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use tests::site::Site;
 use tests::socket::Socket;
+use tests::{Cluster, eventually};
 
 use super::{cluster_of, desk};
-use crate::strong::in_memory;
+use crate::overload::problem;
+use crate::strong::{await_in_sync, deploy, in_memory};
 
 fn join(site: &Site, user: &str, room: &str) -> Socket {
     let token = site.call("desk/TOKEN", &json!([user, 3600])).json()["value"].take();
@@ -69,6 +73,46 @@ fn a_member_leaves_with_its_permission_its_token_its_socket_or_its_node() {
     await_members(&mut ada, &json!({"ada": null, "di": null}));
     cluster.kill(3);
     await_members(&mut ada, &alone);
+}
+
+#[test]
+fn a_peer_that_takes_no_announcements_is_reported_until_it_does() {
+    let cluster = Cluster::faulty(2, &in_memory()).joined();
+    let node = cluster.node(1);
+    deploy(node, "desk", &[]);
+    await_in_sync(&cluster);
+    cluster.fail_at(1, "channel-announced", 1000);
+    let _ada = join(&Site::of(node), "ada", "tea");
+    let stale = eventually("the problem", || problem(node, "channels_stale"));
+    assert!(stale.contains(&cluster.node(2).name), "{stale}");
+    eventually("its end", || {
+        // The node counts its failures down in the same file, and may overwrite this.
+        cluster.fail_at(1, "channel-announced", 0);
+        problem(node, "channels_stale").is_none().then_some(())
+    });
+}
+
+#[test]
+fn a_full_channel_refuses_the_next_member() {
+    let (_node, site) = desk(&[]);
+    let token = site.call("desk/TOKEN", &json!(["ada", 3600])).json()["value"].take();
+    // Patches keep the lists short that the members get while the channel fills.
+    let _members = [(); 5].map(|()| {
+        let mut socket = Socket::with_patches(&site);
+        socket.send(&json!({"auth": token}));
+        let mut waiting = BTreeSet::from_iter(0..100_u64);
+        for id in &waiting {
+            socket.send(&json!({"id": id, "service": "desk", "join": "ENTER", "args": ["tea"]}));
+        }
+        while !waiting.is_empty() {
+            let message = socket.receive();
+            assert!(message["error"].is_null(), "{message}");
+            waiting.remove(&message["id"].as_u64().unwrap());
+        }
+        socket
+    });
+    assert_eq!(join(&site, "bob", "tea").receive()["error"]["code"], "BUSY");
+    await_members(&mut join(&site, "bob", "jam"), &json!({"bob": null}));
 }
 
 #[test]

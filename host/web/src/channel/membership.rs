@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::sync::Notify;
 
 use super::{Name, Seat};
-use crate::Web;
 use crate::live::{Answer, Question};
 use crate::refusal::Refusal;
+use crate::watch::Client;
 
 /// The limit on a member's state, and on the value that admits it, as JSON.
 const JSON_BYTES_MAX: usize = 1 << 10;
@@ -86,8 +85,7 @@ impl Membership {
     /// list of members, or the query's error.
     pub(crate) fn follow(
         &mut self,
-        web: &Arc<Web>,
-        wake: &Arc<Notify>,
+        client: &Client,
         question: &Question,
         answer: Option<Arc<Answer>>,
     ) -> Result<Option<Arc<Answer>>, Refusal> {
@@ -99,13 +97,13 @@ impl Membership {
             let Admission { channel, member } = Admission::parse(value)?;
             self.seat
                 .take_if(|seat| seat.channel.name.channel != channel);
-            let new_id = || vnode::seed(web.runtime.router.next_id());
+            let new_id = || vnode::seed(client.web.runtime.router.next_id());
             let (id, state) = (
                 self.seat.as_ref().map_or_else(new_id, |seat| seat.id),
                 &self.state.0,
             );
             let entry = format!(r#"{{"id":"{id:016x}","member":{member},"state":{state}}}"#);
-            match &self.seat {
+            match &mut self.seat {
                 Some(seat) => seat.update(entry)?,
                 None => {
                     let name = Name {
@@ -113,7 +111,7 @@ impl Membership {
                         query: question.name.clone(),
                         channel,
                     };
-                    self.seat = Some(Seat::take(web, name, id, entry, wake)?);
+                    self.seat = Some(Seat::take(client, name, id, entry)?);
                 }
             }
             self.applied = answer;

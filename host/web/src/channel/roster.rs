@@ -30,9 +30,9 @@ impl Roster {
         self.own.len() + self.peers.values().map(Members::len).sum::<usize>()
     }
 
-    /// The size of all members' JSON.
-    pub(super) fn bytes(&self) -> usize {
-        let all = self.peers.values().chain([&self.own]);
+    /// The size of the JSON of the peers' members.
+    pub(super) fn peer_bytes(&self) -> usize {
+        let all = self.peers.values();
         all.flat_map(Members::values).map(String::len).sum()
     }
 
