@@ -38,44 +38,60 @@ pub(super) fn deploy(session: &mut Session<'_>, args: &DeployProject) -> anyhow:
     let endpoint = endpoint(&project, &session.global().endpoint)?;
     let client = session.long_timeout_client_of(&endpoint)?;
     // A wrong address or token should not wait for the build.
-    client.fetch(routes::list_services())?;
-    let component = project.package(&project.build(Purpose::Release)?)?;
-    let upload = |plan| send(&client, &project, &component, &args.terms, plan);
-    let plan = spin_while(session, rollout::UPLOADING, || upload(true))?;
-    let missing_secrets = match plan.is_new {
-        true => project.secrets.clone(),
-        false => secrets::missing(&client, &project)?,
+    let services = client.fetch(routes::list_services())?.services;
+    let exists = services
+        .iter()
+        .any(|one| one.name.eq_ignore_ascii_case(&project.service));
+    let component = project.package(&project.build(Purpose::Release)?, Purpose::Release)?;
+    let missing_secrets = match exists {
+        true => secrets::missing(&client, &project)?,
+        false => project.secrets.clone(),
     };
+    let wanted = missing_secrets.iter().filter(|_| !args.dry_run);
+    let values = wanted.map(|name| secrets::obtain(name));
+    let values = values.collect::<anyhow::Result<Vec<_>>>()?;
+
+    // A new version needs its secrets from its start, but a refused deploy must set none.
+    let is_plan = args.dry_run || exists && !values.is_empty();
+    let upload = |plan| send(&client, &project, &component, &args.terms, plan);
+    let deploy = spin_while(session, rollout::UPLOADING, || match upload(is_plan) {
+        // Only a plan shows all the changes that need force.
+        Err(refusal @ ClientError::Refused { status: 409, .. }) if !is_plan => {
+            let plan = upload(true).ok();
+            plan.filter(|plan| unforced(plan, &args.terms).is_some())
+                .ok_or(refusal)
+        }
+        answer => answer,
+    })?;
     let mut report = Report {
-        changed: has_changes(&plan) || !missing_secrets.is_empty(),
+        changed: has_changes(&deploy) || !missing_secrets.is_empty(),
         dry_run: args.dry_run,
         missing_secrets,
-        deploy: plan,
+        deploy,
     };
     if !session.wants_json() {
         session.print(&plan_text(session, &report, &endpoint))?;
     }
-    let unforced = report.deploy.plan.as_ref().filter(|_| !args.terms.force);
-    if let Some(why) = unforced.and_then(|plan| plan.changes.needs_force.first()) {
+    if let Some(why) = unforced(&report.deploy, &args.terms) {
         session.print_either(&report, "")?;
         bail!(Failure::refused(why).next("nothing was changed; --force accepts the change"));
     }
     if args.dry_run {
         return session.print_either(&report, "nothing was changed\n");
     }
-
-    let values = report
-        .missing_secrets
-        .iter()
-        .map(|name| secrets::obtain(name));
-    let values = values.collect::<anyhow::Result<Vec<_>>>()?;
-    // Only a service that exists can have secrets, and a new version needs them from its start.
-    let added = report.deploy.is_new.then(|| upload(false)).transpose()?;
     for (name, value) in report.missing_secrets.iter().zip(values) {
         client.send(routes::set_secret(&project.service, name, value.as_bytes()))?;
     }
-    report.deploy = added.map_or_else(|| upload(false), Ok)?;
+    if is_plan {
+        report.deploy = upload(false)?;
+    }
     finish(session, &client, report)
+}
+
+/// The first change that needs `--force`, unless that is given.
+fn unforced<'a>(deploy: &'a ProjectDeploy, terms: &Terms) -> Option<&'a String> {
+    let plan = deploy.plan.as_ref().filter(|_| !terms.force)?;
+    plan.changes.needs_force.first()
 }
 
 /// Waits for the rollout, if there is one, and prints the outcome.

@@ -133,4 +133,12 @@ fn a_deploy_is_one_version_that_a_rollback_takes_back() {
     eventually("the earlier size of the history", || {
         (node.json("/v1/services/shop/history")["bytes_max"] == 1 << 20).then_some(())
     });
+
+    // A project without pages gets its client too.
+    let (root, source) = (project.0.path(), guest("desk"));
+    let client = "client = { lang = 'typescript', out = 'client' }";
+    let text = format!("service = 'shop'\nsource = {source:?}\n{client}");
+    fs::write(root.join("vnode.toml"), text).unwrap();
+    project.deploy(node, &["--unguarded"]);
+    assert!(root.join("client/index.ts").is_file());
 }

@@ -79,7 +79,7 @@ impl Swapper {
         project: &Project,
         file: &Path,
     ) -> anyhow::Result<Option<String>> {
-        let (client, bytes) = (&self.client, project.package(file)?);
+        let (client, bytes) = (&self.client, project.package(file, Purpose::Dev)?);
         let deploy = forcing(session, |terms| {
             project::send(client, project, &bytes, terms, false)
         })?;

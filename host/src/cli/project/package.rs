@@ -32,10 +32,14 @@ impl Project {
         Ok(())
     }
 
-    /// Builds the pages, and returns the guest with them and the settings.
-    pub(crate) fn package(&self, guest: &Path) -> anyhow::Result<Vec<u8>> {
-        if let Some(line) = self.pages.as_ref().and_then(|pages| pages.build.as_ref()) {
+    /// Builds the client and the pages, and returns the guest with the pages and the settings.
+    pub(crate) fn package(&self, guest: &Path, purpose: Purpose) -> anyhow::Result<Vec<u8>> {
+        let build = self.pages.as_ref().and_then(|pages| pages.build.as_ref());
+        // `host dev` can spare this compile, and ask its node afterwards.
+        if build.is_some() || purpose == Purpose::Release {
             self.write_client(|| generate::describe(guest, Some(&self.service)))?;
+        }
+        if let Some(line) = build {
             let status = self.shell(line).status().context("cannot run sh")?;
             if !status.success() {
                 let failure = Failure::new(format!("`{line}` has failed with {status}"));
