@@ -262,9 +262,13 @@ impl Connection {
 }
 
 impl Ticket {
+    pub(crate) fn address(&self) -> IpAddr {
+        self.0.account.address
+    }
+
     /// The refusal of this request at a limit.
     pub(crate) fn over(&self, limit: Limit) -> Refusal {
-        Refusal::over(limit, self.0.account.address)
+        Refusal::over(limit, self.address())
     }
 
     /// Counts the request against the rate of its user too.

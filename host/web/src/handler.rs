@@ -396,12 +396,7 @@ impl<'a> Handler<'a> {
         let settings = &self.web.settings;
         let body = match site.manifest().uploads.get(&route.procedure) {
             Some(max) => {
-                self.upload = Some(streaming::upload(
-                    body,
-                    *max,
-                    settings.read_timeout,
-                    ticket,
-                )?);
+                self.upload = Some(streaming::upload(body, *max, self.web, ticket)?);
                 Vec::new()
             }
             None => exchange::read_body(body, settings, ticket).await?,

@@ -18,6 +18,7 @@ const FULL_FOR: Duration = Duration::from_secs(10);
 pub(crate) enum Limit {
     HeadSize,
     BodySize,
+    UploadSize,
     ReadTime,
     Rate,
     UserRate,
@@ -58,6 +59,8 @@ impl Limit {
                 "the headers are too long", "look for large cookies or tokens"),
             Limit::BodySize => ("body_size", SIZE,
                 "the message is too long", "raise --web-body-bytes-max"),
+            Limit::UploadSize => ("upload_size", SIZE,
+                "the upload is too long", "raise the limit of the route or of the signed URL"),
             Limit::ReadTime => ("read_time", TIME,
                 "the request did not arrive in time", "raise --request-read-timeout"),
             Limit::Rate => ("client_rate", CLIENT,

@@ -1,6 +1,7 @@
 //! Answers with a stored file, and serves signed URLs.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{self, HeaderMap};
@@ -36,7 +37,7 @@ pub(crate) type Answer = (Response, Option<Body>);
 
 /// One request for a service's files.
 pub(crate) struct Transfer<'a> {
-    web: &'a Web,
+    web: &'a Arc<Web>,
     files: Files,
     request: &'a Parts,
     ticket: &'a mut Ticket,
@@ -44,7 +45,7 @@ pub(crate) struct Transfer<'a> {
 
 impl<'a> Transfer<'a> {
     pub(crate) fn new(
-        web: &'a Web,
+        web: &'a Arc<Web>,
         site: &Site,
         request: &'a Parts,
         ticket: &'a mut Ticket,
@@ -94,12 +95,7 @@ impl<'a> Transfer<'a> {
             ));
         }
         self.ticket.hold(buffered(new.bytes_max()))?;
-        let body = streaming::upload(
-            body,
-            new.bytes_max(),
-            self.web.settings.read_timeout,
-            self.ticket,
-        )?;
+        let body = streaming::upload(body, new.bytes_max(), self.web, self.ticket)?;
         let file = self.files.put(&new, body).await.map_err(refusal)?;
         Ok((
             json_response(StatusCode::CREATED, self.files.describe(&file).to_string()),

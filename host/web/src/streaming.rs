@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -17,6 +16,7 @@ use vnode_runtime::Runtime;
 use vnode_runtime::observe::spans;
 use vnode_runtime::router::procedure::{self, HttpResponse, Input, Invoke, Outcome};
 
+use crate::Web;
 use crate::clients::Ticket;
 use crate::limits::Limit;
 use crate::refusal::Refusal;
@@ -32,30 +32,35 @@ pub(crate) struct Remainder {
     pub(crate) ticket: Option<Ticket>,
 }
 
-/// A request's body of at most `bytes_max`. Each chunk must arrive within `patience`.
+/// A request's body of at most `bytes_max`. Each chunk must arrive within the read timeout.
 pub(crate) fn upload(
     body: Incoming,
     bytes_max: u64,
-    patience: Duration,
+    web: &Arc<Web>,
     ticket: &Ticket,
 ) -> Result<Body, Refusal> {
     let too_large = move || format!("the body is longer than {bytes_max} bytes");
     if body.size_hint().lower() > bytes_max {
-        return Err(ticket.over(Limit::BodySize).saying(too_large()));
+        return Err(ticket.over(Limit::UploadSize).saying(too_large()));
     }
-    let next = move |(mut body, room): (Incoming, u64)| async move {
-        let data = match timeout(patience, body.frame()).await {
+    let client = Some(ticket.address());
+    let next = move |(mut body, room, web): (Incoming, u64, Arc<Web>)| async move {
+        let data = match timeout(web.settings.read_timeout, body.frame()).await {
             Ok(None) => return Ok(None),
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             Ok(Some(Err(_))) => return Err(Error::Aborted("the request's body is incomplete")),
-            Err(_) => return Err(Error::Aborted("the request's body did not arrive in time")),
+            Err(_) => {
+                web.refusals.note(Limit::ReadTime, client);
+                return Err(Error::Aborted("the request's body did not arrive in time"));
+            }
         };
-        let room = room
-            .checked_sub(data.len() as u64)
-            .ok_or_else(|| Error::TooBig(too_large()))?;
-        Ok(Some((data, (body, room))))
+        let Some(room) = room.checked_sub(data.len() as u64) else {
+            web.refusals.note(Limit::UploadSize, client);
+            return Err(Error::TooBig(too_large()));
+        };
+        Ok(Some((data, (body, room, web))))
     };
-    Ok(stream::try_unfold((body, bytes_max), next).boxed())
+    Ok(stream::try_unfold((body, bytes_max, Arc::clone(web)), next).boxed())
 }
 
 /// Links a call to its client, who counts as gone once the result is dropped.

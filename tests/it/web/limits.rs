@@ -87,6 +87,21 @@ fn the_read_timeout_ends_unfinished_input_but_no_idle_connection() {
 }
 
 #[test]
+fn a_streamed_upload_that_stalls_or_outgrows_its_limit_is_reported() {
+    let (node, site) = desk(&["--request-read-timeout", "2s"]);
+    deploy(&node, "album", &["--mount", "/album"]);
+    let invitation = site.send("POST /album/albums/a/invite", "").json();
+    let head = format!(
+        "PUT {} HTTP/1.1\r\ncontent-type: image/png\r\ntransfer-encoding: chunked\r\n",
+        invitation["url"].as_str().unwrap()
+    );
+    assert_has(&open(&site, &head, b"4\r\nfour\r\n").1, "HTTP/1.1 413");
+    assert_reported(&node, "upload_size");
+    assert_has(&open(&site, &head, b"").1, "HTTP/1.1 4");
+    assert_reported(&node, "read_time");
+}
+
+#[test]
 fn behind_a_proxy_sockets_and_event_streams_count_against_their_client() {
     let flags = "--web-proxies 127.0.0.1/32 --web-client-connections-max 5 \
                  --web-body-bytes-max 8MiB --request-read-timeout 600s";
