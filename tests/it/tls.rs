@@ -289,3 +289,20 @@ fn a_tls_connection_opened_while_the_node_is_joining_works_after_the_join() {
     });
     assert_eq!(certificates.connect(first.resp).run("GET k").text(), "v");
 }
+
+#[test]
+fn an_outside_request_trusts_the_cas_of_the_system_and_no_other() {
+    let [known, unknown] = [(); 2].map(|()| Certificates::new(&[]));
+    let (guest, ca) = (tests::guest("relay"), known.file("ca.pem"));
+    let caller = Starter::new(&[KV, &["--vnode", arg(&guest)]].concat());
+    let caller = caller.env("SSL_CERT_FILE", arg(&ca)).start();
+    for (certificates, is_trusted) in [(known, true), (unknown, false)] {
+        let endpoint = certificates.starter(&[]).start();
+        let url = format!("https://{}/none", endpoint.http);
+        caller.must(&["service", "set", "relay", "--allow-http", &url]);
+        match caller.client().run(&format!("LOAD {url}")) {
+            Reply::Error(why) => assert!(!is_trusted && why.contains("certificate"), "{why}"),
+            _ => assert!(is_trusted),
+        }
+    }
+}

@@ -185,6 +185,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "Bearer e30.e30.e30",
         "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJ2bm9kZTphIn0.AAAA",
         r#"{"args": ["a", 1, {"base64": "/w=="}, [null]]}"#,
+        r#"{"id": 1, "service": "a", "call": "B", "args": [2], "key": "c", "anonymous": true}"#,
+        r#"{"id": "a", "service": "a", "join": "B", "args": [], "state": {"at": [1e3, -2]}}"#,
+        "args=%5B%22a%22,1%5D",
     ];
     let frames = b"\x01\x83\x01\x02\x03\x04Hel\x89\x80\0\0\0\0\x80\xfe\0\x02\0\0\0\0lo";
     texts
