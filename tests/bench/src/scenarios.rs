@@ -10,6 +10,7 @@ mod operations;
 mod overload;
 mod platforms;
 mod sql;
+mod streams;
 mod throughput;
 mod transfers;
 mod web;
@@ -55,6 +56,8 @@ pub(crate) enum Scenario {
     Languages,
     /// Uploads and downloads compared with SeaweedFS, and commands during an upload
     Files,
+    /// The delay and the memory of relayed streams
+    Streams,
     /// Size, first start, memory and durable writes of one application in each language
     Footprint,
     /// Startup time, memory use and the KEYS command
@@ -99,6 +102,7 @@ impl Scenario {
             Scenario::Redis => throughput::redis(bench),
             Scenario::Languages => throughput::languages(bench),
             Scenario::Files => files::run(bench),
+            Scenario::Streams => streams::run(bench),
             Scenario::Footprint => footprint::run(bench),
             Scenario::Start => data::start(bench),
             Scenario::Large => data::large(bench),
