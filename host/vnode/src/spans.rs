@@ -300,4 +300,12 @@ mod tests {
             [10, 5, 10]
         );
     }
+
+    #[test]
+    fn the_traces_of_web_clients_have_a_rate_of_their_own() {
+        let (tracer, now) = (Tracer::default(), Instant::now());
+        tracer.export_to(drop, 10);
+        let admitted = (0..100).filter(|_| tracer.admit_untrusted(now)).count();
+        assert!((10..=11).contains(&admitted) && tracer.start_trace(now));
+    }
 }
