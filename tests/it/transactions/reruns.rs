@@ -33,6 +33,29 @@ fn a_retry_reads_afresh_if_the_first_attempt_has_failed_between_its_reads() {
 }
 
 #[test]
+fn a_retry_that_gets_past_a_caught_error_repeats_no_later_transaction() {
+    let cluster = cluster_of(1, "teller", &in_memory());
+    let node = cluster.node(1);
+    let send_all = || {
+        for (list, first) in [
+            ("x", "ITEMS a; AWAIT_ITEM gate; ITEMS b"),
+            ("y", "AWAIT_ITEM gate; ITEMS b"),
+            ("z", "AWAIT_ITEM gate; atomic PUSH b 1"),
+        ] {
+            let second = format!("atomic PUSH {list} 1");
+            let words = ["VNODE.WITH", "ID", list, "--", "REGARDLESS", first, &second];
+            assert_eq!(node.client().call(&words).text(), "[]", "{first}");
+        }
+    };
+    send_all();
+    deploy(node, "teller", &["--as", "gates"]);
+    await_in_sync(&cluster);
+    node.client().run("gates.PUSH gate 0");
+    send_all();
+    assert_eq!(items(node, &["x", "y", "z"]), "[[1], [1], [1]]");
+}
+
+#[test]
 fn a_transaction_covers_the_reads_that_no_operation_has_followed() {
     let cluster = cluster_of(1, "teller", &in_memory());
     let node = cluster.node(1);

@@ -145,6 +145,13 @@ procedures! {
         Ok(join(consistent(perform(&script)), sleep).await?.0)
     }
 
+    /// Run a script, and then another even if the first has failed
+    #[procedure]
+    async fn regardless(first: String, second: String) -> Result<String> {
+        drop(consistent(perform(&first)).await);
+        perform(&second).await
+    }
+
     /// Run a script's commands one by one, without any isolation
     #[procedure]
     async fn unisolated(script: String) -> Result<String> {

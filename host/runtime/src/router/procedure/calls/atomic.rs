@@ -299,24 +299,29 @@ impl Calls<'_> {
         let result = self
             .commit(&ranges, (call, nth), &mut ReadSet::default())
             .await?;
-        result.ok_or_else(once::reused)
+        result.ok_or_else(|| {
+            // Gives the number back, for the same reason as `run_covering`.
+            let _ = (self.transactions).compare_exchange(nth + 1, nth, Relaxed, Relaxed);
+            once::reused()
+        })
     }
 
     /// Runs a transaction that covers the reads of these rounds.
     pub(crate) async fn run_covering(&self, calls: &[Call], rounds: &[Round]) -> Sequel {
-        let sequel = self
-            .try_covering(calls, rounds)
-            .await
-            .unwrap_or_else(|failure| {
-                let error = reply::encode(&failure);
-                if let Liveness::Query(query) = self.liveness {
-                    query.note_failure(&error);
-                }
-                Sequel::Resume(error)
-            });
+        let tried = self.try_covering(calls, rounds).await;
+        // An earlier attempt has made another transaction under this number. The guest may catch
+        // the error and go on to that one, which must not apply again under the next number.
+        let is_taken = matches!(&tried, Err(failure) if failure.code() == "IDREUSED");
+        let sequel = tried.unwrap_or_else(|failure| {
+            let error = reply::encode(&failure);
+            if let Liveness::Query(query) = self.liveness {
+                query.note_failure(&error);
+            }
+            Sequel::Resume(error)
+        });
         self.has_read.store(false, Relaxed);
         if let Sequel::Resume(_) = sequel {
-            self.transactions.fetch_add(1, Relaxed);
+            self.transactions.fetch_add((!is_taken).into(), Relaxed);
             drop(self.reads.get().map(|reads| mem::take(&mut *reads.lock())));
         }
         sequel
