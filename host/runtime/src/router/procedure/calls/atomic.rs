@@ -46,6 +46,8 @@ pub(super) struct ReadSet {
     home: Option<u64>,
     /// Whether the reads are already known to be inconsistent.
     is_stale: bool,
+    /// Whether there were too many to record, which only a concurrent procedure can cause.
+    is_partial: bool,
     /// The entities of this run and of those that have met conflicts.
     entities: BTreeSet<u64>,
     conflicts: u32,
@@ -65,6 +67,23 @@ struct Note {
 }
 
 impl ReadSet {
+    fn add(&mut self, entity: u64, stamp: Stamp, reply: Option<(u64, Vec<u8>)>) {
+        self.is_partial |= self.stamps.len().max(self.replies.len()) >= CALLS_MAX;
+        if !self.is_partial {
+            self.entities.insert(entity);
+            self.is_stale |= *self.stamps.entry(entity).or_insert(stamp) != stamp;
+            self.replies.extend(reply);
+        }
+    }
+
+    /// Takes the versions to check, unless some are missing.
+    fn take_stamps(&mut self) -> Result<BTreeMap<u64, Stamp>, Failure> {
+        match self.is_partial {
+            true => Err(uncovered(&format!("they exceed {CALLS_MAX}; split it"))),
+            false => Ok(mem::take(&mut self.stamps)),
+        }
+    }
+
     fn owner(&self) -> u64 {
         self.reservation.as_ref().map_or(0, |one| one.owner)
     }
@@ -249,15 +268,8 @@ impl Calls<'_> {
                 None => self.release_entities(),
             }
         };
-        let mut reads = reads.lock();
-        // Only a concurrent procedure reads more, and no transaction covers its reads.
-        if reads.stamps.len() < CALLS_MAX && reads.replies.len() < CALLS_MAX {
-            reads.entities.insert(read.entity);
-            reads.is_stale |= *reads.stamps.entry(read.entity).or_insert(stamp) != stamp;
-            if self.may_run_again {
-                reads.replies.insert(name, reply.clone());
-            }
-        }
+        let kept = self.may_run_again.then(|| (name, reply.clone()));
+        reads.lock().add(read.entity, stamp, kept);
         Ok(reply)
     }
 
@@ -390,7 +402,7 @@ impl Calls<'_> {
         reads: &mut ReadSet,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let mut transaction = Atomic::new(ranges, self.locate(ranges, call)?);
-        (transaction.reads, transaction.owner) = (mem::take(&mut reads.stamps), reads.owner());
+        (transaction.reads, transaction.owner) = (reads.take_stamps()?, reads.owner());
         let is_empty = call.args.is_empty() && transaction.reads.is_empty();
         let note = match self.may_run_again && (!is_empty || reads.earlier.is_some()) {
             true => Box::pin(self.anchor(&mut transaction, nth, reads)).await?,
@@ -505,5 +517,24 @@ impl Calls<'_> {
         anchor.move_beside(*set.home.insert(home));
         transaction.anchor = Some(anchor);
         Ok(note)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_transaction_covers_more_reads_than_were_recorded() {
+        let stamp: Stamp = decode(&[0; 3]).unwrap();
+        for count in [CALLS_MAX, CALLS_MAX + 1] {
+            let (mut wide, mut deep) = (ReadSet::default(), ReadSet::default());
+            for nth in 0..count as u64 {
+                wide.add(nth, stamp, None);
+                deep.add(0, stamp, Some((nth, Vec::new())));
+            }
+            assert_eq!(wide.take_stamps().is_ok(), count == CALLS_MAX);
+            assert_eq!(deep.take_stamps().is_ok(), count == CALLS_MAX);
+        }
     }
 }
