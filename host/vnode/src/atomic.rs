@@ -76,7 +76,8 @@ pub struct Proposal {
     pub written: Vec<u64>,
     /// The latest time of their histories.
     pub time_ms: u64,
-    /// Where the outcome is kept for a retry, and its bytes before the last part's reply.
+    /// Where the outcome is kept for a retry, and its bytes before the last part's reply. Without
+    /// any, that reply is not kept either.
     pub once: Option<(Once, Vec<u8>)>,
 }
 

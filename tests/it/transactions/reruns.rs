@@ -2,7 +2,7 @@
 
 use tests::resp::encode;
 
-use super::{await_pause, is_interrupted, items, transact};
+use super::{await_pause, is_interrupted, items, persist, tellers, transact};
 use crate::strong::{await_in_sync, deploy, in_memory};
 use crate::web::cluster_of;
 
@@ -105,4 +105,18 @@ fn a_procedure_keeps_its_reserved_entities_for_as_long_as_it_runs() {
     assert!(is_interrupted(&reply), "{reply:?}");
     node.client().run("gates.PUSH [1,2] 0");
     assert_eq!(client.reply().text(), "[[1, 2]]");
+}
+
+#[test]
+fn a_write_that_both_the_guest_and_its_client_repeat_applies_once() {
+    let cluster = tellers(&[]);
+    for (list, script) in [("a", "PUSH a 1"), ("b", "atomic PUSH b 1, PUSH c 1")] {
+        cluster.fail_at(1, "call-refused", 1);
+        for node in cluster.nodes() {
+            let reply = persist(node, &["VNODE.WITH", "ID", list, "--", "INSIST", script]);
+            assert_eq!(reply.text(), "[]");
+            assert_eq!(items(node, &[list]), "[[1]]", "{script}");
+        }
+        assert_eq!(cluster.failures_left(1, "call-refused"), 0);
+    }
 }

@@ -201,7 +201,9 @@ impl Visitor<'_> {
         replica.timeline().observe(proposal.time_ms);
         let link = replica.history().decide(id.into(), written, now_ms)?;
         if let Some((once, mut outcome)) = proposal.once {
-            outcome.extend_from_slice(&reply);
+            if !outcome.is_empty() {
+                outcome.extend_from_slice(&reply);
+            }
             if let Once::Step(ticket) = once {
                 replica
                     .tasks()

@@ -152,6 +152,15 @@ procedures! {
         perform(&second).await
     }
 
+    /// Run a script, and once more if it has failed
+    #[procedure]
+    async fn insist(script: String) -> Result<String> {
+        match perform(&script).await {
+            Err(_) => perform(&script).await,
+            done => done,
+        }
+    }
+
     /// Run a script's commands one by one, without any isolation
     #[procedure]
     async fn unisolated(script: String) -> Result<String> {

@@ -242,7 +242,10 @@ impl Atomic<'_> {
             once: None,
         });
         proposal.once = self.anchor.as_ref().map(|anchor| {
-            let kept = || self.labelled(&encode(&(COMMITTED, &anchor.note, &replies)));
+            let kept = || match anchor.keeps_replies {
+                true => self.labelled(&encode(&(COMMITTED, &anchor.note, &replies))),
+                false => Vec::new(),
+            };
             (anchor.once, error.map_or_else(kept, <[u8]>::to_vec))
         });
         let request = self.request((id, last, floor), |part| Visit::Decide(part, proposal))?;

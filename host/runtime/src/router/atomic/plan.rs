@@ -95,6 +95,8 @@ pub(crate) struct Anchor {
     pub(super) once: Once,
     /// Is kept with the replies.
     pub(crate) note: Vec<u8>,
+    /// False if the anchor only keeps out older attempts, and nobody will ask for the replies.
+    pub(crate) keeps_replies: bool,
     /// The cause and the time of a workflow's step.
     pub(super) step: Option<(Cause, u64)>,
     chain: Option<Chain>,
@@ -129,6 +131,7 @@ impl Anchor {
             hash: anchor_of(hash),
             once,
             note: Vec::new(),
+            keeps_replies: true,
             step: None,
             chain: None,
         }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
+use vnode::runaways::digest;
 use vnode::service::Service;
 use vnode_access::app::passwords::Permit;
 use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
@@ -37,6 +38,7 @@ use super::{Liveness, QueryRun, idempotency, keys, query};
 use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
 use crate::registry::command_table::CommandTable;
+use crate::router::atomic::Ranges;
 use crate::router::host_commands::{HostCall, HostCommand};
 use crate::router::once::{self, Token};
 use crate::router::options::WithOptions;
@@ -67,6 +69,11 @@ pub(super) struct Calls<'a> {
     is_sensitive: AtomicBool,
     /// The number of its transactions so far.
     transactions: AtomicU32,
+    /// Those that have failed without a stored outcome, with their errors.
+    unrecorded: Mutex<BTreeMap<u32, (Ranges, Vec<u8>)>>,
+    /// The tokens of writes that were refused without effect, by service and digest. A repetition
+    /// takes its token from here, or else a client's retry would apply the write again.
+    unspent: Mutex<BTreeMap<(usize, u64), Token>>,
     reads: OnceLock<Box<Mutex<ReadSet>>>,
     sender: Sender<'a>,
     /// The era of the service's tokens when the procedure began, before it read any user's id.
@@ -123,6 +130,8 @@ impl<'a> Calls<'a> {
             has_read: AtomicBool::new(false),
             is_sensitive: AtomicBool::new(false),
             transactions: AtomicU32::new(0),
+            unrecorded: Mutex::default(),
+            unspent: Mutex::default(),
             reads: OnceLock::new(),
             sender: Sender { runtime, service },
             era: runtime
@@ -152,7 +161,7 @@ impl<'a> Calls<'a> {
 
     /// The approximate memory that the counts of writes occupy.
     pub(super) fn bytes(&self) -> usize {
-        self.writes.lock().len() * 64
+        (self.writes.lock().len() + self.unspent.lock().len()) * 64
     }
 
     /// Runs calls concurrently, and returns one RESP3 value for each.
@@ -269,8 +278,18 @@ impl<'a> Calls<'a> {
         self.has_written.fetch_or(spec.writes(), Relaxed);
         let applies_once = spec.writes() && !spec.covers() && service.is_strong();
         let key = table.keys(target, spec, &words).next().unwrap_or_default();
-        let token = applies_once
-            .then(|| self.token_for([service.name().as_bytes(), spec.name.as_bytes(), key]));
+        let token = applies_once.then(|| {
+            let unspent = || {
+                self.unspent
+                    .lock()
+                    .remove(&(target.service, digest(words.iter())))
+            };
+            let write = [service.name().as_bytes(), spec.name.as_bytes(), key];
+            self.may_run_again
+                .then(unspent)
+                .flatten()
+                .map_or_else(|| self.token_for(write), Ok)
+        });
         Ok(Prepared {
             target,
             token: token.transpose()?,
@@ -352,11 +371,30 @@ impl<'a> Calls<'a> {
         {
             return write.await;
         }
-        let reply = self.run_until_answered(&command).await;
+        let reply = match self.refuse_at_failpoint() {
+            Ok(()) => self.run_until_answered(&command).await,
+            Err(failure) => reply::encode(&failure),
+        };
+        if let Some(token) = command
+            .token
+            .filter(|_| self.may_run_again && retry::invites_retry(&reply))
+        {
+            let write = (command.target.service, digest(command.words.iter()));
+            self.unspent.lock().insert(write, token);
+        }
         if let Liveness::Watched = self.liveness {
             self.note_written(&command);
         }
         reply
+    }
+
+    fn refuse_at_failpoint(&self) -> Result<(), Failure> {
+        match self.may_run_again && vnode_cluster::fails("call-refused") {
+            true => Err(Failure::of_answer(
+                b"-BUSY a failpoint refuses the call\r\n",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Requests a run of the live queries that have read what a command may have written.

@@ -45,6 +45,7 @@ enum Entry {
 /// Its calls then run again, but what had begun before them only ends again.
 struct Checkpoint {
     round: usize,
+    taken: Instant,
     /// What was open before the round's calls.
     entries: Vec<(Entry, usize)>,
     /// The results that those entries have had since.
@@ -89,6 +90,7 @@ impl Open<'_> {
             let (entries, ended) = (self.entries.clone(), BTreeMap::new());
             self.checkpoint = Some(Checkpoint {
                 round,
+                taken: Instant::now(),
                 entries,
                 ended,
             });
@@ -116,6 +118,13 @@ impl Open<'_> {
         let is_alone = round.operations.is_empty() && self.calls.is_empty();
         self.checkpoint
             .take_if(|_| is_alone && log.is_whole() && self.host.must_cover(&round.calls))
+    }
+
+    /// Whether the reads of the next transaction began longer ago than this.
+    fn has_read_for(&self, time: Duration) -> bool {
+        self.checkpoint
+            .as_ref()
+            .is_some_and(|one| one.taken.elapsed() > time)
     }
 
     fn rewind(&mut self, to: Checkpoint) {
@@ -278,6 +287,9 @@ impl Procedure<'_> {
                     biased;
                     _ = checks.tick() => {
                         open.operations.enforce_policy();
+                        if open.has_read_for(TIME_MAX) {
+                            host.release_entities();
+                        }
                         clocks.check(&mut open.operations, self.reason_to_stop())?;
                     }
                     results = self.wait_for(results) => break results,

@@ -163,9 +163,10 @@ impl Writer {
         if own.index == receiver.index {
             anchor.hash = home;
         }
+        // No other run has this ticket, so neither the replies nor a refusal need a receipt.
+        anchor.keeps_replies = false;
         transaction.anchor = Some(anchor);
         let outcome = transaction.commit().await;
-        // No other run has this ticket, so a refusal needs no receipt.
         transaction.anchor = None;
         own.timeline.observe(time_of(runtime, receiver));
         if matches!(&outcome, Ok(Outcome::Refused(why)) if *why == error("ERR", Ticket::OVERTAKEN))

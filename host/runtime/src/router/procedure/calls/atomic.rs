@@ -3,38 +3,35 @@
 //! Reads get their entities' versions only once the procedure is known to need them, so other
 //! procedures pay nothing. Its first call on a node finds that out, and runs again.
 
+mod retries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bincode::{Decode, Encode};
-use vnode::atomic::{Ending, Once};
+use vnode::atomic::Ending;
 use vnode::failure::Failure;
 use vnode::procedure::Round;
-use vnode::retry::persist;
 use vnode::runaways::digest;
-use vnode_access::app::derive;
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::{ERASED_REPLY, Stamp};
-use vnode_ring::atomic::bucket_of;
-use vnode_ring::strong::{decode, encode};
+use vnode_ring::strong::decode;
 use vnode_wasm::app::{Call, Invocation};
 
+use self::retries::Note;
 use super::{Calls, Prepared};
 use crate::observe::hot_keys;
 use crate::registry::is_own_name;
-use crate::router::atomic::{self, Anchor, Atomic, Located, Outcome, Ranges, Reservation};
+use crate::router::atomic::{self, Atomic, Located, Outcome, Ranges, Reservation};
 use crate::router::host_commands::HostCommand;
-use crate::router::once::{self, Token};
-use crate::router::procedure::{CALLS_MAX, Liveness, idempotency, query};
+use crate::router::once;
+use crate::router::procedure::{CALLS_MAX, Liveness, query};
 use crate::router::{reply, retry, route};
 
 /// After this many conflicts, a procedure reserves its entities before it reads them.
 const CONFLICTS_MAX: u32 = 2;
-/// The size up to which the replies of reads are kept for a client's retry.
-const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// What a procedure has read since its last transaction.
 #[derive(Default)]
@@ -56,14 +53,6 @@ pub(super) struct ReadSet {
     earlier: Option<(Note, Vec<Vec<u8>>)>,
     /// Whether that attempt has read an entity that is erased by now.
     is_erased: bool,
-}
-
-/// What a client's retry needs to know about the attempt that has committed.
-#[derive(Default, PartialEq, Encode, Decode)]
-struct Note {
-    /// A digest of the commands' names and entities.
-    commands: u64,
-    reads: BTreeMap<u64, Vec<u8>>,
 }
 
 impl ReadSet {
@@ -110,23 +99,6 @@ fn uncovered(why: &str) -> Failure {
     Failure::Usage(format!(
         "the transaction cannot cover the procedure's reads, because {why}"
     ))
-}
-
-/// Returns the home that the first attempt with this token has proposed. A home that followed from
-/// the token would need no commit, but then even the hottest entity would have to be locked.
-async fn agree_on_home(ranges: &Ranges, token: Token, proposed: u64) -> Result<u64, Failure> {
-    let claim = format!("+{}\r\n", bucket_of(proposed));
-    let first = persist(|| {
-        idempotency::first_claim(
-            &ranges.runtime,
-            &ranges.service,
-            ranges.executor,
-            (token, &claim),
-        )
-    })
-    .await?;
-    let home = String::from_utf8_lossy(&first).trim_end().parse().ok();
-    home.ok_or_else(once::reused)
 }
 
 impl Calls<'_> {
@@ -273,20 +245,6 @@ impl Calls<'_> {
         Ok(reply)
     }
 
-    /// Whether a command's entity may have been erased since the client's first attempt. The
-    /// erasure does not reach the replies that the anchor keeps.
-    fn is_erased(&self, ranges: &Ranges, command: &Located) -> bool {
-        let (view, table) = (self.runtime.view(), self.runtime.registry.command_table());
-        let app = view.map().app(ranges.service.name());
-        let Some((app, spec)) = app.zip(table.spec(command.target)) else {
-            return false;
-        };
-        table.keys(command.target, spec, &command.words).any(|key| {
-            let tag = String::from_utf8_lossy(ranges.service.placement.hash.tag(key));
-            app.sessions.is_signed_out(&tag, self.context.now_ms)
-        })
-    }
-
     /// Numbers a transaction that covers no read. An empty one does nothing, and uses no number.
     pub(super) fn ready_blind(&self, call: &Invocation) -> Result<u32, Failure> {
         match self.has_read.load(Relaxed) {
@@ -310,7 +268,8 @@ impl Calls<'_> {
         )?;
         let result = self
             .commit(&ranges, (call, nth), &mut ReadSet::default())
-            .await?;
+            .await
+            .inspect_err(|failure| self.note_failed(&ranges, nth, failure))?;
         result.ok_or_else(|| {
             // Gives the number back, for the same reason as `run_covering`.
             let _ = (self.transactions).compare_exchange(nth + 1, nth, Relaxed, Relaxed);
@@ -358,7 +317,10 @@ impl Calls<'_> {
             return Ok(Sequel::Rewind(first));
         };
         let mut reads = mem::take(&mut *shared.lock());
-        if let Some(result) = self.commit(&ranges, (call, nth), &mut reads).await? {
+        let committed = self.commit(&ranges, (call, nth), &mut reads).await;
+        if let Some(result) =
+            committed.inspect_err(|failure| self.note_failed(&ranges, nth, failure))?
+        {
             return Ok(Sequel::Resume(result));
         }
         (reads.reservation, reads.is_stale) = (None, false);
@@ -389,6 +351,7 @@ impl Calls<'_> {
             located.push(one);
         }
         if !located.is_empty() {
+            self.refuse_at_failpoint()?;
             route::admit(self.runtime, &ranges.service, located.len())?;
         }
         Ok(located)
@@ -403,6 +366,9 @@ impl Calls<'_> {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let mut transaction = Atomic::new(ranges, self.locate(ranges, call)?);
         (transaction.reads, transaction.owner) = (reads.take_stamps()?, reads.owner());
+        if self.may_run_again && !call.args.is_empty() {
+            Box::pin(self.record_failures()).await?;
+        }
         let is_empty = call.args.is_empty() && transaction.reads.is_empty();
         let note = match self.may_run_again && (!is_empty || reads.earlier.is_some()) {
             true => Box::pin(self.anchor(&mut transaction, nth, reads)).await?,
@@ -477,46 +443,6 @@ impl Calls<'_> {
             }
         }
         Ok(Some(transaction.result(&replies)))
-    }
-
-    /// Makes a transaction apply once however often its client retries, and returns its note.
-    async fn anchor(
-        &self,
-        transaction: &mut Atomic<'_>,
-        nth: u32,
-        set: &mut ReadSet,
-    ) -> Result<Note, Failure> {
-        let (ranges, mut reads) = (transaction.ranges, mem::take(&mut set.replies));
-        if reads.values().map(Vec::len).sum::<usize>() > KEPT_BYTES_MAX {
-            reads.clear();
-        }
-        let commands = Vec::from_iter(
-            transaction
-                .commands
-                .iter()
-                .map(|one| (one.words.get(0), one.hash)),
-        );
-        let note = Note {
-            commands: digest([&*encode(&commands)]),
-            reads,
-        };
-        let token = Token::new(&derive(
-            &self.context.seed,
-            [ATOMIC.as_bytes(), &nth.to_le_bytes()],
-        ))?;
-        let once = Once::Token(token.id(Some(0)), self.is_sensitive.load(Relaxed));
-        let mut anchor = Anchor::new(ranges, once);
-        anchor.note = encode(&note);
-        let home = match set.home {
-            Some(home) => home,
-            None => {
-                let best = transaction.best_home()?.unwrap_or(anchor.hash);
-                agree_on_home(ranges, token, best).await?
-            }
-        };
-        anchor.move_beside(*set.home.insert(home));
-        transaction.anchor = Some(anchor);
-        Ok(note)
     }
 }
 
