@@ -50,7 +50,9 @@ test('what Intl lacks is an error, and not an answer in another form', () => {
     [() => new Intl.DateTimeFormat().formatRange(0, 1), /formatRange/],
     [() => new Intl.DateTimeFormat('en', { timeZoneName: 'longGeneric' }), /must be short or/],
     [() => new Intl.NumberFormat('en', { style: 'percent', notation: 'compact' }), /percentages/],
-    [() => new Intl.Collator('hu'), /Hungarian/],
+    [() => '𠮷'.localeCompare('吉'), /rare ideograph 𠮷/],
+    [() => new Intl.Segmenter('ja', { granularity: 'word' }).segment('日本'), /word boundaries/],
+    [() => new Intl.Locale('tlh').maximize(), /likely subtags of tlh/],
   ];
   for (const [use, message] of cases) {
     assert.throws(() => node.run(() => Promise.resolve(use())), message);
@@ -58,8 +60,9 @@ test('what Intl lacks is an error, and not an answer in another form', () => {
 });
 
 test('contractions, accents and leading vowels sort as in Node', () => {
-  const words = 'aä aå AÅ Aa AA aa å Þ TH z côte coté เก ข'.split(' ');
-  for (const locale of ['da', 'fr-CA']) {
+  const words = `aä aå AÅ Aa AA aa å Þ TH z côte coté øe oé ǫe æ aé áe ßa ssá ccs csb cz dzs dzt
+    เก ข и й ик 丽 举 㐀 𝓐`.split(/\s+/);
+  for (const locale of ['da', 'fr-CA', 'hu']) {
     for (const sensitivity of ['case', 'variant'] as const) {
       const sorted = () => words.toSorted((a, b) => a.localeCompare(b, locale, { sensitivity }));
       assert.deepEqual(node.run(() => Promise.resolve(sorted())), sorted());

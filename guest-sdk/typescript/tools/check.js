@@ -20,8 +20,7 @@ const NEXT_STEPS = {
 /** The types of Node or of the DOM declare these. */
 const LACKING = new Set([
   ...NODE_GLOBALS, '__dirname', '__filename', 'caches', 'document', 'localStorage', 'location',
-  'window', 'EventSource', 'Worker', 'XMLHttpRequest',
-  ...['DurationFormat', 'Locale', 'Segmenter', 'getCanonicalLocales'].map((one) => `Intl.${one}`),
+  'window', 'EventSource', 'Worker', 'XMLHttpRequest', 'Intl.DurationFormat',
 ]);
 
 function compile() {

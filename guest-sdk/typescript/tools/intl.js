@@ -12,14 +12,18 @@ const CACHE = 'target/intl';
 const DATES = /\bDateTimeFormat\b|\.toLocale(Date|Time)?String\b/;
 const NUMBERS = /\b(NumberFormat|PluralRules|RelativeTimeFormat)\b|\.toLocaleString\b/;
 const ORDER = /\bCollator\b|\.localeCompare\b/;
+const TAGS = [/\bIntl\b/, /\b(Locale|getCanonicalLocales)\b/];
+const SEGMENTS = /\bSegmenter\b/;
 
 /** The modules in `src/intl`, with the code that needs them. */
 const MODULES = {
   'casing.ts': [/\.toLocale(Upper|Lower)Case\((?!\))/],
   'collator.ts': [ORDER],
   'date-format.ts': [DATES],
+  'locale.ts': TAGS,
   'number-format.ts': [NUMBERS],
   'phrases.ts': [/\b(DisplayNames|ListFormat|RelativeTimeFormat|supportedValuesOf)\b/],
+  'segmenter.ts': [SEGMENTS],
 };
 
 /** The same for the tables. */
@@ -38,14 +42,22 @@ const TABLES = {
   list: [/\bListFormat\b/],
   displayName: [/\bDisplayNames\b/],
   collation: [ORDER],
+  alias: TAGS,
+  likely: [...TAGS, /\.m(ax|in)imize\b/],
+  preference: TAGS,
+  grapheme: [SEGMENTS],
+  word: [SEGMENTS, /["'`]word["'`]/],
+  sentence: [SEGMENTS, /["'`]sentence["'`]/],
   values: [/\bsupportedValuesOf\b/],
 };
-const WITHOUT_LOCALE = ['timeZone', 'values'];
+const WITHOUT_LOCALE = ['alias', 'grapheme', 'likely', 'sentence', 'timeZone', 'values', 'word'];
 
-/** A literal in a place such as `NumberFormat("de")`, `setLocale("de")` or `locale: "de"`. */
+const TAG = String.raw`"[a-z]{2,3}(?:-\w+)*"`;
+
+/** Literals in a place such as `NumberFormat("de")`, `setLocale("de")` or `locale: "de"`. */
 const LOCALE = new RegExp(
   String.raw`(?:Intl\.\w+\(|[lL]ocale\w*(?:\(|: | = )|LOCALE = |localeCompare\([^,\n]+, )` +
-    String.raw`\[?"([a-z]{2,3}(?:-\w+)*)"`,
+    String.raw`(${TAG}|\[\s*(?:${TAG},?\s*)+)`,
   'g',
 );
 
@@ -69,7 +81,8 @@ function declaredLocales() {
 export function intlOf(code) {
   const used = (all) => Object.keys(all).filter((one) => all[one].every((use) => use.test(code)));
   const modules = used(MODULES);
-  const named = modules.length > 0 ? [...code.matchAll(LOCALE)].map(([, tag]) => tag) : [];
+  const places = modules.length > 0 ? [...code.matchAll(LOCALE)] : [];
+  const named = places.flatMap(([, literals]) => literals.match(/[\w-]+/g));
   const tags = ['en-US', ...declaredLocales(), ...named.filter(known)];
   const locales = [...new Set(tags)].filter((tag) => tag !== 'en');
   return { modules, tables: used(TABLES), locales };
@@ -96,7 +109,7 @@ async function packedTables({ tables, locales }) {
     const { keys, read } = module.exports.TABLES[name];
     const entries = (locale) =>
       cached(join(CACHE, `${version}-${name}-${locale}.json`), () =>
-        byKey(keys(), (key) => read(locale, key)),
+        byKey(keys(), (key) => read(locale, key) ?? undefined),
       );
     return module.exports.pack(byKey(WITHOUT_LOCALE.includes(name) ? [''] : locales, entries));
   });

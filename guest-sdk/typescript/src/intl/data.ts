@@ -23,7 +23,7 @@ let source: Source;
 const entries = new Map<string, unknown>();
 
 export function setSource(given: Source): void {
-  source = given;
+  source = { ...given, locales: given.locales?.map(inUsualCase) };
 }
 
 /** Undefined if the table has no such key. */
@@ -38,11 +38,16 @@ export function lookUp<T extends TableName>(table: T, locale: string, key = '') 
   return (entry ?? undefined) as NonNullable<Entry<T>> | undefined;
 }
 
+/** Such as `zh-Hant-TW`. */
+function inUsualCase(tag: string): string {
+  return tag
+    .toLowerCase()
+    .replace(/(?<=^\w+-)[a-z](?=\w{3}\b)|(?<=^\w+(-\w{4})?-)\w\w\b/g, (one) => one.toUpperCase());
+}
+
 export function supportedLocalesOf(locales: Locales = []): string[] {
-  return [locales].flat().flatMap((tag) => {
-    const isSame = (one: string) => one.toLowerCase() === `${tag}`.toLowerCase();
-    return ['en', ...(source.locales ?? [tag])].find(isSame) ?? [];
-  });
+  const isIncluded = (tag: string) => tag === 'en' || (source.locales?.includes(tag) ?? true);
+  return [locales].flat().map(String).map(inUsualCase).filter(isIncluded);
 }
 
 /** The standard would fall back to English, which is a wrong answer. */
@@ -51,7 +56,7 @@ export function resolveLocale(locales: Locales): string {
   if (Array.isArray(locales) && locales.length === 0) return DEFAULT_LOCALE;
   const [locale] = supportedLocalesOf(locales);
   if (locale) return locale;
-  const list = JSON.stringify([locales].flat());
+  const list = JSON.stringify([locales].flat().map(String));
   throw new RangeError(
     `the guest lacks a locale; add "vnode": {"locales": ${list}} to package.json`,
   );

@@ -7,6 +7,8 @@ export type Members = readonly [target: object, members: object];
 
 interface Module {
   classes?: Record<string, new (...args: never[]) => object>;
+  /** The other members of `Intl`. */
+  members?: object;
   methods?: readonly Members[];
 }
 
@@ -21,8 +23,13 @@ export function intlMembers(source: Source, modules: Module[]): Members[] {
     // The older classes also work without `new`.
     const apply = (_: unknown, __: unknown, args: never[]) => new type(...args);
     Intl[name] = new Proxy(Object.assign(type, { supportedLocalesOf }), { apply });
+    Object.defineProperties(type.prototype, {
+      constructor: { value: Intl[name] },
+      [Symbol.toStringTag]: { value: `Intl.${name}` },
+    });
   }
-  const global: Members[] = modules.some(({ classes }) => classes) ? [[globalThis, { Intl }]] : [];
+  for (const { members } of modules) Object.assign(Intl, members);
+  const global: Members[] = Object.keys(Intl).length > 1 ? [[globalThis, { Intl }]] : [];
   return [...global, ...modules.flatMap(({ methods = [] }) => methods)];
 }
 

@@ -134,7 +134,9 @@ export class NumberFormat {
     const text = written(rounded, this.#precision);
     const parts = this.#grouped(text);
     const [, forms] = this.#compactAt(point) ?? [];
-    if (forms) return fill(formFor(forms, this.#locale, text), parts);
+    // The form for exactly 1, such as the French mille, is not that for -1.
+    const fitting = rounded.isNegative ? forms?.filter(([category]) => category !== '1') : forms;
+    if (fitting) return fill(formFor(fitting, this.#locale, text), parts);
     if (/standard|compact/.test(this.#display.notation)) return parts;
     const [shift, [, , , , exponents]] = [this.#shiftAt(point), lookUp('locale', this.#locale)!];
     const value = localDigits(this.#locale, `${Math.abs(shift)}`);
@@ -171,6 +173,7 @@ export class NumberFormat {
       negative: isNegative && !isZero,
       never: false,
     }[this.#display.signDisplay];
+    if (isShown && number[0]!.type === 'compact') lacking(`a sign on ${textOf(number)}`);
     return fill((isShown ? signed : plain)!, number);
   }
 }

@@ -17,7 +17,7 @@ export function pack(locales: Record<string, Record<string, unknown[] | null>>):
     add(array.map((item) => (Array.isArray(item) ? [store(item)] : item)));
   const indexes = Object.entries(locales).map(([locale, table]) => {
     const index = Object.entries(table).flatMap(([key, one]) => (one ? [[key, store(one)]] : []));
-    return [locale, add(Object.fromEntries(index))];
+    return [locale.toLowerCase(), add(Object.fromEntries(index))];
   });
   return [...lines.keys(), JSON.stringify(indexes)].join('\n');
 }
@@ -31,7 +31,8 @@ function reader(text: string) {
       Array.isArray(item) ? load(item[0] as number) : item,
     );
   return (locale: string, key: string) => {
-    const index = (indexes[locale] ??= JSON.parse(lines[places.get(locale)!]!) as Index);
+    const place = places.get(locale.toLowerCase())!;
+    const index = (indexes[place] ??= JSON.parse(lines[place]!) as Index);
     return Object.hasOwn(index, key) ? load(index[key]!) : undefined;
   };
 }

@@ -89,6 +89,36 @@ export const intlProbes: Probes = {
     ];
   },
 
+  segments(dice) {
+    const granularity = dice.pick('grapheme', 'word', 'sentence');
+    const pieces = dice.pick(
+      'aaB1  ..,:;!?\'")_@-\r\né\u0301\u200dאℹ',
+      '😀👩🏽\u200d\u200d\ufe0f🇩🇪a1 \u00ad',
+      'कष\u094d\u093f\u200c\u200d\u0600가각\u1100\u1161\u11a8a।',
+    );
+    const segmenter = new Intl.Segmenter(localeOf(dice), { granularity });
+    const segments = segmenter.segment(dice.text(pieces, 12));
+    return [[...segments], segments.containing(dice.pick(-1, 0, 3, 99))];
+  },
+
+  tags(dice) {
+    const tag = [
+      dice.pick('en', 'ZH', 'sr', 'iw', 'deu', 'pt', 'e'),
+      dice.pick('', '', '-latn', '-Hant'),
+      dice.pick('', '-tw', '-ME', '-UK', '-419', '-840'),
+      dice.pick('', '', '-fonipa-1996', '-u-nu-thai-kn', '-u-hc-h23-a-bc-x-d', '-u', '_US'),
+    ].join('');
+    const options = { region: ['br'], calendar: ['gregory', '?'], numeric: [true, false] };
+    const locale = new Intl.Locale(tag, dice.options(options));
+    const { baseName, language, script, region, hourCycle, numeric } = locale;
+    const own = new Intl.Locale(localeOf(dice));
+    return [
+      [baseName, language, script, region, hourCycle, numeric, Intl.getCanonicalLocales(tag)],
+      [locale, locale.maximize(), locale.minimize()].map(String),
+      [Reflect.get(own, 'weekInfo'), (1e4).toLocaleString(own)],
+    ];
+  },
+
   order(dice) {
     const options = dice.options({
       sensitivity: ['base', 'accent', 'case'],

@@ -111,7 +111,8 @@ export const compact = table(
     };
     const amounts = [...range(Math.min(30, 9 * first), first), first + 0.5];
     const forms = formsOf(tag, template, amounts);
-    return [shift, shown === 1 ? [...forms, ['1', template(1)]] : forms];
+    const isWordAlone = shown === 1 && !template(1).some(([type]) => type === 'number');
+    return [shift, isWordAlone ? [...forms, ['1', template(1)]] : forms];
   },
 );
 

@@ -1,8 +1,10 @@
 // All tables of `Intl`. Only the build and the kit run these modules.
 
 import type { Source, TableName } from '../data.ts';
+import * as breaks from './breaks.ts';
 import { collation } from './collation.ts';
 import * as dates from './dates.ts';
+import * as locales from './locales.ts';
 import * as numbers from './numbers.ts';
 import { Icu, table } from './table.ts';
 
@@ -13,7 +15,7 @@ const values = table(
   (_, key) => Icu.supportedValuesOf(key),
 );
 
-export const TABLES = { ...dates, ...numbers, collation, values };
+export const TABLES = { ...breaks, ...dates, ...locales, ...numbers, collation, values };
 
 /** Reads entries when they are asked for, but only those that a build would store. */
 export function liveSource(locales?: string[], tables = Object.keys(TABLES)): Source {
