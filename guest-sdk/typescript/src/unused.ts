@@ -23,15 +23,11 @@ export function markUsed(call: Invocation): Invocation {
   return call;
 }
 
-/** Runs `action`, and keeps the calls that it leaves unused in `unused`. */
-export function track<T>(unused: UnusedCalls, action: () => T): T {
+/** Keeps the unused calls in `unused` from now on. Returns the earlier place, to be restored. */
+export function track(unused: UnusedCalls | undefined): UnusedCalls | undefined {
   const outer = running;
   running = unused;
-  try {
-    return action();
-  } finally {
-    running = outer;
-  }
+  return outer;
 }
 
 export function warnOfUnused({ calls }: UnusedCalls): void {
@@ -44,9 +40,14 @@ export function warnOfUnused({ calls }: UnusedCalls): void {
 }
 
 /** Runs a command's handler, and warns if that leaves a call unused. */
-export function runCommand<T>(handler: () => T): T {
+export function runCommand<A, T>(command: { run(args: A): T }, args: A): T {
   const unused = {};
-  const value = track(unused, handler);
-  warnOfUnused(unused);
-  return value;
+  const outer = track(unused);
+  try {
+    const value = command.run(args);
+    warnOfUnused(unused);
+    return value;
+  } finally {
+    track(outer);
+  }
 }

@@ -51,7 +51,7 @@ function byName<T extends { signature: { name: string } }>(items: T[]): Map<stri
 }
 
 function warningOfUnusedCalls(spec: Spec): Spec {
-  return { ...spec, run: (words) => runCommand(() => spec.run(words)) };
+  return { ...spec, run: (words) => runCommand(spec, words) };
 }
 
 function withErrorPage(

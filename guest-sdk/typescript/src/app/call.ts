@@ -6,16 +6,18 @@ import type { Invocation } from '../host.ts';
 import { invocation, type Call } from '../invocation.ts';
 import { expectUse, markUsed } from '../unused.ts';
 import { ProcedureRun } from './procedure-run.ts';
-import { AS_PROMISE } from './promise.ts';
+import { AS_PROMISE, Lazy } from './promise.ts';
 import { fromResp, type Decode } from './results.ts';
 
 /** A call that has not been made yet. It does nothing until it is awaited or sent. */
-export class PendingCall<T> implements PromiseLike<T> {
+export class PendingCall<T> extends Lazy implements PromiseLike<T> {
   constructor(
     readonly invocation: Invocation,
     readonly decode: Decode<T>,
     readonly service: string | undefined = undefined,
-  ) {}
+  ) {
+    super();
+  }
 
   /** The same call, addressed to another service. */
   on(service: string): PendingCall<T> {

@@ -55,14 +55,13 @@ type Locate = (key: string) => Self | undefined;
 function specOf(signature: Signature, command: EntityCommand, example: string, locate: Locate) {
   const { name, summary, params, returns, visibility } = signature;
   const syntax = ['key', ...params.map(([param]) => param)].join(' ');
-  const run = (all: readonly Binary[]) => {
-    const words = all.slice(1);
-    if (words.length !== params.length) {
+  const run = (words: readonly Binary[]) => {
+    if (words.length !== params.length + 1) {
       throw new CommandError(`wrong number of arguments; usage: ${name} ${syntax}`);
     }
-    const self = locate(toText(all[0] ?? '') ?? '');
+    const self = locate(toText(words[0]!) ?? '');
     if (!self) throw new CommandError(`the key of ${name} must be like ${example}`, 'INVALID');
-    const value = command.run(self, decodeArgs(signature, words) as never);
+    const value = command.run(self, decodeArgs(signature, words, 1) as never);
     if (value instanceof Promise || value instanceof PendingCall) {
       throw new TypeError('a command cannot await a call; use `send`, or write a procedure');
     }
@@ -98,8 +97,7 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
     }
     const decode = (result: Binary) => decodeReply(signature.returns, result);
     methods[method] = function (this: { [KEY]: Binary }, args?: Record<string, unknown>) {
-      const words = [this[KEY]].concat(encodeArgs(signature, args));
-      const call = { command: signature.name, args: words };
+      const call = { command: signature.name, args: encodeArgs(signature, args, [this[KEY]]) };
       return new PendingCall(command.kind === 'write' ? expectUse(call) : call, decode);
     };
     return { prefix, signature, spec: specOf(signature, command, example, locate) };

@@ -79,7 +79,10 @@ export class ProcedureRun<T> extends Task<T> {
     this.added = { operations: [], calls: [] };
     this.open = [];
     this.advance(() => {
-      results.forEach((result, i) => (result.length ? open[i]!(result) : this.open.push(open[i]!)));
+      for (let i = 0; i < results.length; i++) {
+        if (results[i]!.length > 0) open[i]!(results[i]!);
+        else this.open.push(open[i]!);
+      }
     });
     return this.round();
   }

@@ -76,6 +76,14 @@ class TaskPromise {
     return promise;
   }
 
+  /** A top-level `await`; see `tools/top-level-await.js`. */
+  static resultOf(awaited: unknown): unknown {
+    const { state, value } = runToRest(() => progressOf(awaited));
+    if (state === 'fulfilled') return value;
+    if (state === 'rejected') throw value;
+    throw new Error('nothing in the build settles a top-level `await`; move it into a procedure');
+  }
+
   get [Symbol.toStringTag](): string {
     return 'Promise';
   }
@@ -102,10 +110,22 @@ class TaskPromise {
 /** A subclass may have its own `then`. */
 const isPlain = (value: unknown): value is TaskPromise => value?.constructor === TaskPromise;
 
-/** A method of the SDK's own thenables that returns their promise, which saves two others. */
 export const AS_PROMISE = Symbol('as promise');
 
-type Awaitable = Partial<PromiseLike<unknown> & { [AS_PROMISE](): unknown }> | null | undefined;
+/** The SDK's own thenables. Asking for their promise saves two others. */
+export abstract class Lazy {
+  abstract [AS_PROMISE](): Promise<unknown>;
+}
+
+type Awaitable = Partial<PromiseLike<unknown>> | null | undefined;
+
+function promiseOf(awaited: unknown): TaskPromise {
+  try {
+    return TaskPromise.resolve(awaited instanceof Lazy ? awaited[AS_PROMISE]() : awaited);
+  } catch (thrown) {
+    return new TaskPromise((_, reject) => reject(thrown));
+  }
+}
 
 function waitFor(cell: Cell, source: Cell): void {
   cell.source = source;
@@ -140,7 +160,7 @@ function follow(cell: Cell, value: unknown): void {
   try {
     const then = (value as Awaitable)?.then;
     if (typeof then !== 'function') return settle(cell, 'fulfilled', value);
-    const promise = (value as Awaitable)![AS_PROMISE]?.() ?? value;
+    const promise = value instanceof Lazy ? value[AS_PROMISE]() : value;
     if (isPlain(promise)) waitFor(cell, promise[CELL]);
     else execute(cell, then.bind(value) as () => void);
   } catch (thrown) {
@@ -175,7 +195,7 @@ function proceed(cell: Cell, state: Cell['state'], input: unknown): void {
       cell.body = undefined;
       follow(cell, next.value);
     } else {
-      waitFor(cell, TaskPromise.resolve(next.value)[CELL]);
+      waitFor(cell, promiseOf(next.value)[CELL]);
     }
   } catch (thrown) {
     settle(cell, 'rejected', thrown);
@@ -208,6 +228,9 @@ function stop(cell: Cell): void {
   cell.owned?.forEach(stop);
   if (source?.followers?.every(({ state }) => state !== 'pending')) stop(source);
 }
+
+// Some packages recognise a promise by the name of its class.
+Object.defineProperty(TaskPromise, 'name', { value: 'Promise' });
 
 // The standard's static methods work for any class. A combinator runs inside an executor, so that
 // its promise owns what it waits for.
@@ -258,6 +281,11 @@ export function complete<T>(promise: Promise<T>, produce: () => T | PromiseLike<
     settle(cell, 'rejected', thrown);
   }
 }
+
+export type Progress = Readonly<Pick<Cell, 'state' | 'value'>>;
+
+/** The state of a promise, for code that looks at it after `runToRest` and so needs no handlers. */
+export const progressOf = (awaited: unknown): Progress => promiseOf(awaited)[CELL];
 
 /** Gives up a promise that was made inside `runToRest`. */
 export function abandon(promise: Promise<unknown>): void {

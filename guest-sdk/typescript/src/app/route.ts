@@ -78,20 +78,28 @@ export function route<
     params: schema && { body: schema },
     returns,
   });
+  const send = async (response: AnyResponse) => {
+    const sent = await responder?.(response);
+    if (sent) return sent;
+    throw new TypeError(`the route ${name} must return a Response`);
+  };
+  const finish = (response: AnyResponse) =>
+    response instanceof Response && !response.stream ? response : send(response);
   return {
     method,
     path,
     anonymous: visibility === 'anonymous',
     upload: upload?.maxBytes,
     signature,
-    async handle(raw) {
-      const request = new Request(raw);
-      const received = schema ? request.json(schema) : upload?.open();
-      const response = await run(request, received as Received<Body>);
-      if (response instanceof Response && !response.stream) return response;
-      const sent = await responder?.(response);
-      if (sent) return sent;
-      throw new TypeError(`the route ${name} must return a Response`);
+    // An async function would take the engine twice as long.
+    handle(raw) {
+      try {
+        const request = new Request(raw);
+        const received = schema ? request.json(schema) : upload?.open();
+        return Promise.resolve(run(request, received as Received<Body>)).then(finish);
+      } catch (thrown) {
+        return Promise.reject(thrown as Error);
+      }
     },
   };
 }

@@ -3,6 +3,7 @@
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec';
 
 import { CommandError } from '../error.ts';
+import { isValidScalar } from './scalar.ts';
 
 /**
  * Describes JSON values, and with Zod also `z.bigint()`, `z.date()` and `z.instanceof(Uint8Array)`.
@@ -87,6 +88,7 @@ export function check<S extends Schema>(
   problem: string,
   code = 'INVALID',
 ): Output<S> {
+  if (isValidScalar(schema, value)) return value;
   const result = attempt(schema, value);
   if (result.issues) throw new CommandError(`${problem}: ${explain(result.issues[0])}`, code);
   return result.value;

@@ -68,15 +68,30 @@ export function signatureOf(name: string, declared: Declared<Params, Returns>): 
   return { name, summary, visibility, sensitive, params: Object.entries(params), returns };
 }
 
-// An array pattern would make an iterator, which the engine does not optimise away.
-export function encodeArgs({ params }: Signature, args: Record<string, unknown> = {}): Binary[] {
-  return params.map(({ 0: name, 1: schema }) => encodeArgument(name, schema, args[name]));
+// These two loop by index, because the engine optimises neither closures nor iterators away.
+
+/** Appends the arguments to `words`. */
+export function encodeArgs(
+  { params }: Signature,
+  args?: Record<string, unknown>,
+  words: Binary[] = [],
+): Binary[] {
+  for (let i = 0; i < params.length; i++) {
+    const { 0: name, 1: schema } = params[i]!;
+    words.push(encodeArgument(name, schema, args?.[name]));
+  }
+  return words;
 }
 
-export function decodeArgs<P extends Params>({ params }: Signature, words: Binary[]): Args<P> {
+export function decodeArgs<P extends Params>(
+  { params }: Signature,
+  words: readonly Binary[],
+  first = 0,
+): Args<P> {
   const args: Record<string, unknown> = {};
-  params.forEach(({ 0: name, 1: schema }, i) => {
-    args[name] = decodeArgument(name, schema, words[i] ?? '');
-  });
+  for (let i = 0; i < params.length; i++) {
+    const { 0: name, 1: schema } = params[i]!;
+    args[name] = decodeArgument(name, schema, words[first + i] ?? '');
+  }
   return args as Args<P>;
 }

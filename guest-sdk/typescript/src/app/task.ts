@@ -4,7 +4,7 @@ import type { Binary } from '../binary.ts';
 import { unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
-import { complete, Jobs, pending, runToRest } from './promise.ts';
+import { Jobs, progressOf, runToRest, type Progress } from './promise.ts';
 import { toError, type Decode } from './results.ts';
 
 /** What code without rows can ask its host. The answers are the same in every replay. */
@@ -46,6 +46,7 @@ export function withoutRows(surroundings: Surroundings): Host {
 
 export abstract class Task<T> {
   protected outcome: Outcome<T> | undefined;
+  private result: Progress | undefined;
   protected readonly jobs = new Jobs();
   private readonly unused: UnusedCalls = {};
 
@@ -56,33 +57,40 @@ export abstract class Task<T> {
 
   /** Ends the task with an exception that its code has not caught. */
   fail(thrown: unknown): void {
+    this.collect();
     this.outcome ??= { thrown: unwrapped(thrown) };
   }
 
   protected begin(): void {
     this.advance(() => {
-      const result = pending<T>();
-      complete(result, this.body);
-      result.then(
-        (value) => {
-          this.outcome ??= { value };
-          warnOfUnused(this.unused);
-        },
-        (thrown: unknown) => this.fail(thrown),
-      );
+      try {
+        this.result = progressOf(this.body());
+      } catch (thrown) {
+        this.fail(thrown);
+      }
     });
   }
 
   protected advance(action: () => void): void {
     const outer = running.transaction;
+    const outerCalls = track(this.unused);
     activate(this);
     enter(this.host);
     try {
-      track(this.unused, () => runToRest(action, this.jobs));
+      runToRest(action, this.jobs);
+      this.collect();
     } finally {
       activate(undefined);
+      track(outerCalls);
       enter(outer);
     }
+  }
+
+  private collect(): void {
+    if (this.outcome || !this.result || this.result.state === 'pending') return;
+    const { state, value } = this.result;
+    this.outcome = state === 'fulfilled' ? { value: value as T } : { thrown: unwrapped(value) };
+    if (state === 'fulfilled') warnOfUnused(this.unused);
   }
 }
 

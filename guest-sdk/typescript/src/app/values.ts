@@ -3,12 +3,13 @@
 // An argument is JSON, except that a string is its bare text. A reply that a client may see is made
 // of RESP values. One that stays inside the service is JSON in a verbatim string, which is faster.
 
-import { fromText, toText, type Binary } from '../binary.ts';
+import { fromText, toInteger, toText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { parseExact } from '../json.ts';
 import { Fields, Verbatim, type Reply } from '../reply.ts';
 import { hasNativeTypes, readJson, restore, writeJson } from './native.ts';
 import { fromResp } from './results.ts';
+import { isValidScalar } from './scalar.ts';
 import { attempt, check, jsonSchemaOf, type Output, type Schema } from './schema.ts';
 
 /** The schema of a reply that has no value. */
@@ -25,6 +26,7 @@ function isText(schema: Schema): boolean {
 }
 
 export function encodeArgument(name: string, schema: Schema, value: unknown): Binary {
+  if (typeof value !== 'string' && isValidScalar(schema, value)) return `${value}`;
   const checked = check(schema, value, invalid(name));
   if (!isText(schema)) return fromText(writeJson(schema, checked));
   if (typeof checked === 'string') return fromText(checked);
@@ -33,6 +35,8 @@ export function encodeArgument(name: string, schema: Schema, value: unknown): Bi
 }
 
 export function decodeArgument<S extends Schema>(name: string, schema: S, word: Binary): Output<S> {
+  const integer = word.length < 18 ? toInteger(word) : undefined;
+  if (integer !== undefined && isValidScalar(schema, integer)) return integer;
   const text = toText(word);
   if (text === undefined) {
     throw new CommandError(`${invalid(name)}: it is not UTF-8 text`, 'INVALID');
@@ -65,6 +69,7 @@ export function encodeReply(returns: Returns, value: unknown, isInternal: boolea
 export function decodeReply(returns: Returns, result: Binary): unknown {
   if (!returns) return undefined;
   const value = fromResp(result);
+  if (result[0] !== '=' && isValidScalar(returns, value)) return value;
   const parse = hasNativeTypes(returns) ? parseExact : JSON.parse;
   const json: unknown = result.startsWith('=') ? parse(value as string) : value;
   return check(returns, restore(returns, json), "a command's reply has an unexpected type", 'ERR');
