@@ -50,6 +50,6 @@ export function randomUUID(): string {
 /** Outside a command, the replacements behave like the originals. */
 export function replaceClockAndRandom(): void {
   Date.now = now;
-  globalThis.Date = CommandDate;
+  globalThis.Date = SystemDate.prototype.constructor = CommandDate;
   Math.random = random;
 }

@@ -117,13 +117,16 @@ test('an application imports operations only if it names a global that needs the
 test("top-level code gets a guest's globals, and its tests keep Node's", (t) => {
   const { status, stdout, stderr } = project(t, '0')(
     `export { ready } from 'dual';
+     export const hash = await crypto.subtle.digest('SHA-1', Uint8Array.of());
      export const kept = fetch;
      export const encode = () => Buffer.from('a');
      export const format = (tag: string) => [1e3.toLocaleString('de'), 1e3.toLocaleString(tag)];`,
     `import assert from 'node:assert';
      import { app } from 'vnode-sdk';
      import { TestNode } from 'vnode-sdk/testing';
-     import { encode, format, kept, ready } from '../src/index.ts';
+     import { encode, format, hash, kept, ready } from '../src/index.ts';
+     await new Promise((resolve) => setImmediate(resolve));
+     assert.equal(hash.byteLength, 20);
      const node = new TestNode(app({ name: 'a' }));
      assert.throws(() => kept('data:,'), /only a procedure/);
      assert.notEqual(kept, fetch);
@@ -148,14 +151,18 @@ test('a build names wrong types and what a guest lacks, and a strict one fails',
   assert.match(stderr, /the package dual needs the module fs/);
 });
 
-test("the engine runs top-level promises with the web's globals", (t) => {
+test("the engine runs top-level promises and `await` with the web's globals", (t) => {
   const { stderr } = project(t, '0')(
     `import { app } from 'vnode-sdk';
      const guest = app({ name: 'early' });
      const seen = [new URL('http://é.example').host, 1e3.toLocaleString('de')];
      void crypto.subtle.digest('SHA-1', Uint8Array.of()).then((h) => seen.push('' + h.byteLength));
+     for await (const byte of new Blob(['a']).stream()) seen.push(String(byte));
+     try { await new Promise(() => {}); } catch (error) { seen.push(String(error).slice(7, 14)); }
+     seen.push(URL.name, String(new Date().constructor === Date));
      guest.app!.describeTypes = () => { throw new Error(seen.join(' ')); };
      export default guest;`,
   );
-  assert.equal(stderr, 'error: xn--9ca.example 1.000 20\n  in: src/index.ts:5\n');
+  const seen = 'xn--9ca.example 1.000 20 97 nothing URL true';
+  assert.equal(stderr, `error: ${seen}\n  in: src/index.ts:8\n`);
 });

@@ -56,7 +56,7 @@ export async function build({ out, static: folder, strict }) {
     throw new Error(`${ENTRY} is missing; it must have \`export default service({ ... })\``);
   }
   const script = process.env.VNODE_DEV === '1' ? await asScript() : undefined;
-  const whole = script ?? (await wholeGuest());
+  const whole = script ?? (await wholeGuest({ logLevel: 'warning' }));
   const world = worldOf(whole);
   if (folder && !world.exports.includes('app')) {
     throw new Error('--static needs an application; declare the service with `app({ ... })`');

@@ -12,10 +12,7 @@ export const esbuild = createRequire(import.meta.url)('esbuild');
 export const SDK = fileURLToPath(new URL('..', import.meta.url));
 export const ENTRY = 'src/index.ts';
 
-/**
- * Compiles async functions to generators, which rules out a top-level `await`. Applications need
- * it; `src/app/promise.ts` has the reason.
- */
+/** Compiles async functions to generators. `src/app/promise.ts` says why applications need it. */
 export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, 'for-await': false };
 
 /** The path of one of the SDK's modules, as a string literal. */

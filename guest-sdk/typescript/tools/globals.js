@@ -67,11 +67,12 @@ export function platformOf(code) {
     .filter(([, names]) => names.some(isUsed))
     .map(([file, names]) => `
       import { ${names} } from ${source(file)};
-      Object.assign(globalThis, { ${names} });`);
+      defineGlobals({ ${names} });`);
   const installed = Object.entries(INSTALLED)
     .filter(([, uses]) => uses.every((use) => use.test(code)))
     .map(([file], i) => `import { install as install${i} } from ${source(file)}; install${i}();`);
-  return [...exported, ...installed].join('\n');
+  const define = `import { defineGlobals } from ${source('component/define.ts')};`;
+  return [define, ...exported, ...installed].join('\n');
 }
 
 /** Node's equivalents, for a check of top-level code. That can neither fetch nor set a timer. */

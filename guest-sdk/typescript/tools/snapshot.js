@@ -5,7 +5,21 @@ import { digestOf } from './digest.js';
 import { compile, SCRIPT } from './engine.js';
 import { customSection } from './section.js';
 import { sourceLines } from './source-lines.js';
+import { OPENING, withoutAsync } from './top-level-await.js';
 import { optionsOf, linkerOf } from './world.js';
+
+async function bundleFor(world, contents) {
+  const { external, plugins, supported, ...layout } = optionsOf(world);
+  const [inputs, last] = [{ external, plugins }, { ...layout, sourcemap: 'external' }];
+  try {
+    return await bundle(contents, { ...inputs, ...last, supported, logLevel: 'silent' });
+  } catch {
+    // The second attempt allows a top-level `await`, and prints any other error.
+    const options = { ...inputs, banner: { js: OPENING }, sourcemap: 'inline', logLevel: 'error' };
+    const { code, output } = await bundle(contents, options);
+    return withoutAsync(code, output, last);
+  }
+}
 
 /** `src/component/program.ts` describes `version` and `files`. */
 export async function snapshot(world, { version, files }) {
@@ -14,7 +28,7 @@ export async function snapshot(world, { version, files }) {
     import guest from './${ENTRY}';
     guest.app?.describeTypes();
     export const { ${world.exports} } = link({ guest, ...__program() });`;
-  const { code, map } = await bundle(contents, { ...optionsOf(world), sourcemap: 'external' });
+  const { code, map } = await bundleFor(world, contents);
   const sources = sourceLines(SCRIPT, code, JSON.parse(map), SDK);
   // Appended, so that it does not move the lines that it describes.
   const program = `function __program() {

@@ -2,7 +2,7 @@
 // packages and the globals that it has on a node, and the tests keep Node's.
 
 import { existsSync } from 'node:fs';
-import { readFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { extname, join, resolve, sep } from 'node:path';
 
 import { bundle, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
@@ -10,6 +10,7 @@ import { NODE_GLOBALS } from './globals.js';
 import { intlOf } from './intl.js';
 import { packageOf, platformPackages } from './packages.js';
 import { isOwnFile } from './source-lines.js';
+import { OPENING, withoutAsync } from './top-level-await.js';
 
 /**
  * Packages in CommonJS load Node's modules with `require`. `src/testing/globals.ts` hides the
@@ -19,15 +20,16 @@ const BANNER = `var require = process.getBuiltinModule("module").createRequire(i
 globalThis.__node = { ${NODE_GLOBALS.map((name) => `${name}: globalThis.${name}`)} };`;
 const KEPT = Object.fromEntries(NODE_GLOBALS.map((name) => [name, `__node.${name}`]));
 
+const SOURCE_MAP = { sourcemap: 'inline', sourcesContent: false };
+
 const isIn = (folder, path) => path.startsWith(resolve(folder) + sep);
 
 /** Also covers top-level code: a client that is made there would keep Node's `fetch`. */
-function separateGlobals(build, isLowered) {
+function separateGlobals(build) {
   const namespace = 'guest-globals';
   build.onResolve({ filter: /^guest-globals$/ }, (args) => ({ path: args.importer, namespace }));
   build.onLoad({ filter: /./, namespace }, () => ({
-    contents: `import { beginModule } from './globals.ts';
-      export default beginModule(${isLowered});`,
+    contents: "import { beginModule } from './globals.ts'; export default beginModule();",
     resolveDir: join(SDK, 'src/testing'),
   }));
   build.onLoad({ filter: /\.tsx?$/, namespace: 'file' }, async ({ path }) => {
@@ -62,7 +64,7 @@ export async function bundleTests(outdir) {
   const intl = intlOf(guest.code);
   // If the guest has no `Intl`, only one that a test declares can use it, with any locale.
   const limits = intl.modules.length > 0 ? `globalThis.__intl = ${JSON.stringify(intl)};` : '';
-  const build = (isLowered, logLevel) =>
+  const build = (options) =>
     esbuild.build({
       entryPoints: ['tests/**/*.test.ts'],
       outdir,
@@ -72,16 +74,22 @@ export async function bundleTests(outdir) {
       platform: 'node',
       banner: { js: BANNER + limits },
       define: { 'process.env.NODE_ENV': '"test"' },
-      sourcemap: 'inline',
-      sourcesContent: false,
-      supported: isLowered ? WITHOUT_ASYNC : {},
-      logLevel,
+      ...SOURCE_MAP,
+      ...options,
       plugins: [
         platformPackages,
-        { name: 'globals', setup: (build) => separateGlobals(build, isLowered) },
+        { name: 'globals', setup: separateGlobals },
         { name: 'packages', setup: (build) => resolveAsGuest(build, guest.inputs) },
       ],
     });
-  // The second attempt allows a top-level `await`, and prints any other error.
-  await build(true, 'silent').catch(() => build(false, 'warning'));
+  try {
+    await build({ supported: WITHOUT_ASYNC, logLevel: 'silent' });
+  } catch {
+    // The second attempt allows a top-level `await`, and prints any other error.
+    const { metafile } = await build({ banner: { js: OPENING + BANNER + limits }, metafile: true });
+    for (const [file, output] of Object.entries(metafile.outputs)) {
+      const { code } = await withoutAsync(await readFile(file, 'utf8'), output, SOURCE_MAP);
+      await writeFile(file, code);
+    }
+  }
 }

@@ -4,6 +4,7 @@ import { getRandomValues, randomUUID, replaceClockAndRandom } from '../determini
 import { NO_TRANSACTION, running } from '../host.ts';
 import * as log from '../log.ts';
 import { TextDecoder, TextEncoder } from '../web/text.ts';
+import { defineGlobals } from './define.ts';
 
 /** Top-level code runs during the build, when there is no log to write to. */
 function printer(write: typeof log.info) {
@@ -16,7 +17,7 @@ const methods = (names: string, method: () => void) =>
   Object.fromEntries(names.split(' ').map((name) => [name, method]));
 
 replaceClockAndRandom();
-Object.assign(globalThis, {
+defineGlobals({
   self: globalThis,
   TextDecoder,
   TextEncoder,

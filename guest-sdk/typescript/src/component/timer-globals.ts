@@ -1,5 +1,6 @@
 // It is imported before the modules of a guest that uses timers or signals.
 
 import * as timers from '../web/timer-globals.ts';
+import { defineGlobals } from './define.ts';
 
-Object.assign(globalThis, timers);
+defineGlobals(timers);

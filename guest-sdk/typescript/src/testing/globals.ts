@@ -12,8 +12,10 @@ import type { Source } from '../intl/data.ts';
 import * as dates from '../intl/date-format.ts';
 import { intlMembers } from '../intl/globals.ts';
 import { liveSource } from '../intl/icu/tables.ts';
+import * as locale from '../intl/locale.ts';
 import * as numbers from '../intl/number-format.ts';
 import * as phrases from '../intl/phrases.ts';
+import * as segmenter from '../intl/segmenter.ts';
 import * as blobs from '../web/blob.ts';
 import { structuredClone } from '../web/clone.ts';
 import * as compression from '../web/compression.ts';
@@ -63,7 +65,8 @@ const GLOBALS = {
 
 /** What the build would include. */
 const { locales, tables } = (Reflect.get(globalThis, '__intl') ?? {}) as Partial<Source>;
-const INTL = intlMembers(liveSource(locales, tables), [casing, collator, dates, numbers, phrases]);
+const MODULES = [casing, collator, dates, locale, numbers, phrases, segmenter];
+const INTL = intlMembers(liveSource(locales, tables), MODULES);
 
 type Target = Record<string, unknown>;
 
@@ -95,11 +98,11 @@ function useGuestGlobals(): () => void {
 }
 
 /** Precedes the top-level code of a guest's module. Returns the function to call after that. */
-export function beginModule(hasTaskPromises: boolean): () => void {
+export function beginModule(): () => void {
   const restore = useGuestGlobals();
-  const end = hasTaskPromises ? beginTopLevel() : undefined;
+  const end = beginTopLevel();
   return () => {
-    end?.();
+    end();
     restore();
   };
 }

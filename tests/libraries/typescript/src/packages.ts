@@ -1,11 +1,14 @@
 // An ordinary use of each package. `api` is the URL of the mock in tests/api.ts.
 
+import { createOpenAI } from '@ai-sdk/openai';
 import Anthropic from '@anthropic-ai/sdk';
 import { TZDate } from '@date-fns/tz';
 import { Octokit } from '@octokit/core';
 import { PostgrestClient } from '@supabase/postgrest-js';
+import { streamText } from 'ai';
 import { AwsClient } from 'aws4fetch';
 import axios from 'axios';
+import bcrypt from 'bcryptjs';
 import { addDays, format } from 'date-fns';
 import dayjs from 'dayjs';
 import timezone from 'dayjs/plugin/timezone.js';
@@ -33,6 +36,9 @@ dayjs.extend(timezone);
 const NOON = Date.UTC(2024, 2, 30, 12);
 const question = { model: 'm', messages: [{ role: 'user' as const, content: 'hi' }] };
 
+/** A top-level `await`. */
+const HEADING = await marked('# A', { async: true });
+
 /** Concurrent requests share it, so one settles the promise of another. */
 const oneAtATime = pLimit(1);
 
@@ -50,6 +56,11 @@ export const USES: Record<string, (api: string) => unknown> = {
       await client.files.create({ file, purpose: 'batch' }),
       await client.models.retrieve('busy').catch((error) => error instanceof OpenAI.RateLimitError),
     ];
+  },
+
+  ai(baseURL) {
+    const model = createOpenAI({ apiKey: 'key', baseURL }).chat('m');
+    return streamText({ model, prompt: 'hi' }).toUIMessageStreamResponse().text();
   },
 
   anthropic: (baseURL) =>
@@ -86,6 +97,7 @@ export const USES: Record<string, (api: string) => unknown> = {
       time.setLocale('de').toRelative({ base: time.minus({ hours: 3 }) }),
       DateTime.fromFormat('3 mars 2024', 'd MMMM yyyy', { locale: 'fr' }).toISODate(),
       Duration.fromObject({ hours: 1, minutes: 5 }).toHuman(),
+      time.startOf('week', { useLocaleWeeks: true }).toISODate(),
     ];
   },
 
@@ -114,11 +126,12 @@ export const USES: Record<string, (api: string) => unknown> = {
   },
 
   axios: async (api) => (await axios.post<unknown>(api, { a: 1 }, { params: { b: [2] } })).data,
+  bcryptjs: async () => bcrypt.compare('a', await bcrypt.hash('a', 4)),
   'date-fns': () => format(addDays(new TZDate(NOON, 'Europe/Berlin'), 1), 'PPPP p xxx'),
   dayjs: () => dayjs(NOON).tz('Asia/Tokyo').format(),
   'fast-xml-parser': (): unknown => new XMLParser().parse('<a><b>1</b><b>&lt;</b></a>'),
   ky: (api) => ky.post(api, { json: { a: 1 }, searchParams: { b: 'é' } }).json(),
-  marked: () => marked('# A\n\n*b* [c](https://example.com/é)', { async: true }),
+  marked: () => marked(`${HEADING}\n*b* [c](https://example.com/é)`, { async: true }),
   nanoid: () => [nanoid().length, nanoid() === nanoid()],
   octokit: async (baseUrl) => (await new Octokit({ baseUrl }).request('GET /user')).data,
   'p-limit': (api) => oneAtATime(async () => (await fetch(api)).json()),
