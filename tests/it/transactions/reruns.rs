@@ -119,4 +119,10 @@ fn a_write_that_both_the_guest_and_its_client_repeat_applies_once() {
         }
         assert_eq!(cluster.failures_left(1, "call-refused"), 0);
     }
+    cluster.fail_at(1, "call-refused", 2);
+    for node in cluster.nodes() {
+        let call = ["VNODE.WITH", "ID", "d", "--", "INSIST_TWICE", "PUSH d 1"];
+        assert_eq!(persist(node, &call).text(), "[]");
+        assert_eq!(items(node, &["d"]), "[[1, 1]]");
+    }
 }

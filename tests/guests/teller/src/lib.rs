@@ -161,6 +161,19 @@ procedures! {
         }
     }
 
+    /// Run a script twice at once, and repeat each run that has failed
+    #[procedure]
+    async fn insist_twice(script: String) -> Result<String> {
+        let script = script.as_str();
+        let run = move || async move {
+            match perform(script).await {
+                Err(_) => perform(script).await,
+                done => done,
+            }
+        };
+        Ok(join(run(), run()).await?.0)
+    }
+
     /// Run a script's commands one by one, without any isolation
     #[procedure]
     async fn unisolated(script: String) -> Result<String> {

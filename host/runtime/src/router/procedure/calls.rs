@@ -73,7 +73,7 @@ pub(super) struct Calls<'a> {
     unrecorded: Mutex<BTreeMap<u32, (Ranges, Vec<u8>)>>,
     /// The tokens of writes that were refused without effect, by service and digest. A repetition
     /// takes its token from here, or else a client's retry would apply the write again.
-    unspent: Mutex<BTreeMap<(usize, u64), Token>>,
+    unspent: Mutex<BTreeMap<(usize, u64), Vec<Token>>>,
     reads: OnceLock<Box<Mutex<ReadSet>>>,
     sender: Sender<'a>,
     /// The era of the service's tokens when the procedure began, before it read any user's id.
@@ -282,7 +282,8 @@ impl<'a> Calls<'a> {
             let unspent = || {
                 self.unspent
                     .lock()
-                    .remove(&(target.service, digest(words.iter())))
+                    .get_mut(&(target.service, digest(words.iter())))?
+                    .pop()
             };
             let write = [service.name().as_bytes(), spec.name.as_bytes(), key];
             self.may_run_again
@@ -380,7 +381,7 @@ impl<'a> Calls<'a> {
             .filter(|_| self.may_run_again && retry::invites_retry(&reply))
         {
             let write = (command.target.service, digest(command.words.iter()));
-            self.unspent.lock().insert(write, token);
+            self.unspent.lock().entry(write).or_default().push(token);
         }
         if let Liveness::Watched = self.liveness {
             self.note_written(&command);
