@@ -151,6 +151,8 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
         route::check_membership(runtime)?;
         let (begun, course) = (Instant::now(), Course::default());
         let (target, is_step) = (invoke.target, matches!(invoke.liveness, Liveness::Step(_)));
+        // A run of a live query holds one of the node's permits, even if it signs URLs.
+        let may_last = !matches!(invoke.liveness, Liveness::Query(_));
         let mut running = pin!(begin(runtime, invoke, &course));
         if let Ok(finished) = timeout_at(begun + TIME_MAX, &mut running).await {
             return finished;
@@ -160,7 +162,7 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
         for periods in 1..=1 + RENEWALS_MAX {
             match timeout_at(begun + periods * within, &mut running).await {
                 Ok(finished) => return finished,
-                Err(_) if course.is_concurrent.load(Relaxed) => return running.await,
+                Err(_) if may_last && course.is_concurrent.load(Relaxed) => return running.await,
                 Err(_) if course.has_rerun.swap(false, Relaxed) => {}
                 Err(_) => {
                     limit = "the time limit of a procedure";
