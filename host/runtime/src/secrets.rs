@@ -6,6 +6,8 @@ use std::time::Duration;
 use vnode_access::app::keyring::key_of;
 use vnode_cluster::features::FeatureLevel;
 use vnode_cluster::worker::{self, Next, Stop};
+#[doc(hidden)]
+pub use vnode_outbound::SECRET_URLS;
 use vnode_ring::ClusterMap;
 use vnode_ring::MapChange;
 use vnode_ring::map::apps::{AppEvent, Ciphertext};

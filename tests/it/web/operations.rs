@@ -249,7 +249,10 @@ fn a_new_cluster_gets_every_setting_and_never_mixes_two_sites() {
     assert_eq!(page(new, "staff.example").text, "staff");
 
     host(old, "service set staff --issuer none");
+    let restriction = "vnode:secret-urls:KEY=https://pay.example";
+    host(old, &format!("service set staff --set {restriction}"));
     assert_has(&text(&old.cli(&restore)), "staff keeps its issuers");
+    assert_has(&old.get("/v1/services").1, "https://pay.example");
     assert!(!old.get("/v1/web").1.contains("127.0.0.1:1\""));
     deploy_site(other, folder, "shop", "staff.example");
     let preview = other.cli(&[&restore[..], &["--dry-run"]].concat());

@@ -23,6 +23,7 @@ use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
 use vnode_ring::{HashId, ObjectRef, View, database_order_row, is_database_order, is_private};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
+use vnode_runtime::secrets::SECRET_URLS;
 use vnode_store::{Change, Changes};
 
 use super::super::access::Identity;
@@ -56,7 +57,7 @@ pub(in crate::http) async fn offer_component(
 pub(in crate::http) async fn begin_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,
-    JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
+    JsonBody(mut request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
     let has_copy = (request.services.iter()).any(|one| one.settings.origin().is_some());
     if (query.pause_effects || has_copy) && !node.rollouts().has_leases() {
@@ -70,6 +71,9 @@ pub(in crate::http) async fn begin_restore(
         require_unleased(&node, &service.name, Some(request.id)).await?;
     }
     check_target(&node, &node.runtime().view(), &request)?;
+    for service in &mut request.services {
+        keep_secret_urls(&node.runtime().view(), service);
+    }
     let services = request.services.into_iter().map(|service| Restoration {
         id: request.id,
         deployment: Deployment {
@@ -86,6 +90,16 @@ pub(in crate::http) async fn begin_restore(
         .stage_restore(request.id, services.collect(), request.replace);
     begun.await.map_err(refused)?;
     Ok(DONE)
+}
+
+/// The secrets of a replaced service stay, so their restrictions must stay too.
+fn keep_secret_urls(view: &View, service: &mut ServiceDefinition) {
+    let replaced = view.map().services().get(&service.name);
+    if let Some(replaced) = replaced.filter(|one| one.is_hosted()) {
+        let config = replaced.settings.config.clone().into_iter();
+        let restrictions = config.filter(|(key, _)| key.starts_with(SECRET_URLS));
+        service.settings.config.extend(restrictions);
+    }
 }
 
 fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<(), Problem> {
