@@ -363,6 +363,11 @@ fn an_import_during_an_upgrade_is_refused_until_the_operator_removes_the_token_k
     std::fs::write(&file, r#"{"key":"a","value":"1"}"#).unwrap();
     let import = ["import", arg(&file), "--service", "parity"];
     node.refuses(&import, &["feature level 4"]);
+    let restriction = "vnode:secret-urls:KEY=https://pay.example";
+    node.refuses(
+        &["service", "set", "parity", "--set", restriction],
+        &["feature level 4"],
+    );
     node.refuses(
         &["file", "put", "parity", "a", arg(&file)],
         &["feature level 4"],

@@ -17,6 +17,7 @@ use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::service::{Change, Limits, Mode, Placement, Settings};
 use vnode_rollout::deploy::DeployError;
+use vnode_runtime::secrets::SECRET_URLS;
 use vnode_wasm::Guest;
 use vnode_web::project::check_endpoint;
 
@@ -91,6 +92,7 @@ async fn deploy(
         bytes = whole;
     }
     check_capacity(node, &name)?;
+    check_secret_urls(node, &change)?;
     check_replicas(node, &name, &change).await?;
     let mount = web::validate(identity, &name, mount)?;
     web::check_clash(node, &name, mount.mount.as_deref(), guest.manifest())?;
@@ -145,6 +147,17 @@ fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Pro
         Role::Deploy
     };
     identity.authorize(role, Resource::Service(name))
+}
+
+/// Refuses to restrict a secret while an older member would ignore the restriction.
+fn check_secret_urls(node: &Shared, change: &Change) -> Result<(), Problem> {
+    let mut config = change.config.iter();
+    let restricts = config.any(|(key, value)| key.starts_with(SECRET_URLS) && value.is_some());
+    if restricts && !node.runtime().is_at_level_4() {
+        let problem = Problem::conflict("restricting a secret to URLs needs feature level 4");
+        return Err(problem.hint("nothing was changed; finish upgrading all nodes"));
+    }
+    Ok(())
 }
 
 /// Refuses to redeploy a removed service with a guest of another name, because that guest would be
@@ -215,6 +228,7 @@ pub(super) async fn change_service(
     }
     let change = to_change(change)?;
     authorize(&identity, &name, &change)?;
+    check_secret_urls(&node, &change)?;
     check_replicas(&node, &name, &change).await?;
     let changed = endpoints::change_settings(&node, &service, change);
     changed.await.map_err(refused)?;
