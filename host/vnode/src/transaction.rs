@@ -139,7 +139,9 @@ pub(crate) fn prepare(
     budget: Duration,
     out: &mut Vec<u8>,
 ) -> Result<Prepared<()>, GuestError> {
-    let budget = Budget::new(budget);
+    // Counting costs a system call, and most parts of a transaction across entities are one call.
+    let is_single = matches!(steps, [step] if step.calls.len() == 1);
+    let shared = (!is_single).then(|| Budget::new(budget));
     let max = instance.state().limits().reply_bytes_max;
     instance.state().roll_back();
     write::array(out, steps.len());
@@ -149,7 +151,8 @@ pub(crate) fn prepare(
         instance.state().select_database(step.database);
         write::array(out, step.calls.len());
         for call in &step.calls {
-            let left = budget.left().ok_or(GuestError::Deadline)?;
+            let left = shared.as_ref().map_or(Some(budget), Budget::left);
+            let left = left.ok_or(GuestError::Deadline)?;
             let prepared = instance.prepare_next(call, left, out)?;
             if out.len() > max {
                 let why = format!("the transaction's replies exceed {max} bytes (reply_bytes_max)");
