@@ -3,9 +3,13 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from vnode import Error
+from vnode._calls import ProcedureRun
 from vnode.app import App, gather, race
 from vnode.fetch import sleep
 from vnode.testing import TestNode
@@ -82,3 +86,55 @@ def test_a_procedure(body: Callable[[], Awaitable[object]], result: object, seco
     begun = node.now_ms
     node.call("RUN")
     assert (node.now_ms - begun, node.logs) == (seconds * 1000, [])
+
+
+def node_with(body: Callable[[], Awaitable[object]]) -> TestNode:
+    service = App("loop", version="1")
+
+    @service.procedure
+    async def run() -> None:
+        await body()
+
+    return TestNode(service)
+
+
+@pytest.mark.parametrize(
+    ("create", "use"),
+    [
+        (asyncio.Lock, lambda one: one.acquire()),
+        (asyncio.BoundedSemaphore, lambda one: one.acquire()),
+        (asyncio.Condition, lambda one: one.acquire()),
+        (lambda: asyncio.Barrier(1), lambda one: one.wait()),
+        (asyncio.Event, lambda one: one.set() or one.wait()),
+        (asyncio.PriorityQueue, lambda one: one.put(1)),
+    ],
+)
+def test_a_global_lock_fails_at_its_first_use(
+    create: Callable[[], object], use: Callable[[Any], Awaitable[object]]
+) -> None:
+    node_with(lambda: use(create())).call("RUN")
+    shared = create()
+    with pytest.raises(Error, match="created elsewhere: procedures cannot share"):
+        node_with(lambda: use(shared)).call("RUN")
+
+
+def test_a_wait_that_cannot_end_fails_at_once() -> None:
+    with pytest.raises(Error, match="nothing can end this wait"):
+        node_with(lambda: gather(after(1), asyncio.Event().wait())).call("RUN")
+
+
+def test_a_future_that_another_procedure_resolves_fails_its_waiter() -> None:
+    waiters: list[asyncio.Future[None]] = []
+
+    async def wait() -> None:
+        waiters.append(asyncio.Future())
+        await asyncio.wait_for(waiters[0], 1)
+
+    async def wake() -> None:
+        waiters[0].set_result(None)
+
+    waiter, context = ProcedureRun(wait()), Mock(now_ms=lambda: 0)
+    waiter.advance(context)
+    ProcedureRun(wake()).advance(context)
+    waiter.advance(context, [b":1000\r\n"])
+    assert "another procedure has ended this wait" in str(waiter.task.error)

@@ -38,6 +38,8 @@ def test_a_build_takes_the_dependencies_and_names_native_and_large_ones(
     assert [path.name for path in Path("staged").iterdir()] == ["shop.py"]
     with_880_pages = bytes(8) + b"\1\x0e" + bytes(8) + b"\5\4\1\0\xf0\6"
     native, large, full = packages.warnings(staged, 200 << 20, wasm.memory_bytes(with_880_pages))
+    with_data = with_880_pages + b"\1\x0d" + bytes(8) + b"\x0b\3abc"
+    assert wasm.memory_bytes(with_data) == (55 << 20) - 3
     assert all(part in full for part in ("55 MiB", "memory_per_vnode to 110MiB"))
     assert "only the Python code of turbo," in native
     assert all(part in large for part in ("200 MiB", "128 MiB", "largest packages: my-shop"))

@@ -19,7 +19,7 @@ C = TypeVar("C", bound=Call)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-in_event_loop: Callable[[Awaitable[Any], Operations], Awaitable[Any]] | None = None
+in_event_loop: Callable[[Awaitable[Any], "ProcedureRun[Any]"], Awaitable[Any]] | None = None
 """Wraps each procedure of a guest that uses asyncio."""
 
 
@@ -124,7 +124,7 @@ class ProcedureRun(Generic[T]):
     def __init__(self, awaitable: Awaitable[T]) -> None:
         self.operations = Operations()
         if in_event_loop and isinstance(awaitable, Awaitable):
-            awaitable = in_event_loop(awaitable, self.operations)
+            awaitable = in_event_loop(awaitable, self)
         self.task: Task[T] = Task(awaitable)
         self._open: list[Slot] = []
         self._background: list[Task[Any]] = []
@@ -146,6 +146,12 @@ class ProcedureRun(Generic[T]):
         begun = self.operations.take_new()
         self._open = [*(one for one in self._open if one.result is None), *begun, *running.slots]
         return Requested(list(begun.values()), running.calls)
+
+    def awaits_host(self) -> bool:
+        """During a round, whether the host will have a result for a later one."""
+        running = _runtime.transaction
+        slots = self._open + (running.slots if isinstance(running, _Round) else [])
+        return self.operations.has_new() or any(one.result is None for one in slots)
 
     def spawn(self, awaitable: Awaitable[object]) -> None:
         """Runs something beside the procedure, from later in this round until either ends."""

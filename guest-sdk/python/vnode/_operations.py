@@ -51,6 +51,9 @@ class Operations:
     def abort(self, id: int) -> None:
         self.begin("abort", {"id": id})
 
+    def has_new(self) -> bool:
+        return bool(self._new)
+
     def take_new(self) -> dict[Slot, Begun]:
         new, self._new = self._new, {}
         return new

@@ -66,7 +66,7 @@ def warnings(staged: Packages, size: int, memory: int) -> Iterator[str]:
         )
     if (mib := memory >> 20) >= _MEMORY_MIB_MAX * 0.7:
         yield (
-            f"an instance starts with {mib} MiB of memory. By default, calls fail beyond "
+            f"an instance starts with {mib} MiB of its own. By default, calls fail beyond "
             f"{_MEMORY_MIB_MAX} MiB, and guarded rollouts beyond 80 % of that{advice} raise "
             f"memory_per_vnode to {2 * mib}MiB, in the service's limits or on every node"
         )

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 
 _PREAMBLE_BYTES = 8
-_CUSTOM, _CORE_MODULE, _MEMORY, _CODE = 0, 1, 5, 10
+_CUSTOM, _CORE_MODULE, _MEMORY, _CODE, _DATA = 0, 1, 5, 10, 11
 _PAGE_BYTES = 1 << 16
 _NAMES, _FUNCTION_NAMES = b"\4name", 1
 # No locals, `unreachable`, `end`.
@@ -15,11 +15,15 @@ def custom_section(name: bytes, content: bytes) -> bytes:
 
 
 def memory_bytes(component: bytes) -> int:
-    """The memory with which an instance starts."""
-    modules = (one for kind, one in _tagged(component, _PREAMBLE_BYTES) if kind == _CORE_MODULE)
-    memories = (dict(_tagged(one, _PREAMBLE_BYTES)).get(_MEMORY, b"\0") for one in modules)
-    # The pages follow the number of memories, which is at most one, and a byte of flags.
-    return sum(_read_number(one, 2)[0] for one in memories if one[0]) * _PAGE_BYTES
+    """The memory with which an instance starts, without the data, which a node does not count."""
+    total = 0
+    for kind, module in _tagged(component, _PREAMBLE_BYTES):
+        sections = dict(_tagged(module, _PREAMBLE_BYTES)) if kind == _CORE_MODULE else {}
+        # The pages follow the number of memories, which is at most one, and a byte of flags.
+        if sections.get(_MEMORY, b"\0")[0]:
+            total += _read_number(sections[_MEMORY], 2)[0] * _PAGE_BYTES
+        total -= len(sections.get(_DATA, b""))
+    return total
 
 
 def stub_functions(component: bytes, choose: Callable[[list[str]], Iterable[int]]) -> bytes:

@@ -15,9 +15,11 @@ from types import coroutine
 from typing import Any, TypeVar, TypeVarTuple
 
 from .. import _calls, _resp, _runtime, _tasks
+from .._calls import ProcedureRun
 from .._failure import as_error
-from .._operations import Operation, Operations
+from .._operations import Operation
 from .._tasks import Signal, without_host
+from . import sharing
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -31,6 +33,7 @@ def install() -> None:
     """Runs every procedure in an event loop."""
     _calls.in_event_loop = _in_event_loop
     vars(asyncio)["as_completed"] = _as_completed_in_order
+    sharing.install()
 
 
 def _as_completed_in_order(fs: Iterable[Awaitable[Any]], *, timeout: float | None = None) -> Any:
@@ -39,8 +42,8 @@ def _as_completed_in_order(fs: Iterable[Awaitable[Any]], *, timeout: float | Non
     return _as_completed(tasks, timeout=timeout)
 
 
-async def _in_event_loop(awaitable: Awaitable[T], operations: Operations) -> T:
-    return await _Loop(operations).drive(awaitable)  # type: ignore[abstract]
+async def _in_event_loop(awaitable: Awaitable[T], procedure: ProcedureRun[T]) -> T:
+    return await _Loop(procedure).drive(awaitable)  # type: ignore[abstract]
 
 
 @contextmanager
@@ -64,6 +67,7 @@ class _Task(asyncio.Task[T]):
 
     def __init__(self, awaitable: Awaitable[T], loop: "_Loop", number: int, **options: Any) -> None:
         self._number, self._steps, self._is_dropped = number, awaitable.__await__(), False
+        self._failure: Exception | None = None
         self._outer = self._run()
         super().__init__(self._outer, loop=loop, **options)
         self._log_destroy_pending = False
@@ -76,6 +80,11 @@ class _Task(asyncio.Task[T]):
         """Ends the coroutine at once, as the SDK ends the loser of a race."""
         self._is_dropped = True
         without_host(self._steps.close)
+        self.cancel()
+
+    def fail(self, error: Exception) -> None:
+        """Raises the error where the coroutine waits."""
+        self._failure = error
         self.cancel()
 
     async def _run(self) -> T:
@@ -99,7 +108,7 @@ class _Task(asyncio.Task[T]):
                 else:
                     yield awaited
             except BaseException as thrown:
-                error = thrown
+                error, self._failure = self._failure or thrown, None
         raise asyncio.CancelledError
 
 
@@ -127,8 +136,9 @@ class _Queue(Signal):
 
 
 class _Loop(asyncio.AbstractEventLoop):
-    def __init__(self, operations: Operations) -> None:
-        self._operations = operations
+    def __init__(self, procedure: ProcedureRun[Any]) -> None:
+        self._procedure, self._operations = procedure, procedure.operations
+        self._is_woken_by_another = False
         self._time = _runtime.now_ms() / 1000
         self._ready = _Queue()
         # The queues of the SDK's tasks, by the ids of their contexts.
@@ -142,6 +152,7 @@ class _Loop(asyncio.AbstractEventLoop):
     @coroutine
     def drive(self, awaitable: Awaitable[T]) -> Generator[Signal, None, T]:
         """Runs the loop once in each round of the procedure, until `awaitable` has ended."""
+        has_failed = False
         try:
             with self._running():
                 main = self._start(awaitable)
@@ -153,7 +164,19 @@ class _Loop(asyncio.AbstractEventLoop):
                 if main.done():
                     return main.result()
                 self._begin_sleeps()
-                yield Signal()
+                is_stuck = not self._procedure.awaits_host()
+                if not is_stuck:
+                    yield Signal()
+                if is_stuck or self._is_woken_by_another:
+                    self._is_woken_by_another = False
+                    why = "nothing can end" if is_stuck else "another procedure has ended"
+                    error = RuntimeError(f"{why} this wait: {sharing.ADVICE}")
+                    # The procedure has ignored the first error.
+                    if has_failed:
+                        raise error
+                    has_failed = True
+                    with self._running():
+                        main.fail(error)
         finally:
             with self._running():
                 self.close()
@@ -239,6 +262,9 @@ class _Loop(asyncio.AbstractEventLoop):
     def call_soon(
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
+        # The collector may drop this procedure's code during another one, with no transaction.
+        if _tasks.event_loop not in (self, None) and _runtime.transaction is not _runtime.IDLE:
+            self._is_woken_by_another = True
         handle = asyncio.Handle(callback, args, self, context)
         queue = self._adopted.get(id(context), self._ready)
         queue.handles.append(handle)
