@@ -8,7 +8,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from vnode import Error
 from vnode._calls import ProcedureRun
 from vnode.app import App, gather, race
 from vnode.fetch import sleep
@@ -114,12 +113,12 @@ def test_a_global_lock_fails_at_its_first_use(
 ) -> None:
     node_with(lambda: use(create())).call("RUN")
     shared = create()
-    with pytest.raises(Error, match="created elsewhere: procedures cannot share"):
+    with pytest.raises(RuntimeError, match="created elsewhere: procedures cannot share"):
         node_with(lambda: use(shared)).call("RUN")
 
 
 def test_a_wait_that_cannot_end_fails_at_once() -> None:
-    with pytest.raises(Error, match="nothing can end this wait"):
+    with pytest.raises(RuntimeError, match="nothing can end this wait"):
         node_with(lambda: gather(after(1), asyncio.Event().wait())).call("RUN")
 
 

@@ -57,6 +57,19 @@ def test_a_secret_is_not_sent_or_stored_as_asterisks() -> None:
         codec_of(SecretStr).dump(SecretStr("password"))
 
 
+def test_a_model_keeps_any_bytes_or_says_how_it_can() -> None:
+    class Text(BaseModel):
+        data: bytes
+
+    class Binary(Text, ser_json_bytes="base64", val_json_bytes="base64"):
+        pass
+
+    with pytest.raises(Mismatch, match="set ser_json_bytes"):
+        codec_of(Text).dump(Text(data=b"\xff\0"))
+    codec, value = codec_of(Binary), Binary(data=b"\xff\0")
+    assert codec.load(codec.dump(value)) == value
+
+
 class Part(BaseModel):
     parts: list["Part"]
 

@@ -44,7 +44,10 @@ class Validated(Codec):
     def dump(self, value: Any) -> Any:
         try:
             dumped = self._adapter.dump_python(value, mode="json", by_alias=True, warnings="error")
-        except ValueError:
+        except ValueError as error:
+            if "invalid utf-8" in str(error):
+                why = "pydantic writes bytes as UTF-8; set ser_json_bytes and val_json_bytes"
+                raise Mismatch(f'{why} to "base64" in the model') from None
             # pydantic's text contains the value.
             raise Mismatch(f"expected {self._adapter.validator.title}") from None
         if self._has_secret and _MASK in json.dumps(dumped):

@@ -15,10 +15,11 @@ ADVICE = (
     "procedures cannot share locks, events, queues or futures; create each inside its procedure, "
     "and coordinate procedures through an entity's commands"
 )
-# A `Condition` and a `Barrier` have a `Lock`. A queue uses an `Event` for `join`.
+# A `Barrier` has a `Condition`, and a queue has an `Event` for `join`.
 _GUARDED: dict[Any, tuple[str, ...]] = {
     asyncio.Lock: ("acquire",),
     asyncio.Semaphore: ("acquire",),
+    asyncio.Condition: ("__aenter__", "wait"),
     asyncio.Event: ("wait",),
     asyncio.Queue: ("get", "get_nowait", "put", "put_nowait"),
 }

@@ -61,6 +61,8 @@ USES: dict[str, Callable[[], object]] = {
     "glob": lambda: [path.name for path in Path(__file__).parent.rglob("*.html")],
     "yaml": lambda: yaml.safe_load("a: [1, 2]"),
     "attrs": lambda: Point("3"),
+    "room": lambda: len(b"x" * (24 << 20)) >> 20,
+    "lock": asyncio.Lock().acquire,
     "socket": socket.socket,
     "thread": lambda: threading.Thread().start(),
     "write": lambda: Path("out.txt").write_text(""),
@@ -114,6 +116,9 @@ async def requests() -> list[str]:
     return [getattr(one, "text", type(one).__name__) for one in answers]
 
 
+SHARED = AsyncOpenAI(api_key="unused", http_client=DefaultAsyncHttpxClient(auth=secret_auth("KEY")))
+
+
 def model() -> AsyncOpenAI:
     http = DefaultAsyncHttpxClient(auth=secret_auth("KEY"))
     return AsyncOpenAI(base_url=config.get("url"), api_key="unused", http_client=http)
@@ -122,7 +127,8 @@ def model() -> AsyncOpenAI:
 @service.get("/openai/stream", anonymous=True)
 async def chat() -> Response:
     messages = [{"role": "user", "content": "one two three"}]
-    chunks = await model().chat.completions.create(model="m", messages=messages, stream=True)
+    SHARED.base_url = config.get("url")
+    chunks = await SHARED.chat.completions.create(model="m", messages=messages, stream=True)
     return StreamingResponse(f"{chunk.choices[0].delta.content};" async for chunk in chunks)
 
 

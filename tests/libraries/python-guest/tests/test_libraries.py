@@ -21,6 +21,8 @@ ANSWERS = {
     "/use/glob": "['page.html']",
     "/use/yaml": "{'a': [1, 2]}",
     "/use/attrs": "Point(x=3)",
+    "/use/room": "24",
+    "/use/lock": "RuntimeError",
     "/use/socket": "PermissionError",
     "/use/thread": "RuntimeError",
     "/use/write": "PermissionError",
