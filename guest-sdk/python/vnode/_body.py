@@ -150,7 +150,7 @@ async def write_all(operations: Operations, content: Content, id: int) -> None:
 
 async def _write(operations: Operations, piece: bytes | str | Body, id: int) -> None:
     data, rest = await piece._take() if isinstance(piece, Body) else (piece, None)
-    if not isinstance(data, bytes | str):
+    if not isinstance(data, (bytes, str)):
         raise TypeError(f"a stream must yield bytes, str or a Body, not {type(data).__name__}")
     if chunk := data.encode() if isinstance(data, str) else data:
         await operations.begin("write", {"body": id}, chunk)

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from types import coroutine
-from typing import Any, Generic, Literal, NamedTuple, NoReturn, Self, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, NoReturn, Self, TypeAlias, TypeVar
 
 from . import _resp, _runtime, _tasks, _unused, effects
 from ._codecs import Codec
@@ -23,7 +23,7 @@ in_event_loop: Callable[[Awaitable[Any], "ProcedureRun[Any]"], Awaitable[Any]] |
 """Wraps each procedure of a guest that uses asyncio."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class CommandCall:
     service: str | None
     command: str
@@ -43,8 +43,7 @@ HostCall: TypeAlias = CommandCall | FunctionCall
 
 class _Round(Scope):
     def __init__(self, context: Context, procedure: "ProcedureRun[Any]") -> None:
-        super().__init__(context)
-        self.procedure = procedure
+        self._context, self.procedure = context, procedure
         self.calls: list[HostCall] = []
         self.slots: list[Slot] = []
 
@@ -66,12 +65,16 @@ class Pending(Deferred[T_co]):
 
     def __await__(self) -> Generator[Signal, None, T_co]:
         why = "only a procedure or a route can await a call; a workflow passes it to workflow.step"
-        running = yield from current(_Round, why)
+        running = _runtime.transaction
+        if not isinstance(running, _Round):
+            running = yield from current(_Round, why)
         _unused.mark_used(self)
         slot = Slot()
         running.calls.append(self.request)
         running.slots.append(slot)
-        return self.decode(_resp.read((yield from slot.wait())))
+        while slot.result is None:
+            yield slot
+        return self.decode(_resp.read(slot.result))
 
 
 class Invocation(Pending[T_co], Call):
@@ -88,7 +91,7 @@ class Invocation(Pending[T_co], Call):
         decode: Callable[[Any], T_co],
         service: str | None = None,
     ) -> None:
-        super().__init__(CommandCall(service, name, args), decode)
+        self.request, self.decode = CommandCall(service, name, args), decode
         self.name, self.args, self.service = name, args, service
 
     def on(self, service: str) -> Self:
@@ -111,7 +114,8 @@ def typed(codec: Codec) -> Callable[[Any], Any]:
     return partial(decode_reply, codec)
 
 
-class Requested(NamedTuple):
+@dataclass
+class Requested:
     """What a round of a procedure asks of the host."""
 
     operations: list[Begun]
@@ -131,9 +135,12 @@ class ProcedureRun(Generic[T]):
 
     def advance(self, context: Context, results: Sequence[bytes] = ()) -> Requested | None:
         """Runs a round, given a result or no bytes for all that is open. None is the end."""
-        for slot, result in zip(self._open, results, strict=True):
-            if result:
-                slot.fill(result)
+        still_open = []
+        for at, slot in enumerate(self._open):
+            if results[at]:
+                slot.fill(results[at])
+            else:
+                still_open.append(slot)
         running, hooks = _Round(context, self), sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(None, self._close_generator)
         running.run(self.task)
@@ -141,10 +148,11 @@ class ProcedureRun(Generic[T]):
             self._run_background(running)
         sys.set_asyncgen_hooks(*hooks)
         if self.task.done:
-            self.drop()
+            for task in self._background:
+                task.drop()
             return None
         begun = self.operations.take_new()
-        self._open = [*(one for one in self._open if one.result is None), *begun, *running.slots]
+        self._open = [*still_open, *begun, *running.slots]
         return Requested(list(begun.values()), running.calls)
 
     def awaits_host(self) -> bool:

@@ -234,7 +234,7 @@ class Either(Codec):
 
 
 def _items(converters: Iterable[Convert], values: Any) -> list[Any]:
-    if not isinstance(values, list | tuple):
+    if not isinstance(values, (list, tuple)):
         raise Mismatch("expected an array")
     converted: list[Any] = []
     try:
@@ -277,7 +277,7 @@ class Tuple(Codec):
         return _items((part.dump for part in self._parts), self._sized(value))
 
     def _sized(self, value: Any) -> Any:
-        if isinstance(value, list | tuple) and len(value) != len(self._parts):
+        if isinstance(value, (list, tuple)) and len(value) != len(self._parts):
             raise Mismatch(f"expected an array of {len(self._parts)} items")
         return value
 

@@ -1,7 +1,6 @@
 """Entities: classes whose methods are commands."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cache, update_wrapper
 from types import MethodType
 from typing import (
@@ -16,11 +15,12 @@ from typing import (
     overload,
 )
 
-from ._calls import Invocation, must_use, typed
+from ._calls import Invocation, typed
 from ._codecs import Codec, Mismatch
 from ._command import Command, Keys, Kind
 from ._hints import codec_of
 from ._signature import Policy, Signature, Visibility
+from ._unused import expect_use
 from ._values import Invalid, Key, Reply
 
 Id = TypeVar("Id")
@@ -63,10 +63,12 @@ class Entity(Generic[Id]):
     @classmethod
     def _at(cls, key: bytes, command: str) -> "Entity[Any]":
         # An entity has only one key, because another spelling of its id would be stored elsewhere.
-        with suppress(ValueError):
+        try:
             entity = cls(cls._id_codec.parse(key.decode().removeprefix(cls._prefix or "")))
             if entity.key == key:
                 return entity
+        except ValueError:
+            pass
         raise Invalid(f"the key of {command} must be like {cls._prefix}ID")
 
 
@@ -95,11 +97,12 @@ class Method(Generic[P, T]):
     def _make_stub(self, prefix: str) -> Callable[..., Invocation[T]]:
         """Entities in different namespaces may inherit the same method."""
         signature, kind, decode = self.signature, self.kind, typed(self.signature.result)
+        name = prefix + signature.name
 
         def invoke(entity: Entity[Any], /, *args: object, **kwargs: object) -> Invocation[T]:
             words = [entity.key, *signature.encode_arguments(args, kwargs)]
-            call: Invocation[T] = Invocation(prefix + signature.name, words, decode)
-            return must_use(call) if kind == "write" else call
+            call: Invocation[T] = Invocation(name, words, decode)
+            return expect_use(call, name) if kind == "write" else call
 
         update_wrapper(invoke, self.function)
         invoke.__name__ = prefix.lower() + invoke.__name__

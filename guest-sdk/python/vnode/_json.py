@@ -2,15 +2,20 @@
 
 import json
 import re
+from _json import encode_basestring, make_encoder
 from typing import Any, NoReturn
 
-_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+# `JSONEncoder.encode` would make this again for each value. It neither sorts keys nor allows NaN.
+_default = json.JSONEncoder().default
+_encode = make_encoder(None, _default, encode_basestring, None, ":", ",", False, False, False)
 _STRING_OR_SMALL_FLOAT = re.compile(r'"(?:\\.|[^"\\])*"|(\d)(?:\.(\d+))?e-0(\d)')
 
 
 def dumps(value: object) -> str:
     """Compact JSON, in which text that is not ASCII is not escaped."""
-    text = _encode(value)
+    if type(value) is int:
+        return str(value)
+    text = "".join(_encode(value, 0))
     return _STRING_OR_SMALL_FLOAT.sub(_respell, text) if "e-0" in text else text
 
 
@@ -26,12 +31,18 @@ def _refuse(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not JSON")
 
 
-_decode = json.JSONDecoder(parse_constant=_refuse).decode
+_decoder = json.JSONDecoder(parse_constant=_refuse)
 
 
 def loads(data: bytes | str) -> Any:
     """Parses JSON. Raises `ValueError` for any input that is not JSON in UTF-8."""
+    text = data if isinstance(data, str) else data.decode()
     try:
-        return _decode(data if isinstance(data, str) else data.decode())
+        # `decode` matches a pattern at each end, which costs more than parsing a short text.
+        if text.strip() == text:
+            value, end = _decoder.raw_decode(text)
+            if end == len(text):
+                return value
+        return _decoder.decode(text)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None

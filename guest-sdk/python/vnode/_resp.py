@@ -7,6 +7,8 @@ from ._values import INT_MAX, INT_MIN, Error, Reply, Status, Verbatim, error_of,
 
 def resp(value: Reply) -> bytes:
     """Encodes a reply as RESP3."""
+    if type(value) is int and INT_MIN <= value <= INT_MAX:
+        return b":%d\r\n" % value
     if isinstance(value, bytes):
         return b"$%d\r\n%b\r\n" % (len(value), value)
     if isinstance(value, str):
@@ -19,7 +21,7 @@ def resp(value: Reply) -> bytes:
         return (b":%d\r\n" if INT_MIN <= value <= INT_MAX else b"(%d\r\n") % value
     if isinstance(value, float):
         return b",%a\r\n" % value
-    if isinstance(value, list | tuple):
+    if isinstance(value, (list, tuple)):
         return b"*%d\r\n%b" % (len(value), b"".join(map(resp, value)))
     if isinstance(value, dict):
         return b"%%%d\r\n%b" % (len(value), b"".join(resp(k) + resp(v) for k, v in value.items()))
@@ -37,6 +39,8 @@ def resp_error(error: Error) -> bytes:
 
 def read(data: bytes) -> Any:
     """Decodes one value, or raises it if it is an error. An error inside a value is an `Error`."""
+    if data.startswith(b":"):
+        return int(data[1:])
     value = _read(data, 0)[0]
     if isinstance(value, Error):
         raise value

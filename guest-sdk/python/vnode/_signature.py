@@ -18,6 +18,8 @@ from ._runtime import command_name
 from ._values import Error, Invalid, Reply, Verbatim
 
 Visibility: TypeAlias = Literal["internal", "trusted", "public", "anonymous"]
+# These are the same in JSON and in a reply.
+_PLAIN = frozenset((int, str, bool, type(None)))
 
 
 @dataclass(frozen=True)
@@ -72,6 +74,8 @@ class Signature:
             (one.name.removesuffix("_") or one.name, hinted_codec(function, hints, one.name))
             for one in declared
         ]
+        self._names = [name for name, _ in self.parameters]
+        self._codecs = [codec for _, codec in self.parameters]
         self.result = hinted_codec(function, hints, "return")
         self._binder = inspect.Signature(declared)
         required = sum(one.default is one.empty for one in declared)
@@ -90,12 +94,10 @@ class Signature:
             bound = self._binder.bind(*args, **kwargs)
             bound.apply_defaults()
             args = bound.args
-        pairs = zip(self.parameters, args, strict=True)
-        return [encode_argument(name, codec, value) for (name, codec), value in pairs]
+        return [*map(encode_argument, self._names, self._codecs, args)]
 
     def decode_arguments(self, args: Sequence[bytes]) -> list[Any]:
-        pairs = zip(self.parameters, args, strict=False)
-        return [decode_argument(name, codec, word) for (name, codec), word in pairs]
+        return [*map(decode_argument, self._names, self._codecs, args)]
 
     def encode_reply(self, value: object, *, is_internal: bool) -> Reply:
         try:
@@ -148,6 +150,8 @@ def decode_reply(codec: Codec, reply: Any) -> Any:
 
 def to_json(reply: Any) -> Any:
     """A received reply as a JSON value."""
+    if type(reply) in _PLAIN:
+        return reply
     if isinstance(reply, bytes):
         try:
             return reply.decode()
@@ -173,9 +177,11 @@ class _Double(float):
 
 
 def _to_reply(plain: Any) -> Reply:
+    reply: Reply = plain
+    if type(plain) in _PLAIN:
+        return reply
     if isinstance(plain, dict):
         return {key: _to_reply(plain[key]) for key in sorted(plain)}
     if isinstance(plain, list):
         return [_to_reply(item) for item in plain]
-    reply: Reply = _Double(plain) if isinstance(plain, float) else plain
-    return reply
+    return _Double(plain) if isinstance(plain, float) else reply

@@ -93,7 +93,7 @@ class Step(Deferred[T_co]):
         timeout_ms = None if timeout is None else milliseconds("timeout", timeout)
         self._begun = Begun(name, action, retry, timeout_ms, bool(shielded))
         self.decode = decode
-        if isinstance(action, CommandCall | HttpRequest):
+        if isinstance(action, (CommandCall, HttpRequest)):
             _unused.expect_use(self, f"step {name!r}")
 
     def __await__(self) -> Generator[Signal, None, T_co]:

@@ -6,6 +6,7 @@ It resumes coroutines in a fixed order, so that a replay makes the same calls in
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import suppress
 from functools import partial
+from types import CoroutineType
 from typing import Any, Generic, NoReturn, Protocol, TypeVar, overload
 
 from . import _ambient, _runtime, _unused
@@ -68,15 +69,14 @@ class Scope:
 S = TypeVar("S", bound=Scope)
 
 
+def _nothing() -> None:
+    pass
+
+
 class Signal:
     """What a coroutine yields to its task, which then sets `wake`."""
 
-    def __init__(self) -> None:
-        self.wake: Callable[[], None] = _nothing
-
-
-def _nothing() -> None:
-    pass
+    wake: Callable[[], None] = staticmethod(_nothing)
 
 
 class Slot(Signal):
@@ -111,7 +111,7 @@ class Task(Generic[T]):
     """One coroutine. `wake` is called when it can continue."""
 
     def __init__(self, awaitable: Awaitable[T], wake: Callable[[], None] = _nothing) -> None:
-        if not isinstance(awaitable, Awaitable):
+        if type(awaitable) is not CoroutineType and not isinstance(awaitable, Awaitable):
             raise TypeError(
                 f"expected a call, a step or a coroutine, not {type(awaitable).__name__}"
             )

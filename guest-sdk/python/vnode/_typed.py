@@ -5,7 +5,7 @@ This imports the bindings that componentize-py generates, so it loads only in a 
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import ParamSpec, TypeVar
+from typing import TypeVar, TypeVarTuple
 
 from componentize_py_types import Err
 from wit_world.imports import caller, config, effects, expiry, log, ranges, store, types
@@ -22,14 +22,17 @@ with suppress(ImportError):
 with suppress(ImportError):
     from wit_world.imports import request as request_context
 
-P = ParamSpec("P")
+Ts = TypeVarTuple("Ts")
 T = TypeVar("T")
 
 
 def handle(command: Command, request: types.Command) -> list[types.Node]:
     _runtime.transaction = _Transaction(request.context)
     try:
-        return list(_nodes(command.run(request.args)))
+        reply = command.run(request.args)
+        if type(reply) is int and INT_MIN <= reply <= INT_MAX:
+            return [types.Node_Integer(reply)]
+        return list(_nodes(reply))
     except BaseException as exception:
         error = as_error(exception)
         raise Err(types.Error(str(error.code), str(error.message))) from None
@@ -45,10 +48,10 @@ def write_log(level: Level, message: str) -> None:
     log.write(log.Level[level.upper()], message)
 
 
-def _host(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def _host(function: Callable[[*Ts], T], *args: *Ts) -> T:
     """Calls an import, and raises its failure as an `Error`."""
     try:
-        return function(*args, **kwargs)
+        return function(*args)
     except Err as refusal:
         raise Error(refusal.value.message, refusal.value.code) from None
 
@@ -162,7 +165,7 @@ def _nodes(value: Reply) -> Iterator[types.Node]:
         yield types.Node_Integer(value) if fits else types.Node_BigNumber(str(value))
     elif isinstance(value, float):
         yield types.Node_Double(value)
-    elif isinstance(value, list | tuple):
+    elif isinstance(value, (list, tuple)):
         yield types.Node_Array(len(value))
         for item in value:
             yield from _nodes(item)

@@ -98,14 +98,16 @@ class Response(_Message):
         status: int = 200,
         headers: Mapping[str, str] | Iterable[tuple[str, str]] = (),
     ) -> None:
-        if not isinstance(body, bytes | str):
+        if not isinstance(body, (bytes, str)):
             raise TypeError(f"a body is bytes or str, not {type(body).__name__}; see Response.json")
         if not isinstance(status, int) or not 200 <= status <= 599:
             raise ValueError(f"a status must be from 200 to 599, not {status!r}")
-        pairs = headers.items() if isinstance(headers, Mapping) else headers
         self.body = body.encode() if isinstance(body, str) else body
         self.status = status
-        self.headers = [(str(name), str(value)) for name, value in pairs]
+        self.headers = []
+        if headers:
+            pairs = headers.items() if isinstance(headers, Mapping) else headers
+            self.headers = [(str(name), str(value)) for name, value in pairs]
 
     @classmethod
     def json(cls, value: object, status: int = 200) -> Self:
@@ -133,7 +135,9 @@ class Response(_Message):
 
     @classmethod
     def _of_type(cls, media_type: str, text: str, status: int) -> Self:
-        return cls(text, status, [("content-type", f"{media_type}; charset=utf-8")])
+        response = cls(text, status, ())
+        response.headers.append(("content-type", f"{media_type}; charset=utf-8"))
+        return response
 
     @classmethod
     def _received(cls, status: int, body: bytes, headers: list[tuple[str, str]]) -> Self:
