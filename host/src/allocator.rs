@@ -25,6 +25,7 @@ unsafe extern "C" {
 #[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub fn release_in_background() -> std::io::Result<()> {
+    vnode_runtime::heap::trim_with(|| mi_collect(false));
     let release = || {
         // mimalloc ignores the call from a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));

@@ -26,6 +26,8 @@ mod executor;
 pub mod expiry;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+#[doc(hidden)]
+pub mod heap;
 mod install;
 pub mod keyspace;
 mod limits;

@@ -13,7 +13,7 @@ use self::checker::{backward_imports, imports, sources, without_lines};
 
 /// A module may import only from the modules before it.
 const ORDER: &str = "
-    blocking signal outbox transfer limits clock secrets
+    blocking heap signal outbox transfer limits clock secrets
     peer scheduler registry node_info observe outbound pubsub
     replication keyspace strong router
     connection executor client event_loop

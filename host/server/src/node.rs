@@ -498,6 +498,7 @@ pub fn run_process(
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());
     systemd::ready();
+    vnode_runtime::heap::trim();
     if restarts && keeps_addresses {
         node.shared.health().damage.allow_restart();
     }

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::time::Instant;
 use vnode::request::{Replies, Request};
 use vnode::service::CommandStats;
@@ -30,6 +30,8 @@ use crate::scheduler::inbox::Message;
 const LOAN_FOR: Duration = Duration::from_millis(2);
 /// The simulated duration of a job. Guest calls take no virtual time in the simulator.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
+/// How often a thread without jobs gives up its free memory.
+const TRIM_EVERY: Duration = Duration::from_secs(2);
 
 /// Minimum number of threads for jobs that wait for the disk.
 const DISK_THREADS: usize = 8;
@@ -195,7 +197,9 @@ fn work(shared: &Shared) {
             return;
         }
         let Some((service, loan)) = queues.next(shared.threads_per_service) else {
-            shared.more.wait(&mut queues);
+            if shared.more.wait_for(&mut queues, TRIM_EVERY).timed_out() {
+                MutexGuard::unlocked(&mut queues, crate::heap::trim);
+            }
             continue;
         };
         drop(queues);

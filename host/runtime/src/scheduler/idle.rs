@@ -8,6 +8,7 @@ use vnode_cluster::worker::{self, Next};
 
 use crate::Runtime;
 use crate::blocking::run_blocking;
+use crate::scheduler::inbox::Message;
 
 /// Stops each guest instance that has been idle for `timeout`. Checks run once per `timeout`, so
 /// this can take up to twice as long. A `timeout` of 0 disables the checks.
@@ -31,10 +32,17 @@ fn sweep(runtime: &Runtime) {
         version.procedures.stop_idle();
     }
     let cells = runtime.scheduler.cells();
+    let mut has_stopped = false;
     for number in cells.numbers() {
         if cells.lock(number).is_some_and(|mut cell| cell.check_idle()) {
             cells.with(number, Vnode::stop_if_idle);
             runtime.scheduler.wake(number);
+            has_stopped = true;
+        }
+    }
+    if has_stopped {
+        for inbox in runtime.scheduler.inboxes() {
+            inbox.send(Message::Inspect(Box::new(|_| crate::heap::trim())));
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::system::{of_process, time};
 use crate::wire::Protocol;
 
 /// Enough for two checks for idle instances, and for the allocator to return their memory.
-const IDLE: Duration = Duration::from_secs(12);
+const IDLE: Duration = Duration::from_secs(15);
 
 pub(super) fn run(bench: &Bench) {
     for language in ["rust", "typescript", "python"] {
