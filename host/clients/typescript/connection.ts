@@ -79,7 +79,7 @@ const KEY_LIFETIME_MS = 10 * 60_000;
 const DELAY_MAX_MS = 2 ** 31 - 1;
 
 interface Call {
-  message: { id: number; call: string; anonymous?: true | undefined };
+  message: { id: number; call: string; args: readonly string[]; anonymous?: true | undefined };
   resend: Resend;
   decode: Decode;
   /** Who has made it; see `userOf`. */
@@ -219,7 +219,7 @@ export class Connection {
 
   query<T>(name: string, args: readonly string[], decode = plain): Query<T> {
     const message = { service: this.service, watch: name, args };
-    return this.follow({ key: JSON.stringify([name, ...args]), message, decode });
+    return this.follow({ key: queryKey(name, args), message, decode });
   }
 
   channel<M>(name: string, args: readonly string[], decode = plain): Channel<M> {
@@ -357,7 +357,9 @@ export class Connection {
     if (!error) {
       watch.failures = 0;
       watch.json = patch ? patched(watch.json ?? '', patch) : json;
-      return this.publish(watch, decoded(watch.decode, watch.json));
+      const result = decoded(watch.decode, watch.json);
+      if (result instanceof CallError) this.failReadsOf(watch, result);
+      return this.publish(watch, result);
     }
     const failure = new CallError(error.code, error.message);
     if (end) watch.endedBy = error.code;
@@ -369,6 +371,15 @@ export class Connection {
       watch.retry = setTimeout(again, delay(this.options, watch.failures++));
     }
     this.publish(watch, failure);
+  }
+
+  /** A read and its watch fail together, so a program that awaits them in turn can handle both. */
+  private failReadsOf({ key }: Watch, { code, message }: CallError): void {
+    for (const call of this.calls.values()) {
+      const isRead = call.resend === 'always' && call.user === this.user;
+      const { call: name, args } = call.message;
+      if (isRead && queryKey(name, args) === key) this.fail(call, code, message);
+    }
   }
 
   private publish(watch: Watch, latest: { value: unknown } | CallError): void {
@@ -400,6 +411,10 @@ export class Connection {
       call.isInDoubt = true;
     }
   }
+}
+
+function queryKey(name: string, args: readonly string[]): string {
+  return JSON.stringify([name, ...args]);
 }
 
 function decoded(decode: Decode, json: string): { value: unknown } | CallError {

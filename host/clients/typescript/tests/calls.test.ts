@@ -165,6 +165,19 @@ test('an integer is exact or an error', async (t) => {
   await assert.rejects(rounded, { code: 'INEXACT' });
 });
 
+test('an inexact value fails a watch and the equal read at once, and no other', async (t) => {
+  const { connection, accept } = await setUp(t);
+  const watched = new Promise((...settle) => connection.query('A', ['a']).subscribe(...settle));
+  const equal = connection.call('A', ['a'], 'always');
+  const other = connection.call('A', ['b'], 'always');
+  const { socket } = await accept();
+  socket.send('{"id":1,"value":9007199254740993}');
+  socket.send('{"id":3,"value":1}');
+  await assert.rejects(equal, { code: 'INEXACT' });
+  await assert.rejects(watched, { code: 'INEXACT' });
+  assert.equal(await other, 1);
+});
+
 test("the path of a URL is a proxy's prefix or a page", async (t) => {
   for (const prefix of ['/shop', '']) {
     const { url, accept } = await listen(t, prefix);
