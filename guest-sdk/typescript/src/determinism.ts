@@ -11,6 +11,9 @@ function now(): number {
   return running.transaction === NO_TRANSACTION ? systemNow() : running.transaction.now();
 }
 
+/** It shares the clock of `Date`, as in a Cloudflare Worker. */
+export const performance = { now, timeOrigin: 0 };
+
 /** A 32-bit hash in which every input bit affects every output bit. */
 function mix(bits: number): number {
   bits = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);

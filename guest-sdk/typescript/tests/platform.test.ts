@@ -70,6 +70,15 @@ test('contractions, accents and leading vowels sort as in Node', () => {
   }
 });
 
+test("performance.now follows the procedure's clock", () => {
+  const slept = async () => {
+    const start = performance.now();
+    await sleep(5000);
+    return performance.now() - start;
+  };
+  assert.equal(node.run(slept), 5000);
+});
+
 test('a packed table returns its entries', () => {
   const entry = ['a\nb', [1, [2]], [2], []];
   const source = packedSource([], { list: pack({ de: { a: entry, b: null }, fr: { a: [2] } }) });

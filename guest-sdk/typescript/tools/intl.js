@@ -10,6 +10,7 @@ import { bundle, SDK, source } from './bundle.js';
 
 const CACHE = 'target/intl';
 const DATES = /\bDateTimeFormat\b|\.toLocale(Date|Time)?String\b/;
+const ISO_CALENDAR = /\bcalendar: "iso8601"/;
 const NUMBERS = /\b(NumberFormat|PluralRules|RelativeTimeFormat)\b|\.toLocaleString\b/;
 const ORDER = /\bCollator\b|\.localeCompare\b/;
 const TAGS = [/\bIntl\b/, /\b(Locale|getCanonicalLocales)\b/];
@@ -31,6 +32,8 @@ const TABLES = {
   locale: [],
   date: [DATES],
   dateAtTime: [DATES],
+  isoDate: [DATES, ISO_CALENDAR],
+  isoDateAtTime: [DATES, ISO_CALENDAR],
   offset: [DATES],
   timeZone: [DATES, /\btimeZone\b/],
   timeZoneName: [DATES, /\btime(ZoneName|Style)\b/],
@@ -56,7 +59,8 @@ const TAG = String.raw`"[a-z]{2,3}(?:-\w+)*"`;
 
 /** Literals in a place such as `NumberFormat("de")`, `setLocale("de")` or `locale: "de"`. */
 const LOCALE = new RegExp(
-  String.raw`(?:Intl\.\w+\(|[lL]ocale\w*(?:\(|: | = )|LOCALE = |localeCompare\([^,\n]+, )` +
+  String.raw`(?:(?:Intl\.\w+|TimeFormat|NumberFormat)\(|localeCompare\([^,\n]+, |` +
+    String.raw`[lL]ocale\w*(?:\(|: | = )|LOCALE = )` +
     String.raw`(${TAG}|\[\s*(?:${TAG},?\s*)+)`,
   'g',
 );

@@ -1,6 +1,6 @@
 // Sets up the globals of a component. It is imported before the guest's own modules.
 
-import { getRandomValues, randomUUID, replaceClockAndRandom } from '../determinism.ts';
+import { getRandomValues, performance, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
 import * as log from '../log.ts';
 import { TextDecoder, TextEncoder } from '../web/text.ts';
@@ -22,6 +22,7 @@ defineGlobals({
   TextDecoder,
   TextEncoder,
   crypto: { getRandomValues, randomUUID },
+  performance,
   console: {
     ...methods('dir group groupCollapsed info log table', printer(log.info)),
     ...methods('debug trace', printer(log.debug)),

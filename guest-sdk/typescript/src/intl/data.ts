@@ -4,6 +4,7 @@
 // read the data from Node's ICU: the build stores whole tables for a guest's locales, and the kit
 // asks for one entry at a time.
 
+import { NO_TRANSACTION, running } from '../host.ts';
 import type { TABLES } from './icu/tables.ts';
 
 export type TableName = keyof typeof TABLES;
@@ -20,6 +21,7 @@ export interface Source {
 export const DEFAULT_LOCALE = 'en-US';
 
 let source: Source;
+let hasWarned = false;
 const entries = new Map<string, unknown>();
 
 export function setSource(given: Source): void {
@@ -57,9 +59,13 @@ export function resolveLocale(locales: Locales): string {
   const [locale] = supportedLocalesOf(locales);
   if (locale) return locale;
   const list = JSON.stringify([locales].flat().map(String));
-  throw new RangeError(
-    `the guest lacks a locale; add "vnode": {"locales": ${list}} to package.json`,
-  );
+  const message = `the guest lacks a locale; add "vnode": {"locales": ${list}} to package.json`;
+  // Packages such as i18next catch the error, and go on in English.
+  if (!hasWarned && running.transaction !== NO_TRANSACTION) {
+    hasWarned = true;
+    running.transaction.log('warn', message);
+  }
+  throw new RangeError(message);
 }
 
 /** Writes the ASCII digits of a text in a locale's own. */

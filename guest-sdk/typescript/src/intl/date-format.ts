@@ -1,4 +1,4 @@
-// `Intl.DateTimeFormat` for the Gregorian calendar, and the methods of `Date` that use it.
+// `Intl.DateTimeFormat` for the Gregorian and ISO calendars, and the methods of `Date` that use it.
 
 import { localDigits, lookUp, resolveLocale, type Entry, type Locales } from './data.ts';
 import { CLOCK, CYCLE, DATE, FIELDS, fieldsOf, keyOf, TIME, type Fields } from './date-fields.ts';
@@ -35,12 +35,13 @@ function requested(options: Options, locale: string, defaults: Defaults): Fields
 /** The pattern for all the fields, or else one for the date and one for its `{time}`. */
 function patternsOf(locale: string, given: Fields): Entry<'date'>[] {
   const fields: Fields = { ...given, fractionalSecondDigits: given.fractionalSecondDigits && 3 };
-  const whole = lookUp('date', locale, keyOf(fields));
+  const table = given.calendar === 'iso8601' ? 'isoDate' : 'date';
+  const whole = lookUp(table, locale, keyOf(fields));
   if (whole) return [whole];
   const only = (group: object) =>
     keyOf(Object.fromEntries(Object.keys(group).map((name) => [name, fields[name]])));
-  const date = lookUp('dateAtTime', locale, only(DATE));
-  const time = lookUp('date', locale, only({ ...TIME, ...CYCLE }));
+  const date = lookUp(`${table}AtTime`, locale, only(DATE));
+  const time = lookUp(table, locale, only({ ...TIME, ...CYCLE }));
   return date && time ? [date, time] : lacking(JSON.stringify(given));
 }
 
@@ -61,9 +62,9 @@ export class DateTimeFormat {
     const locale = (this.#locale = resolveLocale(locales));
     const [calendar, numberingSystem] = lookUp('locale', locale)!;
     if (calendar !== 'gregory') lacking(`the ${calendar} calendar; use ${locale}-u-ca-gregory`);
-    choice(options, 'calendar', [calendar]);
     choice(options, 'numberingSystem', [numberingSystem]);
     this.#fields = requested(options, locale, defaults);
+    this.#fields.calendar = choice(options, 'calendar', [calendar, 'iso8601']) ?? calendar;
     this.#zone = zoneOf(`${(options.timeZone as string | undefined) ?? 'UTC'}`);
     const [first, second] = (this.#patterns = patternsOf(locale, this.#fields));
     this.#tokens = first![0].replace('{time}', second?.[0] ?? '').split(/[{}]/);
@@ -97,7 +98,8 @@ export class DateTimeFormat {
   }
 
   resolvedOptions(): Options {
-    const [calendar, numberingSystem] = lookUp('locale', this.#locale)!;
+    const { calendar } = this.#fields;
+    const [, numberingSystem] = lookUp('locale', this.#locale)!;
     const [first, second] = this.#patterns.map(([, , key]) => withoutUndefined(fieldsOf(key)));
     const hourCycle = this.#cycle;
     return withoutUndefined({

@@ -4,7 +4,7 @@ import { beginTopLevel } from '../app/promise.ts';
 import { CryptoKey } from '../crypto/key.ts';
 import * as publicKeys from '../crypto/public-keys.ts';
 import { subtle } from '../crypto/subtle.ts';
-import { getRandomValues, randomUUID, replaceClockAndRandom } from '../determinism.ts';
+import { getRandomValues, performance, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
 import * as casing from '../intl/casing.ts';
 import * as collator from '../intl/collator.ts';
@@ -60,6 +60,7 @@ const GLOBALS = {
   ...{ FormData, structuredClone, TextDecoder, TextEncoder, URL, URLSearchParams },
   crypto: { getRandomValues, randomUUID, subtle },
   CryptoKey,
+  performance,
   self: globalThis,
 };
 

@@ -1,10 +1,11 @@
 // The standard `fetch`.
 
-import { fromBytes, toJson } from '../binary.ts';
+import { fromBytes, toBytes, toJson } from '../binary.ts';
 import { hostHeaders, isInstruction } from '../invocation.ts';
 import { Body } from './body.ts';
 import { send, streamOf } from './host-body.ts';
 import { abort, activeRun, begin, NO_BYTES } from './operation.ts';
+import { REASONS } from './reasons.ts';
 import { Request, type RequestInit } from './request.ts';
 import { allowsBody, Response } from './response.ts';
 
@@ -34,7 +35,17 @@ async function exchange(request: Request, data: Uint8Array, body?: number): Prom
   const hasBody = method !== 'HEAD' && allowsBody(head.status);
   if (!hasBody) abort(fetching);
   const response = new Response(hasBody ? streamOf({ ...fetching, signal }) : null, { headers });
-  return Object.assign(response, head, { type: 'basic' });
+  const statusText = REASONS.get(head.status) ?? '';
+  return Object.assign(response, head, { type: 'basic', statusText });
+}
+
+function fromDataUrl(url: string): Response {
+  const [, type = '', base64, encoded] = /^data:([^,]*?)(; *base64)?,([^#]*)/i.exec(url) ?? [];
+  if (encoded === undefined) throw new TypeError('a data URL needs a comma before its content');
+  const content = encoded.replace(/(%[\da-f]{2})+/gi, unescape);
+  const headers = { 'content-type': (type || ';charset=US-ASCII').replace(/^;/, 'text/plain;') };
+  const response = new Response(toBytes(base64 ? atob(content) : content), { headers });
+  return Object.assign(response, { url, type: 'basic', statusText: 'OK' });
 }
 
 export function fetch(input: string | Request, init?: RequestInit): Promise<Response> {
@@ -43,6 +54,7 @@ export function fetch(input: string | Request, init?: RequestInit): Promise<Resp
   return new Promise((resolve) => {
     const request = new Request(input, init);
     request.signal.throwIfAborted();
+    if (request.url.startsWith('data:')) return resolve(fromDataUrl(request.url));
     const content = Body.take(request) ?? NO_BYTES;
     if (content instanceof Uint8Array) resolve(exchange(request, content));
     else resolve(send(content, (body) => exchange(request, NO_BYTES, body)));

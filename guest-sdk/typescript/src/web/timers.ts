@@ -1,14 +1,19 @@
 // Timers, which end with their procedure.
 
+import { activeTask } from '../app/task.ts';
 import { fromBytes } from '../binary.ts';
 import { abort, activeRun, begin, type Operation } from './operation.ts';
 
 type Callback = (...args: unknown[]) => void;
 
+/** The timers of each procedure that were converted to a number, which is their index plus 1. */
+const numbered = new WeakMap<object, Timeout[]>();
+
 /** It has the methods of Node's, because guests are checked against Node's types. */
 class Timeout {
   private sleeping: Operation | undefined;
   private readonly ms: number;
+  private id: number | undefined;
 
   constructor(
     private readonly action: () => void,
@@ -43,6 +48,12 @@ class Timeout {
     return this;
   }
 
+  [Symbol.toPrimitive](): number {
+    const timers = numbered.get(activeRun()) ?? [];
+    numbered.set(activeRun(), timers);
+    return (this.id ??= timers.push(this));
+  }
+
   ref(): this {
     return this;
   }
@@ -62,6 +73,7 @@ export function setInterval(callback: Callback, ms = 0, ...args: unknown[]): Tim
 
 export function clearTimeout(timeout: unknown): void {
   if (timeout instanceof Timeout) timeout.close();
+  else if (activeTask) numbered.get(activeTask)?.[Number(timeout) - 1]?.close();
 }
 
 /** Waits in a procedure or a route. Afterwards, `Date.now()` is the time at which it has woken. */

@@ -42,7 +42,8 @@ export const intlProbes: Probes = {
 
   dateParts(dice) {
     const options = { ...dice.options(DATE), timeZone: dice.pick(...ZONES) };
-    const format = Intl.DateTimeFormat(localeOf(dice), options);
+    const iso = dice.pick({}, {}, { calendar: 'iso8601' });
+    const format = Intl.DateTimeFormat(localeOf(dice), { ...options, ...iso });
     return [format.formatToParts(dateOf(dice)), format.resolvedOptions()];
   },
 

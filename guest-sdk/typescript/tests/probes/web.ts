@@ -45,6 +45,18 @@ function shapeOf(value: unknown, seen: unknown[]): unknown {
 export const webProbes: Probes = {
   url: (dice) => partsOf(new URL(urlOf(dice), dice.pick(undefined, 'https://b.example/c/d?e'))),
 
+  async dataUrls(dice) {
+    const rest = dice.pick(',a%20é%ff%', ';base64,/wA=', ',#a', '');
+    const response = await fetch(`data:${dice.pick('', 'image/png', ';charset=utf-8')}${rest}`);
+    return [response.statusText, [...response.headers], await response.arrayBuffer()];
+  },
+
+  timerIds: () =>
+    new Promise((resolve) => {
+      clearTimeout(+setTimeout(resolve, 0, 'cleared'));
+      setTimeout(resolve, 1, 'kept');
+    }),
+
   urlSetters(dice) {
     const url = new URL(
       dice.pick('https://a.example/b?c=1#d', 'mailto:a@b', 'file:///a', 'x://h/p'),

@@ -135,7 +135,7 @@ export const USES: Record<string, (api: string) => unknown> = {
   nanoid: () => [nanoid().length, nanoid() === nanoid()],
   octokit: async (baseUrl) => (await new Octokit({ baseUrl }).request('GET /user')).data,
   'p-limit': (api) => oneAtATime(async () => (await fetch(api)).json()),
-  postgrest: async (api) => (await new PostgrestClient(api).from('a').select().eq('b', 1)).data,
+  postgrest: (api) => new PostgrestClient(api).from('a').select().eq('b', 1),
   superjson: (api) => superjson.stringify([new Map([[1n, new Date(NOON)]]), new URL(api)]),
   uuid: () => [[uuid.v4(), uuid.v7()].map(uuid.version), uuid.v5('a', uuid.v5.DNS)],
   valibot: (api) => [api, 'a'].map((text) => v.is(v.pipe(v.string(), v.url()), text)),

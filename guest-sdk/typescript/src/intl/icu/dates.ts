@@ -56,27 +56,28 @@ const WHOLE: Choices[] = [
   { ...CLOCK, ...CYCLE, weekday: DATE.weekday },
 ];
 
-export const date = table(
-  () => [[...new Set(WHOLE.flatMap(keysOf))]],
-  (locale, key: string): Pattern => {
-    const fields = fieldsOf(key);
-    const isZoneAlone = key === keyOf({ timeZoneName: fields.timeZoneName });
-    return isZoneAlone ? ['{timeZoneName0}', [], key] : patternOf(locale, fields);
-  },
-);
+const dateIn = (calendar?: string) => (locale: string, key: string): Pattern => {
+  const fields: Fields = { ...fieldsOf(key), calendar };
+  const isZoneAlone = key === keyOf({ timeZoneName: fields.timeZoneName });
+  return isZoneAlone ? ['{timeZoneName0}', [], key] : patternOf(locale, fields);
+};
 
 const SOME_TIME = { hour: '2-digit', minute: '2-digit', hourCycle: 'h23', timeZoneName: 'short' };
 
-export const dateAtTime = table(
-  () => [keysOf(DATE)],
-  (locale, key: string): Pattern | null => {
-    const [time] = patternOf(locale, SOME_TIME);
-    const [both, names, resolved] = patternOf(locale, { ...fieldsOf(key), ...SOME_TIME });
-    const ofDate = Object.entries(fieldsOf(resolved)).filter(([name]) => name in DATE);
-    if (!both.includes(time)) return null;
-    return [both.replace(time, '{time}'), names, keyOf(Object.fromEntries(ofDate))];
-  },
-);
+const dateAtTimeIn = (calendar?: string) => (locale: string, key: string): Pattern | null => {
+  const [time] = patternOf(locale, { ...SOME_TIME, calendar });
+  const [both, names, resolved] = patternOf(locale, { ...fieldsOf(key), ...SOME_TIME, calendar });
+  const ofDate = Object.entries(fieldsOf(resolved)).filter(([name]) => name in DATE);
+  if (!both.includes(time)) return null;
+  return [both.replace(time, '{time}'), names, keyOf(Object.fromEntries(ofDate))];
+};
+
+const wholeKeys = () => [[...new Set(WHOLE.flatMap(keysOf))]];
+
+export const date = table(wholeKeys, dateIn());
+export const dateAtTime = table(() => [keysOf(DATE)], dateAtTimeIn());
+export const isoDate = table(wholeKeys, dateIn('iso8601'));
+export const isoDateAtTime = table(() => [keysOf(DATE)], dateAtTimeIn('iso8601'));
 
 /** ICU does not list transitions. Few tests need the package, so it loads on first use. */
 // eslint-disable-next-line @typescript-eslint/no-require-imports
