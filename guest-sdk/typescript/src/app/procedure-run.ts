@@ -50,6 +50,9 @@ export type Round<T> = Outcome<T> | Waiting;
 
 type Receive = (result: Uint8Array) => void;
 
+/** The error of a run that waits for a promise which nothing will settle. */
+export class Stalled extends Error {}
+
 /** How often a run looks whether another has settled a promise for it. */
 const POLL_MS = 5;
 
@@ -131,7 +134,7 @@ export class ProcedureRun<T> extends Task<T> {
     if (this.jobs.borrowed > 0 || this.open.length === 0) this.poll();
     if (this.open.length > 0) return this.added;
     const why = "a procedure can await only the SDK's calls, and nothing will settle this promise";
-    return { thrown: new Error(why) };
+    return { thrown: new Stalled(why) };
   }
 
   /** Only the host can resume a run, so one that waits for a neighbour sleeps. */

@@ -3,7 +3,8 @@
 import operations from 'vnode:host/operations@0.1.0';
 
 import type { Application } from '../app/application.ts';
-import { ProcedureRun, type Begun, type HostCall, type Round } from '../app/procedure-run.ts';
+import { ProcedureRun, Stalled } from '../app/procedure-run.ts';
+import type { Begun, HostCall, Round } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
 import { fromBytes, fromData, toBytes, type Binary } from '../binary.ts';
@@ -56,6 +57,7 @@ export function exportsOf({ guest, sources, files }: Program) {
   const declared = guest.app;
   if (!declared) throw new Error('the default export must be the result of `app({ ... })`');
   const waiting = new Map<bigint, ProcedureRun<Answer>>();
+  let hasCancelled = false;
 
   const answer = (name: string, input: Input): Promise<Answer> =>
     input.tag === 'request'
@@ -70,6 +72,9 @@ export function exportsOf({ guest, sources, files }: Program) {
     }
     waiting.delete(id);
     if ('thrown' in round) {
+      // A cancelled run may hold a library's lock or cached promise for ever. After a trap, the
+      // host drops this instance and replays the run in another.
+      if (hasCancelled && round.thrown instanceof Stalled) throw round.thrown;
       enter(taskHost);
       return { tag: 'replied', val: witError(failureOf(round.thrown, sources)) };
     }
@@ -94,6 +99,7 @@ export function exportsOf({ guest, sources, files }: Program) {
     },
 
     cancel(id: bigint) {
+      hasCancelled = true;
       waiting.delete(id);
     },
   };
