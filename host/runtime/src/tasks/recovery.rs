@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use vnode::atomic::{Answer, Control, Ending};
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_replica::ledger::Survey;
+use vnode_replica::ledger::{LEASE, Survey};
 use vnode_ring::PartitionId;
 use vnode_ring::atomic::TransactionId;
 
@@ -102,6 +102,10 @@ async fn watch(ranges: &Ranges, range: PartitionId) -> PartitionId {
             .next();
         if survey.is_idle || primary != Some(view.me()) {
             break;
+        }
+        if survey.locks == 0 && survey.decisions.is_empty() {
+            // A lock that is taken from now on cannot lapse before the next survey.
+            sleep(LEASE / 2).await;
         }
     }
     tally.locks.fetch_sub(locks, Relaxed);
