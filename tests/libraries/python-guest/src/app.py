@@ -31,6 +31,7 @@ from vnode.web import Response
 
 service = App("libraries", version="0.1.0")
 
+LOCK = asyncio.Lock()
 SUMMER = datetime(2024, 7, 1, 12, tzinfo=UTC)
 TEMPLATES = jinja2.Environment(loader=jinja2.FileSystemLoader(Path(__file__).parent))
 
@@ -62,7 +63,7 @@ USES: dict[str, Callable[[], object]] = {
     "yaml": lambda: yaml.safe_load("a: [1, 2]"),
     "attrs": lambda: Point("3"),
     "room": lambda: len(b"x" * (24 << 20)) >> 20,
-    "lock": asyncio.Lock().acquire,
+    "lock": lambda: LOCK.acquire(),
     "socket": socket.socket,
     "thread": lambda: threading.Thread().start(),
     "write": lambda: Path("out.txt").write_text(""),
