@@ -20,8 +20,9 @@ use super::{Ranges, persist};
 use crate::join_all;
 use crate::router::{reply, retry, route};
 
-/// After this time, a transaction that keeps yielding visits its ranges in ring order.
-const BY_HEAT_FOR: Duration = Duration::from_millis(500);
+/// After this time, a transaction that keeps yielding visits its ranges in ring order. It then locks
+/// hot entities and makes others yield, so an ordinary wait under load must stay well below this.
+const BY_HEAT_FOR: Duration = Duration::from_secs(3);
 /// From this many prepared parts on, the first attempt sends all at once, and waits for no lock.
 const AT_ONCE_FROM: usize = 3;
 /// The first byte of the outcome that an anchor keeps, unless that is an error.
