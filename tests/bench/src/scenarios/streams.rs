@@ -37,7 +37,8 @@ struct Relay {
 
 impl Relay {
     fn start(build: Build<'_>) -> Relay {
-        let nodes = build.start(1, &["relay"], "");
+        // The other ports must leave the web listener enough descriptors.
+        let nodes = build.start(1, &["relay"], "--connections-max 2500");
         let endpoint = TcpListener::bind("127.0.0.1:0").expect("a port");
         endpoint.set_nonblocking(true).expect("an option");
         let url = format!("http://{}", endpoint.local_addr().expect("an address"));
