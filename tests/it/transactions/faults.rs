@@ -257,9 +257,9 @@ fn totals_backups_and_histories_are_exact_under_random_faults() {
     withstand(|cluster, back_up| {
         for nth in 0..(limits(true).length_ms / 20_000).max(3) {
             match nth {
-                1 => join(cluster),
-                _ if nth % 2 == 0 => {
-                    change(cluster, &["resize", if nth % 4 == 0 { "32" } else { "16" }])
+                0 => join(cluster),
+                _ if nth % 2 == 1 => {
+                    change(cluster, &["resize", if nth % 4 == 1 { "32" } else { "16" }])
                 }
                 _ => {}
             }
