@@ -17,6 +17,8 @@ use crate::{Body, CHUNK_BYTES, Error, Files, Head, NewFile, failed, refused};
 /// An upload registers as many further chunks as it has written, up to this number.
 const RESERVED_CHUNKS_MAX: u64 = 256;
 const RENEWALS_PER_LEASE: u64 = 6;
+/// Commands share the upload's executor, and must not wait for the digest of a whole chunk.
+const HASHED_AT_ONCE: usize = 32 << 10;
 /// How long a failed upload cleans up before it leaves the rest to the sweep.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(2);
 
@@ -80,7 +82,10 @@ impl Source {
                     self.size_max
                 )));
             }
-            self.digest.update(&piece);
+            for slice in piece.chunks(HASHED_AT_ONCE) {
+                self.digest.update(slice);
+                tokio::task::yield_now().await;
+            }
             chunk.reserve_exact(CHUNK_BYTES - chunk.len());
             chunk.extend_from_slice(&piece);
         }
