@@ -58,3 +58,21 @@ pub struct Secrets {
     /// Their names.
     pub names: Vec<String>,
 }
+
+/// Names an end user whose tokens are to be revoked.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Revocation {
+    /// The id that the guest sees: a subject, or `ISSUER|SUBJECT`.
+    pub user: String,
+}
+
+/// A revocation that the cluster has recorded.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Revoked {
+    /// The user's id.
+    pub user: String,
+    /// The time up to which the user's tokens are refused, in milliseconds since 1970.
+    pub until_ms: u64,
+}

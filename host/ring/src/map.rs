@@ -37,6 +37,8 @@ pub mod quotas;
 mod recovery;
 pub mod resize;
 #[doc(hidden)]
+pub mod revocations;
+#[doc(hidden)]
 pub mod secrets_key;
 mod services;
 #[doc(hidden)]

@@ -28,6 +28,8 @@ pub mod retry;
 pub mod route;
 pub(crate) mod routes;
 mod scan_cursor;
+#[doc(hidden)]
+pub mod sessions;
 pub(crate) mod slots;
 pub(crate) mod submit;
 pub mod trace;
@@ -53,6 +55,7 @@ pub struct Router {
     draining: AtomicBool,
     calls: AtomicUsize,
     file_lanes: vnode_files::Lanes,
+    revocations: sessions::Batches,
 }
 
 impl Router {
@@ -64,6 +67,7 @@ impl Router {
             draining: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
             file_lanes: vnode_files::Lanes::default(),
+            revocations: sessions::Batches::default(),
         }
     }
 

@@ -182,6 +182,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         scrub { show_scrub, start_scrub }
         secrets { list_secrets, set_secret(secret), remove_secret }
         services { list_services, show_service, list_vnodes }
+        sessions { revoke_sessions }
         shadow { shadow_report, start_shadow(component), stop_shadow }
         stats { stats }
         subscribe { subscribe }

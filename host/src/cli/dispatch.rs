@@ -12,7 +12,8 @@ use super::report::Exit;
 use super::{
     backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, file,
     generate, guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub,
-    secret, services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, workflow,
+    secret, services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, web,
+    workflow,
 };
 
 pub(super) fn run(
@@ -34,6 +35,9 @@ pub(super) fn run(
         Command::Service(Service::List) => deploy::list(session),
         Command::Service(Service::Show { service }) => deploy::show(session, service),
         Command::Service(Service::Set(args)) => deploy::set(session, args),
+        Command::Service(Service::SignOut { service, user }) => {
+            web::sign_out(session, service, user)
+        }
         Command::Service(Service::Remove(args)) => deploy::remove(session, args),
         Command::Guest(Guest::Show(only)) => match &only.service {
             Some(service) => deploy::show(session, service),

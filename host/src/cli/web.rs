@@ -1,4 +1,4 @@
-//! Applies and describes the web options of `host service` and `host guest`.
+//! Applies and describes the web options of `host service` and `host guest`, and signs users out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,13 +6,27 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use vnode_api::routes;
-use vnode_api::web::{Web, WebService, WebServiceChange};
+use vnode_api::web::{Revocation, Web, WebService, WebServiceChange};
 use vnode_protocol::app::files;
 
 use super::args::{StaticFiles, WebSettings};
 use super::client::Client;
-use super::report::Failure;
+use super::output::Session;
+use super::report::{Exit, Failure};
 use crate::text::warn;
+
+pub(super) fn sign_out(
+    session: &mut Session<'_>,
+    service: &str,
+    user: &str,
+) -> anyhow::Result<Exit> {
+    let (client, request) = (
+        session.long_timeout_client()?,
+        Revocation { user: user.into() },
+    );
+    let body = client.send(routes::revoke_sessions(service, &request))?;
+    session.print_either(&body, &format!("{user} is signed out of {service}\n"))
+}
 
 /// The value that empties a list.
 const NONE: &str = "none";

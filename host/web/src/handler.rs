@@ -23,6 +23,8 @@ use crate::headers::text;
 use crate::limits::Limit;
 use crate::live::Question;
 use crate::refusal::{Refusal, Shown, json_response};
+use crate::sessions::Session;
+use crate::sign_in::{SignIn, Step};
 use crate::sites::{Found, Lookup};
 use crate::stored::{Answer, Transfer, names_file};
 use crate::streaming::{Departure, Remainder};
@@ -52,6 +54,8 @@ struct Handler<'a> {
     source: Source,
     /// The site that the request is for, once that is known.
     site: Option<&'a Site>,
+    /// The request's token, once that is verified.
+    session: Option<Session>,
     grant: Grant,
     has_own_cors: bool,
     /// Whether the response is a static file, whose memory all clients share.
@@ -87,6 +91,7 @@ enum Target<'a> {
     /// The last segment of a signed URL.
     Signed(String),
     Description,
+    SignIn(Step),
 }
 
 /// Answers a request.
@@ -105,6 +110,7 @@ pub(crate) async fn handle(
         client: proxies::client_address(&web.settings.proxies, source.peer, &request.headers),
         source,
         site: None,
+        session: None,
         grant: Grant::default(),
         has_own_cors: false,
         is_file: false,
@@ -217,6 +223,18 @@ impl<'a> Handler<'a> {
                 let transfer = Transfer::new(self.web, site, request, ticket);
                 Ok(self.send_file(Box::pin(transfer.for_url(&token, body)).await?))
             }
+            Target::SignIn(step) if request.method != step.method() => {
+                Err(other_methods(step.method().as_str()))
+            }
+            Target::SignIn(step) => {
+                let sign_in = SignIn {
+                    web: self.web,
+                    site,
+                    request,
+                    origin: self.own_origin(),
+                };
+                Box::pin(sign_in.answer(step)).await
+            }
             Target::Events(_) | Target::Description if request.method != Method::GET => {
                 Err(other_methods("GET"))
             }
@@ -241,6 +259,11 @@ impl<'a> Handler<'a> {
                     ("watch", [name]) => public(name).map(|_| Target::Events(name.to_string())),
                     ("file", [token]) => Some(Target::Signed(token.to_string())),
                     ("openapi", []) => Some(Target::Description),
+                    ("sign-in", [name]) => Some(Target::SignIn(Step::Begin(name.to_string()))),
+                    ("sign-in", [name, last]) if last == "callback" => {
+                        Some(Target::SignIn(Step::Callback(name.to_string())))
+                    }
+                    ("session", []) => Some(Target::SignIn(Step::Collect)),
                     _ => None,
                 };
                 (self.sites.named(service), target)
@@ -473,14 +496,16 @@ impl<'a> Handler<'a> {
     }
 
     async fn authenticate(
-        &self,
+        &mut self,
         site: &Site,
         is_optional: bool,
         ticket: &Ticket,
     ) -> Result<Option<Arc<str>>, Refusal> {
         let token = identity::token_of(&self.request.headers)?;
         let user = identity::authenticate(self.web, site, token, is_optional).await?;
-        identity::admit(user.as_ref(), ticket)
+        let caller = identity::admit(user.as_ref(), ticket);
+        self.session = user.map(|user| user.session);
+        caller
     }
 
     async fn invoke(
@@ -490,6 +515,9 @@ impl<'a> Handler<'a> {
         input: Input,
         (caller, token): (Option<Arc<str>>, Option<Token>),
     ) -> Result<Response, Refusal> {
+        // The token may have been revoked while the body arrived.
+        let session = self.session.take().filter(|_| caller.is_some());
+        session.as_ref().map_or(Ok(()), |one| one.check(self.web))?;
         let invoke = Invoke {
             target,
             input,
@@ -512,8 +540,16 @@ impl<'a> Handler<'a> {
             return exchange::respond(serving.await, manifest, self.has_own_cors);
         };
         let running = streaming::run(runtime, invoke, trace, self.upload.take(), departure);
-        let (outcome, remainder) = Box::pin(running).await?;
+        let (outcome, mut remainder) = Box::pin(running).await?;
         let response = exchange::respond(outcome, manifest, self.has_own_cors)?;
+        // Other responses go on, since they may be the answer to the revocation itself.
+        let kind = text(response.headers(), header::CONTENT_TYPE).unwrap_or_default();
+        if let Some(session) = session.filter(|_| kind.starts_with("text/event-stream")) {
+            remainder = remainder.map(|mut rest| {
+                rest.body = streaming::until_revoked(rest.body, session, self.web);
+                rest
+            });
+        }
         self.sequel = remainder.map_or(Sequel::Body, Sequel::Stream);
         Ok(response)
     }

@@ -13,6 +13,7 @@ use vnode_runtime::secrets::{self, Unusable};
 use crate::clients::Ticket;
 use crate::issuers::{self, Proof};
 use crate::refusal::Refusal;
+use crate::sessions::Session;
 use crate::{Site, Web};
 
 impl From<TokenError> for Refusal {
@@ -44,8 +45,7 @@ pub(crate) fn token_of(headers: &HeaderMap) -> Result<Option<&str>, Refusal> {
 
 /// A signed-in user.
 pub(crate) struct User {
-    /// The user, encoded as a caller.
-    pub(crate) caller: Arc<str>,
+    pub(crate) session: Session,
     /// When the token expires.
     pub(crate) expires_ms: u64,
     /// The keys that verified the token, if it comes from an external issuer.
@@ -92,8 +92,14 @@ pub(crate) async fn authenticate(
         subject: &verified.subject,
         claims: &verified.claims,
     };
-    Ok(Some(User {
+    let session = Session {
+        service: Arc::clone(&site.service),
         caller: user.encode().into(),
+        since_ms: verified.since_ms(proof.is_none()),
+    };
+    session.check(web)?;
+    Ok(Some(User {
+        session,
         expires_ms: verified.expires_ms,
         proof,
     }))
@@ -103,8 +109,8 @@ pub(crate) async fn authenticate(
 pub(crate) fn admit(user: Option<&User>, ticket: &Ticket) -> Result<Option<Arc<str>>, Refusal> {
     let admit = |user: &User| {
         ticket
-            .admit_user(identity(&user.caller))
-            .map(|()| Arc::clone(&user.caller))
+            .admit_user(identity(&user.session.caller))
+            .map(|()| Arc::clone(&user.session.caller))
     };
     user.map(admit).transpose()
 }

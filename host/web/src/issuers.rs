@@ -1,4 +1,4 @@
-//! Fetches and caches the public keys of OpenID Connect issuers.
+//! Fetches and caches the public keys and the endpoints of OpenID Connect issuers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -97,6 +97,8 @@ struct Issuer {
 struct State {
     /// The keys, and when they were fetched.
     keys: Option<(Arc<KeySet>, Instant)>,
+    /// Where users sign in, if they can.
+    endpoints: Option<Endpoints>,
     /// When the last fetch began.
     attempted: Option<Instant>,
     /// Why and when the last fetch failed, if it did.
@@ -120,6 +122,42 @@ impl State {
             },
         );
         (age < age_max).then(|| (Arc::clone(keys), age))
+    }
+}
+
+/// The URLs of an issuer's code flow.
+#[derive(Clone)]
+pub(crate) struct Endpoints {
+    pub(crate) authorization: String,
+    pub(crate) token: String,
+    pub(crate) user_info: Option<String>,
+    /// Whether a client's secret goes into `Authorization`, and not into the form.
+    pub(crate) takes_basic: bool,
+}
+
+impl Endpoints {
+    fn of(issuer: &str, discovery: &Value) -> Option<Endpoints> {
+        let url = |name: &str| {
+            let url = discovery.get(name)?.as_str()?;
+            check_endpoint(issuer, url).ok().map(|()| url.to_owned())
+        };
+        let methods = discovery.get("token_endpoint_auth_methods_supported");
+        let methods = methods.and_then(Value::as_array);
+        Some(Endpoints {
+            authorization: url("authorization_endpoint")?,
+            token: url("token_endpoint")?,
+            user_info: url("userinfo_endpoint"),
+            takes_basic: methods
+                .is_none_or(|all| all.iter().any(|one| one == "client_secret_basic")),
+        })
+    }
+}
+
+/// Checks a URL in the discovery document of an issuer.
+fn check_endpoint(issuer: &str, url: &str) -> Result<(), String> {
+    match issuer.starts_with("https:") && !url.starts_with("https:") {
+        true => Err(format!("its endpoint {url:.200?} does not use HTTPS")),
+        false => check_issuer(url),
     }
 }
 
@@ -149,6 +187,25 @@ impl Issuers {
             Some((url.clone(), issuer.state.lock().failure.clone()?.0))
         };
         self.0.lock().iter().filter_map(failure).collect()
+    }
+
+    /// The endpoints of the issuer at `url`, which are as recent as its keys.
+    pub(crate) async fn endpoints(&self, web: &Web, url: &str) -> Result<Endpoints, String> {
+        let arrived = Instant::now();
+        let issuer = Arc::clone(self.0.lock().entry(url.to_owned()).or_default());
+        if issuer.usable_keys().is_none() {
+            let turn = Arc::clone(&issuer.fetching).lock_owned().await;
+            if issuer.usable_keys().is_none() {
+                let client = web.runtime.registry.outbound().clone();
+                let refresh = Arc::clone(&issuer).refresh(client, url.to_owned(), arrived, turn);
+                drop(web.control.spawn(refresh).await);
+            }
+        }
+        let state = issuer.state.lock();
+        state.endpoints.clone().ok_or_else(|| match &state.failure {
+            Some((why, _)) => why.clone(),
+            None => format!("{url} names no valid authorization_endpoint and token_endpoint"),
+        })
     }
 
     /// Verifies a token of the issuer at `url`. An unknown key makes it fetch the keys again.
@@ -222,7 +279,8 @@ impl Issuer {
         let fetched = fetch_keys(&client, &url).await;
         let mut state = self.state.lock();
         match fetched {
-            Ok(keys) => {
+            Ok((keys, endpoints)) => {
+                state.endpoints = endpoints;
                 (state.keys, state.failure) = (Some((Arc::new(keys), Instant::now())), None)
             }
             Err(why) => state.failure = Some((why, Instant::now())),
@@ -247,23 +305,32 @@ impl Policy for Secure {
     }
 }
 
-async fn get(client: &Client, url: &str) -> Result<Value, String> {
+/// Sends a request to an issuer, and returns the JSON of its answer.
+pub(crate) async fn send(client: &Client, mut request: Request) -> Result<Value, String> {
+    let url = request.url.clone();
+    request.set_default("accept", "application/json".into());
     let failed = |error: vnode_outbound::Error| format!("{url}: {error}");
     let response = client
-        .send(Request::get(url), LIMITS, &Secure)
+        .send(request, LIMITS, &Secure)
         .await
         .map_err(failed)?;
-    if response.status >= 300 {
-        return Err(format!("{url}: http status: {}", response.status));
+    let (status, body) = (response.status, response.bytes().await.map_err(failed)?);
+    let json = serde_json::from_slice::<Value>(&body).ok();
+    if status >= 300 {
+        let code = json.as_ref().and_then(|json| json.get("error")?.as_str());
+        let code = code
+            .map(|code| format!(", {code:.64?}"))
+            .unwrap_or_default();
+        return Err(format!("{url}: http status: {status}{code}"));
     }
-    let body = response.bytes().await.map_err(failed)?;
-    serde_json::from_slice(&body).map_err(|_| format!("{url} does not answer with JSON"))
+    json.ok_or_else(|| format!("{url} does not answer with JSON"))
 }
 
-/// Follows OpenID Connect Discovery to the issuer's keys.
-async fn fetch_keys(client: &Client, issuer: &str) -> Result<KeySet, String> {
+/// Follows OpenID Connect Discovery to the issuer's keys and endpoints.
+async fn fetch_keys(client: &Client, issuer: &str) -> Result<(KeySet, Option<Endpoints>), String> {
     let base = issuer.trim_end_matches('/');
-    let discovery = get(client, &format!("{base}/.well-known/openid-configuration")).await?;
+    let request = Request::get(&format!("{base}/.well-known/openid-configuration"));
+    let discovery = send(client, request).await?;
     let text = |name| discovery.get(name).and_then(Value::as_str);
     let published = text("issuer").unwrap_or_default();
     if !stands_for(issuer, published, |tenant| tenant == tokens::ANY_TENANT) {
@@ -272,12 +339,10 @@ async fn fetch_keys(client: &Client, issuer: &str) -> Result<KeySet, String> {
         ));
     }
     let keys_url = text("jwks_uri").ok_or("its discovery document has no jwks_uri")?;
-    check_issuer(keys_url)?;
-    if issuer.starts_with("https:") && !keys_url.starts_with("https:") {
-        return Err("its jwks_uri does not use HTTPS".into());
-    }
-    KeySet::parse(&get(client, keys_url).await?, published)
-        .ok_or_else(|| format!("{keys_url} is not a key set"))
+    check_endpoint(issuer, keys_url)?;
+    let keys = KeySet::parse(&send(client, Request::get(keys_url)).await?, published);
+    let keys = keys.ok_or_else(|| format!("{keys_url} is not a key set"))?;
+    Ok((keys, Endpoints::of(issuer, &discovery)))
 }
 
 #[cfg(test)]
@@ -297,6 +362,7 @@ mod tests {
         ] {
             let state = State {
                 keys: Some((Arc::default(), start)),
+                endpoints: None,
                 attempted: None,
                 failure: failed.map(|failed| (String::new(), at(failed))),
             };

@@ -5,12 +5,12 @@
 //!
 //! 1. decodes its `path`, and finds what serves it (`sites`),
 //! 2. counts it against the `limits` of its client (`clients`, `proxies`),
-//! 3. checks its origin (`cors`) and its token (`identity`, `issuers`),
+//! 3. checks its origin (`cors`) and its token (`identity`, `issuers`, `sessions`),
 //! 4. answers with a static file (`files`, `conditional`), or reads the body and runs a procedure
 //!    or a command (`exchange`, `compression`).
 //!
 //! `streaming` connects a procedure that streams its request or its response. `stored` transfers
-//! the files that a service has stored.
+//! the files that a service has stored. `sign_in` gets a browser a token through a `provider`.
 //!
 //! A request may instead open a `socket`, or a stream of `events`. Each `watch` on those follows
 //! one of the node's `live` queries, which may admit it to a `channel`. `openapi` describes a
@@ -41,8 +41,11 @@ pub mod openapi;
 mod path;
 #[doc(hidden)]
 pub mod project;
+mod provider;
 mod proxies;
 mod refusal;
+mod sessions;
+mod sign_in;
 mod sites;
 mod socket;
 mod stored;
@@ -72,6 +75,9 @@ use self::limits::Tally;
 pub use self::listener::serve;
 use self::live::Live;
 pub use self::mount::Mount;
+#[doc(hidden)]
+pub use self::provider::Provider;
+use self::sessions::Sessions;
 pub use self::sites::{Site, Sites, shared_request};
 
 type Response = http::Response<Bytes>;
@@ -107,6 +113,7 @@ pub struct Web {
     refusals: Tally,
     compressors: Semaphore,
     issuers: Issuers,
+    sessions: Sessions,
     live: Live,
     channels: Channels,
     /// The number of responses by the first digit of their status, from 2 to 5.
@@ -122,6 +129,7 @@ impl Web {
             refusals: Tally::default(),
             compressors: Semaphore::new(compression::THREADS_MAX),
             issuers: Issuers::default(),
+            sessions: Sessions::default(),
             live: Live::default(),
             channels: Channels::default(),
             responses: Default::default(),
@@ -185,11 +193,16 @@ impl Web {
     /// The trusted issuers whose keys could not be fetched last time, with the reasons.
     pub fn failing_issuers(&self) -> Vec<(String, String)> {
         let (sites, mut failures) = (self.sites(), self.issuers.failures());
-        failures.retain(|(url, _)| {
-            sites
-                .iter()
-                .any(|site| site.settings.issuers.contains_key(url))
-        });
+        let view = self.runtime.view();
+        let trusts = |site: &Site, url: &String| {
+            let app = view.map().app(site.service.name());
+            let mut providers = app.into_iter().flat_map(|app| &app.providers);
+            site.settings.issuers.contains_key(url)
+                || providers.any(|(name, json)| {
+                    Provider::parse(name, json).is_ok_and(|one| one.issuer == *url)
+                })
+        };
+        failures.retain(|(url, _)| sites.iter().any(|site| trusts(site, url)));
         failures
     }
 

@@ -65,9 +65,14 @@ pub(crate) fn time_to_read(bytes: usize) -> Duration {
 /// Serves connections until `stop` completes, and then waits for their requests in progress.
 pub async fn serve(web: Arc<Web>, listener: TcpListener, stop: impl Future<Output = ()>) {
     let (open, mut stop) = (watch::Sender::new(false), pin!(stop));
+    let mut views = web.runtime.router.views();
     loop {
         let (socket, peer) = tokio::select! {
             () = &mut stop => break,
+            Ok(()) = views.changed() => {
+                web.sessions.wake_revoked(web.runtime.view().map());
+                continue;
+            }
             accepted = next_connection("web", || listener.accept()) => accepted,
         };
         if let Err(error) = hand_over(&web, socket, peer.ip().to_canonical(), open.subscribe()) {

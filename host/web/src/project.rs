@@ -8,7 +8,7 @@ use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::map::project::Setting;
 use vnode_ring::service::Endpoints;
 
-use crate::{Mount, check_issuer, parse_origin};
+use crate::{Mount, Provider, check_issuer, parse_origin};
 
 const SECTION: &str = "vnode-settings";
 /// An SDK whose builds are not reproducible appends a digest of their inputs under this name.
@@ -74,6 +74,10 @@ pub fn normalize(setting: Setting, value: String) -> Result<(Setting, String), S
         }
         Setting::Mount => (setting, Mount::parse(&value)?.to_string()),
         Setting::Origin(origin) => (Setting::Origin(parse_origin(origin)?), String::new()),
+        Setting::Provider(name) => {
+            let provider = Provider::parse(name, &value)?;
+            (setting, serde_json::json!(provider).to_string())
+        }
         Setting::Issuer(url) => {
             check_trust(url, &value)?;
             (setting, value)

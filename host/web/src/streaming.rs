@@ -20,6 +20,7 @@ use crate::Web;
 use crate::clients::Ticket;
 use crate::limits::Limit;
 use crate::refusal::Refusal;
+use crate::sessions::Session;
 
 /// Completes when a request's client has left before the response began.
 pub(crate) type Departure = oneshot::Receiver<()>;
@@ -114,6 +115,21 @@ pub(crate) async fn run(
             ticket: None,
         })),
     ))
+}
+
+/// Breaks a body off when the token of its request is revoked.
+pub(crate) fn until_revoked(body: Body, session: Session, web: &Arc<Web>) -> Body {
+    let revoked = Box::pin(session.revoked(Arc::clone(web)));
+    let chunks = stream::unfold(Some((body, revoked)), |open| async move {
+        let (mut body, mut revoked) = open?;
+        let chunk = tokio::select! {
+            biased;
+            () = &mut revoked => return Some((Err(Error::Aborted("the token is revoked")), None)),
+            chunk = body.next() => chunk?,
+        };
+        Some((chunk, Some((body, revoked))))
+    });
+    chunks.boxed()
 }
 
 /// The frames for the connection, which an error breaks off.

@@ -17,6 +17,7 @@ use crate::identity::{self, User};
 use crate::issuers::Proof;
 use crate::live::{Answer, Caller, Question, Starter, Subscription};
 use crate::refusal::Refusal;
+use crate::sessions::Followed;
 use crate::socket::Version;
 use crate::{Site, Sites, Web, cors, exchange};
 
@@ -71,6 +72,14 @@ impl Client {
         Ok(Permitted { site, target, user })
     }
 
+    /// What can end a watch of this user: an expiry, an issuer's keys, and a revocation.
+    fn follow(&self, user: Option<User>) -> (u64, Option<Proof>, Option<Followed>) {
+        user.map_or((u64::MAX, None, None), |user| {
+            let session = user.session.follow(&self.web, &self.wake);
+            (user.expires_ms, user.proof, Some(session))
+        })
+    }
+
     fn subscribe(
         &self,
         caller: &Caller,
@@ -94,6 +103,7 @@ pub(crate) struct Watch<R> {
     /// The epoch of the cluster map at the client's last access check.
     permitted_in: u64,
     proof: Option<Proof>,
+    session: Option<Followed>,
     /// The refresh request made when the watch joined its query. An earlier answer could be older
     /// than what the client has seen elsewhere.
     first: u64,
@@ -131,15 +141,14 @@ impl<R> Watch<R> {
             args: question.args,
         };
         let subscription = client.subscribe(&caller, (&Arc::new(question), false))?;
+        let (expires_ms, proof, session) = client.follow(permitted.user);
         Ok(Watch {
             first: subscription.dependencies().request(),
             subscription,
             caller,
-            expires_ms: permitted
-                .user
-                .as_ref()
-                .map_or(u64::MAX, |user| user.expires_ms),
-            proof: permitted.user.and_then(|user| user.proof),
+            expires_ms,
+            proof,
+            session,
             permitted_in: sites.epoch,
             held: VecDeque::new(),
             sent: None,
@@ -177,10 +186,9 @@ impl<R> Watch<R> {
             .permit(&sites, self.subscription.question())
             .await?
             .user;
-        self.expires_ms = user.as_ref().map_or(u64::MAX, |user| user.expires_ms);
+        let caller = user.as_ref().map(|user| Arc::clone(&user.session.caller));
+        (self.expires_ms, self.proof, self.session) = client.follow(user);
         self.permitted_in = sites.epoch;
-        let (caller, proof) = user.map(|user| (user.caller, user.proof)).unzip();
-        self.proof = proof.flatten();
         match std::mem::replace(&mut self.caller, caller) == self.caller {
             true => Ok(()),
             false => self.resubscribe(client, false),
@@ -235,6 +243,7 @@ impl<R> Watch<R> {
     /// The query's newest answer for this client, once there is one.
     async fn permitted_answer(&mut self, client: &Client) -> Result<Option<Arc<Answer>>, Refusal> {
         self.end.take().map_or(Ok(()), Err)?;
+        self.session.as_ref().map_or(Ok(()), Followed::check)?;
         if self.expires_ms < u64::MAX && self.expires_ms <= client.web.runtime.clock.now_ms() {
             return Err(Refusal::unauthorized("the token has expired"));
         }

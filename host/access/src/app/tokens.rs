@@ -69,6 +69,14 @@ pub struct Verified {
 }
 
 impl Verified {
+    /// The time with which a revocation is compared; 0 if the token has no date. Only a token that
+    /// `is_own` can have a stamp of the host.
+    pub fn since_ms(&self, is_own: bool) -> u64 {
+        let issued_ms = self.issued_seconds.unwrap_or(0).saturating_mul(1000);
+        let stamp = self.stamp.filter(|_| is_own);
+        stamp.map_or(issued_ms, |stamp| stamp.since_ms)
+    }
+
     /// Refuses a service's own token if a restore has undone the time at which it was signed, or
     /// its user has been erased since.
     ///
@@ -121,6 +129,23 @@ pub fn sign(
                     characters"
                 .into(),
         );
+    }
+    sign_for_any(key, expected, (subject, claims), lifetime_seconds, stamp)
+}
+
+/// Like [`sign`], but the subject may be the id of another issuer's user.
+///
+/// # Errors
+/// If the subject or the claims are invalid.
+pub fn sign_for_any(
+    key: &[u8],
+    expected: Expected<'_>,
+    (subject, claims): (&str, &str),
+    lifetime_seconds: u32,
+    stamp: Option<Stamp>,
+) -> Result<String, String> {
+    if !is_subject(subject) {
+        return Err("a user's issuer and subject must not exceed 254 bytes together".into());
     }
     let too_big = || format!("a token must not exceed {TOKEN_BYTES_MAX} bytes");
     if claims.len() > TOKEN_BYTES_MAX {

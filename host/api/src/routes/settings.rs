@@ -3,7 +3,7 @@
 use super::media::{Bytes, Object};
 use super::{NO_SERVICE, NOT_UPGRADED};
 use crate::quotas::{ComputeQuota, HttpQuota, QuotaChange, Quotas, ServiceQuota};
-use crate::web::{Secrets, Web, WebService, WebServiceChange};
+use crate::web::{Revocation, Revoked, Secrets, Web, WebService, WebServiceChange};
 
 routes! {
 
@@ -78,6 +78,15 @@ GET "/v1/services/{service}/openapi.json" needs Cluster(Read);
 fn describe_service(service) -> Object {
     200: "An OpenAPI 3.1 document for the web listener",
     404: "The service does not exist, or has nothing for the web listener",
+}
+
+/// Revoke the tokens of an end user
+POST "/v1/services/{service}/revocations" needs Service(Deploy);
+fn revoke_sessions(service) body(Revocation) -> Revoked {
+    200: "The tokens are revoked; every live node refuses them within a second",
+    404: NO_SERVICE,
+    409: NOT_UPGRADED,
+    422: "The user's id is invalid",
 }
 
 /// List the names of a service's secrets

@@ -20,6 +20,15 @@ impl<'a> EndUser<'a> {
         ["", self.issuer, self.subject, self.claims].join("\n")
     }
 
+    /// The id by which the guest of a service knows the user.
+    #[doc(hidden)]
+    pub fn id(&self, service: &str) -> String {
+        match self.issuer == own_issuer(service) {
+            true => self.subject.to_owned(),
+            false => format!("{}|{}", self.issuer, self.subject),
+        }
+    }
+
     /// Decodes a request's caller. Returns `None` if it is a user of the cluster.
     pub fn decode(caller: &'a str) -> Option<EndUser<'a>> {
         let (issuer, rest) = caller.strip_prefix('\n')?.split_once('\n')?;

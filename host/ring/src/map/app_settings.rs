@@ -1,6 +1,7 @@
 //! Gathers what the map holds about a service beside its entry, and puts it back in a restore.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +49,8 @@ impl AppSettings {
     }
 
     /// A mount, a limit or a history that the backup lacks stays, because it protects the service.
-    /// So does every secret that is set, because the backup's may have leaked or expired.
+    /// So does every secret that is set, because the backup's may have leaked or expired, and
+    /// every revocation.
     fn apply_to(self, map: &mut ClusterMap, service: &str) -> Result<(), MapError> {
         let AppSettings {
             web,
@@ -78,6 +80,7 @@ impl AppSettings {
             if app.compute_ms == 0 {
                 app.compute_ms = current.compute_ms;
             }
+            Arc::make_mut(&mut app.revocations).merge(&current.revocations);
             *current = app;
         });
         Ok(())

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::error::refused;
 use super::http_limits::HttpLimits;
 use super::project::Project;
+use super::revocations::{Authority, Revocations};
 use super::sessions::{Rewind, Sessions};
 use super::web::{TOKEN_KEY, WebEvent};
 use super::{ClusterMap, MapError};
@@ -35,6 +36,10 @@ pub struct App {
     pub project: Project,
     /// Which of its tokens are valid.
     pub sessions: Sessions,
+    /// Whose tokens are revoked.
+    pub revocations: Arc<Revocations>,
+    /// The OpenID Connect providers with which its users sign in, by name, each as JSON.
+    pub providers: BTreeMap<String, String>,
     /// The prefixes that were removed from its allowlist. Requests for them wait.
     pub suspended: Endpoints,
     /// The services that it once could call, in lower case. Its workflows' calls to them wait while
@@ -71,6 +76,8 @@ pub enum AppEvent {
     ComputeLimited(u64),
     /// Sets [`App::has_files`].
     FilesUsed,
+    /// Revokes the tokens of these users up to this time.
+    Revoked(Vec<Authority>, u64),
 }
 
 /// The states by service name, in lower case.
@@ -164,6 +171,9 @@ impl ClusterMap {
             AppEvent::HttpLimited(change) => self.change_app(service, |app| app.http.apply(change)),
             AppEvent::ComputeLimited(ms) => self.change_app(service, |app| app.compute_ms = ms),
             AppEvent::FilesUsed => self.change_app(service, |app| app.has_files = true),
+            AppEvent::Revoked(requests, at_ms) => self.change_app(service, |app| {
+                Arc::make_mut(&mut app.revocations).revoke(&requests, at_ms);
+            }),
             AppEvent::CallsSuspended(names) => {
                 self.change_app(service, |app| app.suspended_calls = names);
             }

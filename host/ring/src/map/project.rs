@@ -51,7 +51,9 @@ impl Difference {
             Setting::Limit(Limit::HistoryTime | Limit::HistorySize) => {
                 number(&self.to) < number(&self.from)
             }
-            Setting::Mount | Setting::Origin(_) | Setting::Issuer(_) => false,
+            Setting::Mount | Setting::Origin(_) | Setting::Issuer(_) | Setting::Provider(_) => {
+                false
+            }
             _ => self.to.is_none(),
         }
     }

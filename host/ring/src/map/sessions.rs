@@ -52,23 +52,27 @@ pub struct Stamp {
     pub era: u64,
     /// The time, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The time from which it has its authority. A revocation at that time or later covers it.
+    pub since_ms: u64,
 }
 
 impl Stamp {
     /// The inverse of `to_string`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Stamp> {
-        let (era, at_ms) = text.strip_prefix("vnode.")?.split_once('.')?;
+        let (era, times) = text.strip_prefix("vnode.")?.split_once('.')?;
+        let (at_ms, since_ms) = times.split_once('.').unwrap_or((times, times));
         Some(Stamp {
             era: era.parse().ok()?,
             at_ms: at_ms.parse().ok()?,
+            since_ms: since_ms.parse().ok()?,
         })
     }
 }
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "vnode.{}.{}", self.era, self.at_ms)
+        write!(f, "vnode.{}.{}.{}", self.era, self.at_ms, self.since_ms)
     }
 }
 
@@ -108,7 +112,7 @@ impl Sessions {
 
     /// Whether a token with this stamp is valid.
     #[must_use]
-    pub fn accepts(&self, Stamp { era, at_ms }: Stamp) -> bool {
+    pub fn accepts(&self, Stamp { era, at_ms, .. }: Stamp) -> bool {
         let covers = |&(ended, until_ms): &(u64, u64)| ended == era && at_ms < until_ms;
         era != IMPORTING && (era == self.era || self.ended.iter().any(covers))
     }
@@ -121,7 +125,11 @@ impl Sessions {
         let at_ms = earliest_ms.saturating_add(999);
         let may_be_from_source = self.has_older_source && has_host_header;
         (earliest_ms >= self.restored_ms && !may_be_from_source)
-            || self.accepts(Stamp { era: 0, at_ms })
+            || self.accepts(Stamp {
+                era: 0,
+                at_ms,
+                since_ms: earliest_ms,
+            })
     }
 
     /// Whether the subject of a token from this time has been signed out since.

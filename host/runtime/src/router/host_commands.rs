@@ -4,6 +4,9 @@
 use futures_util::future::BoxFuture;
 use vnode::failure::Failure;
 
+/// `SESSION.REVOKE id` revokes a user's tokens. The procedure's own calls serve it.
+pub(crate) const REVOKE: &str = "SESSION.REVOKE";
+
 /// One of those commands. A guest's own command of the same name has priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostCommand {

@@ -40,6 +40,7 @@ use crate::observe::overloads::Cause;
 use crate::observe::slow_log::{SlowTimer, full_name};
 use crate::observe::spans;
 use crate::router::once::Token;
+use crate::router::sessions::Known;
 use crate::router::{reply, retry, route};
 
 /// The limits of one procedure, until it is concurrent.
@@ -192,7 +193,7 @@ async fn begin(
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
     let (service, spec) = found.ok_or_else(route::no_such_command)?;
-    let id = runtime.router.next_id();
+    let (id, known) = (runtime.router.next_id(), Known::now(runtime, service));
     let (now_ms, seed) = match invoke.token {
         None => (runtime.clock.now_ms(), vnode_wasm::random::secret_seed(id)),
         Some(token) => {
@@ -214,7 +215,7 @@ async fn begin(
     let calls = Calls::new(
         runtime,
         service,
-        &context,
+        (&context, known),
         (invoke.address, invoke.executor),
         (invoke.token.is_some(), &invoke.liveness),
     );

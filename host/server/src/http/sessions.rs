@@ -1,19 +1,43 @@
-//! Refuses the tokens of end users whose accounts an operation may have undone.
+//! Refuses the tokens of end users whom an operator signs out, or whose accounts an operation may
+//! have undone.
 
+use axum::Json;
+use axum::extract::{Path, State};
 use vnode::service::Service;
+use vnode_api::web::{Revocation, Revoked};
 use vnode_protocol::app::end_user::{EndUser, own_issuer};
 use vnode_ring::map::apps::AppEvent;
 use vnode_ring::map::sessions::{Rewind, Subject};
 use vnode_ring::map::web::TOKEN_KEY;
+use vnode_runtime::router::sessions::{self, RevokeError};
 use vnode_runtime::tasks::workflows;
 use vnode_workflow::Head;
 
+use super::body::JsonBody;
 use super::deploys::refused;
 use super::problem::Problem;
+use super::{Node, services};
 use crate::shared::Shared;
 
 /// The time of rows whose age is unknown. Going back to it signs every user out.
 pub(super) const UNKNOWN_TIME: u64 = 0;
+
+pub(super) async fn revoke_sessions(
+    State(node): Node,
+    Path(service): Path<String>,
+    JsonBody(Revocation { user }): JsonBody<Revocation>,
+) -> Result<Json<Revoked>, Problem> {
+    let service = services::find(&node, &service)?;
+    let revoked = sessions::revoke(node.runtime(), &service, &user, u64::MAX).await;
+    let until_ms = revoked.map_err(|error| match error {
+        RevokeError::Invalid => Problem::invalid(error.to_string()).hint("nothing was changed"),
+        RevokeError::OldMembers => refused(vnode_rollout::deploy::DeployError::OldMembers),
+        RevokeError::Busy | RevokeError::Unconfirmed(_) => {
+            Problem::unavailable(error.to_string()).hint("try again")
+        }
+    })?;
+    Ok(Json(Revoked { user, until_ms }))
+}
 
 /// Describes a restore that happens now.
 pub(super) fn rewind_to(node: &Shared, to_ms: u64) -> Rewind {

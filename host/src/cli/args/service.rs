@@ -27,6 +27,14 @@ pub enum Service {
     },
     /// Change a service's settings or configuration without stopping it
     Set(Box<SetService>),
+    /// Sign an end user out everywhere, by revoking the tokens that they have now
+    SignOut {
+        /// Name of the service
+        #[arg(value_parser = service_name)]
+        service: String,
+        /// The user's id as the guest sees it: a subject, or ISSUER|SUBJECT
+        user: String,
+    },
     /// Stop serving a service; its rows are kept for a later deploy
     Remove(RemoveService),
     /// The older form of `host effects dead-letters`

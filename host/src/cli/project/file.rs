@@ -11,6 +11,7 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Value};
 use vnode_ring::map::project::{Limit, Setting, Unit};
 use vnode_ring::map::web::Secret;
+use vnode_web::Provider;
 use vnode_web::project::normalize;
 
 use crate::cli::args::{ClientLanguage, milliseconds, service_name};
@@ -79,6 +80,33 @@ struct Web {
     mount: Option<Text>,
     cors: Vec<Text>,
     issuers: BTreeMap<Text, Vec<String>>,
+    providers: BTreeMap<Text, ProviderTable>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+struct ProviderTable {
+    issuer: String,
+    client_id: String,
+    secret: Option<String>,
+    scopes: Option<Vec<String>>,
+    session: Option<String>,
+}
+
+impl ProviderTable {
+    fn to_json(&self) -> Result<String, String> {
+        let session = humantime::parse_duration(self.session.as_deref().unwrap_or("1d"));
+        let session = session.map_err(|_| "session must be a time, such as \"7d\"")?;
+        let scopes = self.scopes.as_ref().map(|all| all.join(" "));
+        let provider = Provider {
+            issuer: self.issuer.clone(),
+            client_id: self.client_id.clone(),
+            secret: self.secret.clone(),
+            scopes: scopes.unwrap_or_else(|| "email profile".into()),
+            session_seconds: session.as_secs().try_into().unwrap_or(u32::MAX),
+        };
+        Ok(serde_json::json!(provider).to_string())
+    }
 }
 
 /// What is wrong, and the offset at which it begins.
@@ -172,12 +200,23 @@ impl Document {
         for name in &self.secrets {
             Secret::check_name(name.get_ref()).map_err(at(name.span()))?;
         }
+        let mut secrets = Vec::from_iter(self.secrets.into_iter().map(Spanned::into_inner));
+        for name in self
+            .web
+            .providers
+            .into_values()
+            .filter_map(|one| one.secret)
+        {
+            if !secrets.contains(&name) {
+                secrets.push(name);
+            }
+        }
         Ok(Project {
             root: root.to_owned(),
             service: service_name(service.get_ref()).map_err(at(service.span()))?,
             source: self.source,
             endpoint: self.endpoint,
-            secrets: self.secrets.into_iter().map(Spanned::into_inner).collect(),
+            secrets,
             pages: self.pages,
             client: self.client,
             settings,
@@ -202,6 +241,11 @@ impl Document {
         }
         for (url, audiences) in &web.issuers {
             add(url, &|url| Ok((Setting::Issuer(url), audiences.join("\n"))));
+        }
+        for (name, table) in &web.providers {
+            add(name, &|name| {
+                Ok((Setting::Provider(name), table.to_json()?))
+            });
         }
         for (key, value) in &self.config {
             add(key, &|key| Ok((Setting::Config(key), scalar(value)?)));
@@ -293,6 +337,11 @@ mod tests {
             ),
             ("[env]\nlive = 1", "is a table"),
             ("[pages]", "`dir`"),
+            ("[web.providers.a]", "`issuer`"),
+            (
+                "[web.providers]\na = { issuer = 'a.example', client_id = 'c' }",
+                "https://",
+            ),
         ] {
             let text = format!("service = 'shop'\n{rest}");
             let Mistake(what, offset) = parse(Path::new("."), &text, None).unwrap_err();

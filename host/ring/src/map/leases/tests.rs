@@ -358,7 +358,11 @@ fn no_token_from_before_the_end_of_an_import_is_valid_even_if_its_lease_expires(
     ];
     let [during, ended] =
         [2, 3].map(|count| AppSettings::of(&after(&events[..count]), "a").app.sessions);
-    let stamps = [0, during.era(), ended.era()].map(|era| Stamp { era, at_ms: 1 });
+    let stamps = [0, during.era(), ended.era()].map(|era| Stamp {
+        era,
+        at_ms: 1,
+        since_ms: 1,
+    });
     assert_eq!(stamps.map(|stamp| during.accepts(stamp)), [false; 3]);
     assert_eq!(
         stamps.map(|stamp| ended.accepts(stamp)),

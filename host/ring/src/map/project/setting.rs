@@ -14,6 +14,8 @@ use crate::map::web::{WebChange, WebEvent};
 use crate::map::{ClusterMap, MapError};
 use crate::service::{Change, Limits, ServiceEvent};
 
+const PROVIDERS_MAX: usize = 16;
+
 /// One setting of a service. Its value is text, which is empty for the member of a list. New
 /// variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +34,8 @@ pub enum Setting {
     Issuer(String),
     /// A positive number.
     Limit(Limit),
+    /// An OpenID Connect provider with which users sign in. The value is a JSON object.
+    Provider(String),
 }
 
 /// What a [`Limit`] measures.
@@ -99,6 +103,7 @@ impl fmt::Display for Setting {
             Setting::Mount => f.write_str("web.mount"),
             Setting::Origin(origin) => write!(f, "web.cors {origin}"),
             Setting::Issuer(url) => write!(f, "web.issuers {url}"),
+            Setting::Provider(name) => write!(f, "web.providers.{name}"),
             Setting::Limit(limit) => f.write_str(limit.name()),
         }
     }
@@ -111,7 +116,9 @@ impl Setting {
         match self {
             Setting::Config(_) | Setting::Origin(_) => false,
             Setting::Endpoint(_) => !is_removal,
-            Setting::Callable(_) | Setting::Mount | Setting::Issuer(_) => true,
+            Setting::Callable(_) | Setting::Mount | Setting::Issuer(_) | Setting::Provider(_) => {
+                true
+            }
             Setting::Limit(limit) => limit.name().starts_with("quota."),
         }
     }
@@ -130,6 +137,7 @@ impl Setting {
             Setting::Mount => Some(web?.mount.clone()).filter(|mount| !mount.is_empty()),
             Setting::Origin(origin) => web?.cors.contains(origin).then(String::new),
             Setting::Issuer(url) => web?.issuers.get(url).cloned(),
+            Setting::Provider(name) => map.app(service)?.providers.get(name).cloned(),
             Setting::Limit(limit) => Some(limit.read(map, service)?.to_string()),
         }
     }
@@ -160,6 +168,17 @@ impl Setting {
             (Setting::Origin(origin), None) => web.cors.retain(|one| *one != origin),
             (Setting::Issuer(url), Some(audiences)) => web.issuers.extend([(url, audiences)]),
             (Setting::Issuer(url), None) => drop(web.issuers.remove(&url)),
+            (Setting::Provider(name), value) => {
+                map.change_app(service, |app| match value {
+                    Some(json) => drop(app.providers.insert(name, json)),
+                    None => drop(app.providers.remove(&name)),
+                });
+                if map.app(service).map_or(0, |app| app.providers.len()) > PROVIDERS_MAX {
+                    return Err(refused(format!(
+                        "a service may have {PROVIDERS_MAX} providers"
+                    )));
+                }
+            }
             (Setting::Limit(limit), value) => {
                 let number = value.as_deref().unwrap_or("0").parse();
                 let number = number.map_err(|_| refused(format!("{self} is not a number")))?;

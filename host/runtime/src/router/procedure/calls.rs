@@ -1,6 +1,7 @@
 //! Carries out the calls that a procedure waits for.
 
 mod atomic;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,31 +18,29 @@ use vnode::runaways::digest;
 use vnode::service::Service;
 use vnode_access::app::passwords::Permit;
 use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
-use vnode_access::app::tokens::{self, Expected};
 use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
-use vnode_cluster::features::FeatureLevel;
 use vnode_files::Files;
 use vnode_outbound::{Error, Limits, Policy, Request, Response};
 use vnode_protocol::app::atomic::ATOMIC;
-use vnode_protocol::app::end_user::own_issuer;
 use vnode_protocol::app::request_options::RequestOptions;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_replica::Watcher;
-use vnode_ring::map::sessions::Stamp;
+use vnode_ring::map::revocations::UserHash;
 use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
 
 use self::atomic::ReadSet;
 pub(super) use self::atomic::Sequel;
-use super::{Liveness, QueryRun, idempotency, keys, query};
+use super::{Liveness, QueryRun, query};
 use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
 use crate::registry::command_table::CommandTable;
 use crate::router::atomic::Ranges;
-use crate::router::host_commands::{HostCall, HostCommand};
-use crate::router::once::{self, Token};
+use crate::router::host_commands::{HostCall, HostCommand, REVOKE};
+use crate::router::once::Token;
 use crate::router::options::WithOptions;
+use crate::router::sessions::Known;
 use crate::router::{call, files, permissions, reply, retry};
 use crate::{Runtime, join_all, secrets};
 
@@ -76,8 +75,10 @@ pub(super) struct Calls<'a> {
     unspent: Mutex<BTreeMap<(usize, u64), Vec<Token>>>,
     reads: OnceLock<Box<Mutex<ReadSet>>>,
     sender: Sender<'a>,
-    /// The era of the service's tokens when the procedure began, before it read any user's id.
-    era: u64,
+    /// The state of the service's tokens when the procedure began, before it read any user's id.
+    known: Known,
+    /// The times of its own revocations.
+    revoked: Mutex<BTreeMap<UserHash, u64>>,
 }
 
 /// A call, with the parts that depend on the calls before it.
@@ -96,6 +97,8 @@ enum Function<'a> {
     Verify(&'a str, Option<&'a str>),
     /// The claims, and where a client's retry finds the token's stamp.
     Sign(&'a Claims, Token),
+    /// The arguments, and where a client's retry finds the time of the first attempt.
+    Revoke(&'a [Vec<u8>], Token),
     /// The name of a secret, a message, and the MAC to compare with.
     Hmac(&'a str, &'a [u8], Option<&'a [u8]>),
 }
@@ -113,7 +116,7 @@ impl<'a> Calls<'a> {
     pub(super) fn new(
         runtime: &'a Arc<Runtime>,
         service: &'a Service,
-        context: &'a Context,
+        (context, known): (&'a Context, Known),
         (address, executor): (Option<IpAddr>, Option<usize>),
         (may_run_again, liveness): (bool, &'a Liveness),
     ) -> Calls<'a> {
@@ -134,11 +137,8 @@ impl<'a> Calls<'a> {
             unspent: Mutex::default(),
             reads: OnceLock::new(),
             sender: Sender { runtime, service },
-            era: runtime
-                .view()
-                .map()
-                .app(service.name())
-                .map_or(0, |app| app.sessions.era()),
+            known,
+            revoked: Mutex::default(),
         }
     }
 
@@ -186,7 +186,7 @@ impl<'a> Calls<'a> {
             }
             Call::Command(invocation) => match self.prepare(invocation) {
                 Ok(command) => return Ok(Ready::Command(command)),
-                Err(failure) => Function::Host(self.prepare_for_host(invocation)?.ok_or(failure)?),
+                Err(failure) => self.prepare_for_host(invocation)?.ok_or(failure)?,
             },
             _ if matches!(self.liveness, Liveness::Query(_)) => {
                 return Err(query::refusal("it uses a password, a token or a secret"));
@@ -300,9 +300,17 @@ impl<'a> Calls<'a> {
     }
 
     /// Returns `None` unless the call is one of the host's commands, which the guest lacks.
-    fn prepare_for_host(&self, call: &Invocation) -> Result<Option<Box<HostCall>>, Failure> {
+    fn prepare_for_host<'c>(&self, call: &'c Invocation) -> Result<Option<Function<'c>>, Failure> {
         let (table, service) = (self.runtime.registry.command_table(), self.service.index);
         let is_free = call.service.is_none() && table.find(service.into(), &call.command).is_none();
+        if is_free && call.command == REVOKE {
+            if self.query().is_some() {
+                return Err(query::refusal("it revokes tokens"));
+            }
+            self.has_written.store(true, Relaxed);
+            let once = self.token_for([b"", b"revoke", &call.args.concat()])?;
+            return Ok(Some(Function::Revoke(&call.args, once)));
+        }
         let Some(command) = HostCommand::named(&call.command).filter(|_| is_free) else {
             return Ok(None);
         };
@@ -318,13 +326,13 @@ impl<'a> Calls<'a> {
             call.args.clone(),
             self.context.caller.as_deref().map(str::to_owned),
         );
-        Ok(Some(Box::new(HostCall {
+        Ok(Some(Function::Host(Box::new(HostCall {
             command,
             service,
             args,
             caller,
             id,
-        })))
+        }))))
     }
 
     /// Finds a service by name. In a cluster with users, an admin must have allowed the call.
@@ -481,6 +489,10 @@ impl<'a> Calls<'a> {
             Function::Sign(claims, once) => {
                 write::bulk(&mut out, self.sign(claims, once).await?.as_bytes())
             }
+            Function::Revoke(args, once) => {
+                self.revoke(args, once).await?;
+                write::bulk(&mut out, b"null");
+            }
             Function::Hmac(name, message, mac) => {
                 let service = self.service.name();
                 let secret = secrets::read_for_guest(self.runtime, service, name);
@@ -522,46 +534,6 @@ impl<'a> Calls<'a> {
         })?;
         let done = run_on_own_thread(("password", None), move || work(permit)).await;
         done.map_err(|error| Failure::Usage(error.to_string()))
-    }
-
-    /// Stamps a token with the present time, since its account may be younger than the procedure.
-    /// A client's retry gets the same stamp, and therefore the same token.
-    async fn stamp(&self, once: Token) -> Result<Option<Stamp>, Failure> {
-        let Calls {
-            runtime,
-            service,
-            era,
-            ..
-        } = *self;
-        if runtime.cluster.feature_level() < FeatureLevel::V4 {
-            return Ok(None);
-        }
-        let stamp = Stamp {
-            era,
-            at_ms: runtime.clock.now_ms(),
-        };
-        if !self.may_run_again {
-            return Ok(Some(stamp));
-        }
-        let claim = format!("+{stamp}\r\n");
-        let first =
-            idempotency::first_claim(runtime, service, self.executor, (once, &claim)).await?;
-        let first = Stamp::parse(String::from_utf8_lossy(&first).trim_matches(['+', '\r', '\n']));
-        first.map(Some).ok_or_else(once::reused)
-    }
-
-    async fn sign(&self, token: &Claims, once: Token) -> Result<String, Failure> {
-        let key = keys::token_key(self.runtime, self.service).await?;
-        let issuer = own_issuer(self.service.name());
-        let expected = Expected {
-            issuer: &issuer,
-            audience: &issuer,
-            now_ms: self.context.now_ms,
-        };
-        let claims = (&*token.subject, &*token.claims);
-        let stamp = self.stamp(once).await?;
-        tokens::sign(&key.0, expected, claims, token.lifetime_seconds, stamp)
-            .map_err(Failure::Usage)
     }
 }
 

@@ -15,7 +15,7 @@ use vnode_ring::map::web::{Secret, TOKEN_KEY};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::secrets::{self, Unusable};
 use vnode_wasm::Guest;
-use vnode_web::{Mount, check_issuer, parse_origin, shared_request};
+use vnode_web::{Mount, Provider, check_issuer, parse_origin, shared_request};
 
 use super::invalid;
 use super::restore::{DEFINITIONS_BYTES_MAX, loading, switch_of};
@@ -199,6 +199,7 @@ impl Plan<'_> {
             self.warnings.extend(differences(name, &settings, &present));
             // An issuer that was removed may be compromised.
             settings.web.issuers = present.web.issuers;
+            settings.app.providers = present.app.providers;
         }
         Ok(settings)
     }
@@ -294,9 +295,12 @@ fn differences(name: &str, backup: &AppSettings, present: &AppSettings) -> Vec<S
             then.issuers
         )
     });
+    let providers = (backup.app.providers != present.app.providers)
+        .then(|| format!("{name} keeps its providers; the backup had others"));
     undone
         .map(|what| format!("{name} has {what} again, as in the backup"))
         .chain(issuers)
+        .chain(providers)
         .collect()
 }
 
@@ -309,6 +313,9 @@ fn check(AppSettings { web, app, .. }: &AppSettings) -> Result<(), String> {
         .iter()
         .try_for_each(|origin| parse_origin(origin).map(drop))?;
     web.issuers.keys().try_for_each(|url| check_issuer(url))?;
+    app.providers
+        .iter()
+        .try_for_each(|(name, json)| Provider::parse(name, json).map(drop))?;
     app.secrets
         .keys()
         .try_for_each(|name| Secret::check_name(name))
