@@ -92,6 +92,13 @@ pub fn sign_token_with(
     )
 }
 
+/// Signs the user with this [id](User::id) out everywhere, by revoking the tokens that they have
+/// now. A token that is signed after this call has returned is valid.
+pub fn revoke_tokens(id: impl ToString) -> Pending<()> {
+    let call = crate::effects::Call::new("SESSION.REVOKE").arg(id.to_string());
+    Pending::json(Ok(call))
+}
+
 /// The HMAC-SHA256 of a message, with the secret that `host secret set` has stored under this name.
 pub fn hmac(secret: &str, message: impl AsRef<[u8]>) -> Pending<Vec<u8>> {
     let decode = |result: &[u8]| Ok(resp::read(result)?.as_bytes().unwrap_or_default().to_vec());

@@ -108,6 +108,15 @@ def test_a_token_signs_in_until_it_expires(node: TestNode) -> None:
     assert node.request("GET", "/me", token=token).status == 401
 
 
+def test_a_revocation_ends_only_the_earlier_tokens_of_its_user(node: TestNode) -> None:
+    tokens = [node.request("POST", "/login", body=f"name={name}").text for name in ("ada", "bob")]
+    node.run(identity.revoke_tokens("ada"))
+    tokens.append(node.request("POST", "/login", body="name=ada").text)
+    assert [node.request("GET", "/me", token=one).status for one in tokens] == [401, 200, 200]
+    with pytest.raises(Error, match="empty"):
+        node.run(identity.revoke_tokens(""))
+
+
 def test_a_static_file_is_served(node: TestNode) -> None:
     response = node.request("GET", "/")
     assert (response.text, response.header("content-type")) == ("<h1>Hi</h1>", "text/html")

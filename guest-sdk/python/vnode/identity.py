@@ -10,7 +10,7 @@ from datetime import timedelta
 from typing import Any
 
 from . import _json, _runtime
-from ._calls import FunctionCall, Pending
+from ._calls import CommandCall, FunctionCall, Pending
 from ._values import Data, Unauthorized, encode, milliseconds
 
 __all__ = [
@@ -18,6 +18,7 @@ __all__ = [
     "hash_password",
     "hmac",
     "optional_user",
+    "revoke_tokens",
     "sign_token",
     "user",
     "verify_hmac",
@@ -82,6 +83,15 @@ def sign_token(
     seconds = min(milliseconds("lifetime", lifetime) // 1000, 2**32 - 1)
     args = _text("subject", subject), _json.dumps(dict(claims or {})), seconds
     return Pending(FunctionCall("sign_token", args), bytes.decode)
+
+
+def revoke_tokens(user_id: str) -> Pending[None]:
+    """Signs a user out everywhere, by revoking the tokens that they have now. It needs host 0.1.3.
+
+    A token that is signed after this call has returned is valid.
+    """
+    call = CommandCall(None, "SESSION.REVOKE", [_text("user_id", user_id).encode()])
+    return Pending(call, lambda _: None)
 
 
 def hmac(secret: str, message: Data) -> Pending[bytes]:

@@ -30,6 +30,23 @@ pub(super) struct AppHost {
     others: Option<OtherServices>,
 }
 
+impl AppHost {
+    pub(super) fn revoke_tokens(&mut self, id: &[u8]) -> Result<()> {
+        let id = String::from_utf8_lossy(id);
+        if id.is_empty() || id.contains(char::is_control) {
+            return Err(Error::invalid(
+                "a user's id must not be empty, or have control characters",
+            ));
+        }
+        for (user, expires_ms) in self.tokens.values_mut() {
+            if user.subject == id {
+                *expires_ms = 0;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl<T: Vnode> TestVnode<T> {
     /// Makes this user of the service's own tokens send the test's further calls and requests, or
     /// with `None` nobody.

@@ -46,6 +46,7 @@ pub(super) fn answer<T: Vnode>(
         ("INDEX.READY", [index]) => {
             fill(node, &String::from_utf8_lossy(index)).map(|()| Value::Null)
         }
+        ("SESSION.REVOKE", [id]) => node.app.revoke_tokens(id).map(|()| Value::Null),
         ("INDEX.SYNC", [_]) => {
             node.advance(Duration::ZERO);
             Ok(true.into())

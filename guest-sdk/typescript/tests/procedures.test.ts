@@ -200,6 +200,17 @@ test('errors have statuses, or a page of their own', () => {
   assert.deepEqual([page.status, page.text()], [422, 'INVALID']);
 });
 
+test('a revocation ends only the earlier tokens of its user', () => {
+  const host = new TestHost(guest);
+  const sign = (name: string) => host.run(() => identity.signToken(name, { lifetimeMs: 1000 }));
+  const tokens = [sign('ada'), sign('bob')];
+  host.run(() => identity.revokeTokens('ada'));
+  const json = { args: ['counter:a', 2] };
+  const add = (token: string) => host.request('POST', '/_vnode/call/test/add', { token, json });
+  assert.deepEqual([...tokens, sign('ada')].map((one) => add(one).status), [401, 200, 200]);
+  assert.throws(() => host.run(() => identity.revokeTokens('')), { code: 'INVALID' });
+});
+
 test('a token signs its user in until it expires', () => {
   const host = new TestHost(guest);
   const token = host.run(() => identity.signToken('ada', { lifetimeMs: 1000 }));

@@ -86,8 +86,11 @@ fn names_and_addresses_are_unique_and_a_change_frees_them() {
     }
     let mut change = |change: Value| site.send(&ada, "PUT /user", json!({"user": change}));
     assert_eq!(change(json!({"email": "bob@example.com"})).0, 422);
-    assert_eq!(change(json!({"username": "lady", "bio": "Counts", "image": "a.png"})).0, 200);
+    let changed = change(json!({"username": "lady", "bio": "Counts", "image": "a.png"})).1;
+    assert_eq!(changed["user"]["token"], json!(ada));
     let changed = change(json!({"image": null, "password": "other"})).1;
+    assert_eq!(site.status(&ada, "GET /user"), 401);
+    let ada = changed["user"]["token"].as_str().unwrap().to_owned();
     let user = json!({"email": "ada@example.com", "token": ada, "username": "lady", "bio": "Counts", "image": null});
     assert_eq!(changed["user"], user);
     assert_eq!(site.ok(&ada, "GET /user")["user"], user);

@@ -31,6 +31,13 @@ class Tokens:
         self._signed[token] = own_user(service, subject, _json.loads(claims)), expires_ms
         return token
 
+    def revoke(self, service: str, user_id: str) -> None:
+        if not user_id or min(user_id) < " ":
+            raise Invalid("a user's id must not be empty, or have control characters")
+        for token, (user, _) in self._signed.items():
+            if (user.issuer, user.subject) == (f"vnode:{service}", user_id):
+                self._signed[token] = user, 0
+
     def verify(self, token: str, now_ms: int) -> User:
         if token not in self._signed or self._signed[token][1] <= now_ms:
             raise Unauthorized("the token is invalid or has expired")

@@ -167,7 +167,7 @@ class ProcedureNode(AtomicNode):
     def _await_call(self, service: str, call: HostCall, user: User | None) -> Waiting[Any]:
         if (
             not isinstance(call, CommandCall)
-            or call.command == ATOMIC
+            or call.command in (ATOMIC, "SESSION.REVOKE")
             or self._across.answers(service, call)
         ):
             return self._carry_out(service, call, user)
@@ -219,6 +219,9 @@ class ProcedureNode(AtomicNode):
                 replies = self._call_atomic(call.service or service, call.args, user, read)
                 self.advance(0)
                 return replies
+            if (call.service, call.command) == (None, "SESSION.REVOKE"):
+                self._tokens.revoke(service, call.args[0].decode())
+                return "null"
             if self._across.answers(service, call):
                 answer = self._across.answer(
                     service, call, lambda one: self._submit(service, one, user).result()

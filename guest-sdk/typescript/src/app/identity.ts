@@ -2,7 +2,7 @@
 // each web request, and the guest decides what its user may do. The functions that return a promise
 // need a procedure or a route.
 
-import { fromBytes, fromData, fromHex, toBytes, wellFormed, type Data } from '../binary.ts';
+import { fromBytes, fromData, fromHex, fromText, toBytes, wellFormed, type Data } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import { CommandError } from '../error.ts';
 import { running } from '../host.ts';
@@ -69,6 +69,15 @@ export function signToken(subject: string, options: TokenOptions): Promise<strin
     lifetimeSeconds: Math.min(seconds, 2 ** 32 - 1),
   };
   return ask({ tag: 'sign-token', val: token });
+}
+
+/**
+ * Signs the user with this `id` out everywhere, by revoking the tokens that they have now. A token
+ * that is signed after this call has returned is valid.
+ */
+export function revokeTokens(id: string): Promise<void> {
+  const val = { service: undefined, command: 'SESSION.REVOKE', args: [fromText(id)] };
+  return ProcedureRun.request({ tag: 'command', val }, (result) => void fromResp(result));
 }
 
 /** The HMAC-SHA256 of a message, with the secret that `host secret set` has stored. */

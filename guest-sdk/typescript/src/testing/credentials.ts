@@ -3,7 +3,7 @@
 import { createHash, createHmac } from 'node:crypto';
 
 import type { HostCall } from '../app/procedure-run.ts';
-import { fromBytes, toBytes, type Binary, type Data } from '../binary.ts';
+import { fromBytes, toBytes, toText, type Binary, type Data } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { VerifiedUser } from '../host.ts';
 import type { Reply } from '../reply.ts';
@@ -34,6 +34,17 @@ export class Credentials {
     const signed = this.tokens.get(token);
     if (signed && this.now() < signed.expiresAt) return signed.user;
     throw new CommandError('the token is invalid or has expired', 'UNAUTHORIZED');
+  }
+
+  revoke(id: Binary): Reply {
+    const subject = toText(id) ?? '';
+    if (!/^\P{Control}+$/u.test(subject)) {
+      throw new CommandError('an id must not be empty, or have control characters', 'INVALID');
+    }
+    for (const signed of this.tokens.values()) {
+      if (signed.user.subject === subject) signed.expiresAt = -Infinity;
+    }
+    return 'null';
   }
 
   answer({ tag, val }: Exclude<HostCall, { tag: 'command' }>): Reply {

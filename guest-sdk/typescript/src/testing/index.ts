@@ -211,6 +211,10 @@ export class TestNode extends CommandNode {
   ): T {
     const carryOut = (call: HostCall): Pending => {
       if (call.tag !== 'command') return { done: true, reply: () => this.credentials.answer(call) };
+      if (call.val.service === undefined && call.val.command === 'SESSION.REVOKE') {
+        const [id = ''] = call.val.args;
+        return { done: true, reply: () => this.credentials.revoke(id) };
+      }
       if (isOfHost(service, call.val)) {
         const answer = () => this.across.answer(this.reach(service, sender), call.val);
         return { done: true, reply: () => JSON.stringify(answer()) };

@@ -57,7 +57,14 @@ pub(crate) async fn update(request: Request) -> Result<Response> {
     // A settings form sends a blank password to keep the old one.
     let password = password.filter(|password| !password.is_empty());
     let hash = join_all(password.map(identity::hash_password)).await?.pop();
-    respond(Accounts.own_account().await?.change(change, hash).await?, token_of(&request))
+    let has_new_password = hash.is_some();
+    let account = Accounts.own_account().await?.change(change, hash).await?;
+    if !has_new_password {
+        return respond(account, token_of(&request));
+    }
+    identity::revoke_tokens(account.id).await?;
+    let token = identity::sign_token(account.id, SIGNED_IN_FOR).await?;
+    respond(account, &token)
 }
 
 /// The request's own token. Answering with a new one would let a stolen token live forever.
