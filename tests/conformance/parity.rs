@@ -240,6 +240,11 @@ impl App {
         );
         assert_eq!(ada.call("parity/JOT", &json!(["note:a", "x"])).status, 404);
         assert!(self.run("LEFT stock:tea").is_error("ERR"));
+        let statuses = ["secret", "reset"]
+            .map(|password| self.value("LOGIN", &json!(["eve", password])))
+            .map(|token| self.site.signed_in(token.as_str().unwrap()))
+            .map(|eve| eve.call("parity/WHOAMI", &json!([])).status);
+        assert_eq!(statuses, [401, 200]);
     }
 
     fn routes(&self) {

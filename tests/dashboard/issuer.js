@@ -26,8 +26,9 @@ async function publicKeys() {
 }
 
 /** Makes a token. A claim that is null is left out, and `forge` names a well-known forgery. */
-async function token({ alg = 'RS256', claims, secret, forge }) {
+async function token({ alg = 'RS256', claims, secret, forge, dated }) {
   const all = { iss: url(), sub: 'ada', aud: 'desk', exp: Date.now() / 1000 + 600, ...claims };
+  if (dated) all.iat = Math.floor(Date.now() / 1000);
   const payload = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null));
   const { kid, privateKey, publicKey } = keys[alg] ?? {};
   const sign = (alg, key) => new SignJWT(payload).setProtectedHeader({ alg, kid }).sign(key);

@@ -13,8 +13,10 @@ mod live;
 mod operations;
 mod procedures;
 pub(crate) mod projects;
+mod revocation;
 mod rollouts;
 mod secrets;
+mod sign_in;
 mod steps;
 
 use std::io::Write;

@@ -71,6 +71,19 @@ fn a_repeated_sign_up_with_an_idempotency_key_gets_its_first_answer() {
 }
 
 #[test]
+fn a_change_of_password_signs_the_user_out_everywhere_else() {
+    let node = Starter::three(&[&["--vnode", arg(&guest("conduit"))], &in_memory()[..]].concat());
+    let node = node.start();
+    let site = Site::of(&node);
+    let old = site.signed_in(&token_of(&register(&site, "ada", "ada@example.com")));
+    let change = json!({"user": {"password": "another password"}}).to_string();
+    let changed = old.send("PUT /api/user", &change).json();
+    let new = site.signed_in(changed["user"]["token"].as_str().unwrap());
+    assert_eq!(old.send("PUT /api/user", &change).status, 401);
+    assert_eq!(new.get("/api/user").status, 200);
+}
+
+#[test]
 fn no_article_or_comment_is_lost_or_doubled_through_a_kill_and_a_rollout() {
     let mut cluster = three_nodes();
     let sites = Vec::from_iter(cluster.nodes().map(Site::of));

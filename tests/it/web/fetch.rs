@@ -95,6 +95,15 @@ fn assert_breaks((client, source): (Peer, Peer)) {
 }
 
 #[test]
+fn a_revocation_breaks_off_the_event_streams_of_its_user() {
+    let relay = Relay::start();
+    let token = super::identity::own_token(&relay.site, "relay", 600);
+    let stream = relay.stream("events", &[&format!("authorization: Bearer {token}")]);
+    host(&relay.node, "service sign-out relay ada");
+    assert_breaks(stream);
+}
+
+#[test]
 fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
     let (relay, other) = (Relay::start(), Listener::bind());
     let away = format!(

@@ -14,13 +14,17 @@ use crate::overload::problem;
 use crate::strong::{deploy, retry};
 
 /// An OpenID Connect issuer on loopback; see tests/dashboard/issuer.js.
-struct Issuer {
+pub(super) struct Issuer {
     process: Child,
-    site: Site,
+    pub(super) site: Site,
 }
 
 impl Issuer {
-    fn start() -> Option<Issuer> {
+    pub(super) fn start() -> Option<Issuer> {
+        Issuer::of("issuer.js", &[])
+    }
+
+    pub(super) fn of(script: &str, args: &[&str]) -> Option<Issuer> {
         let scripts = root().join("tests/dashboard");
         tool("npm")?;
         assert!(
@@ -30,7 +34,8 @@ impl Issuer {
         );
         let mut node = tool("node")?;
         let mut process = node
-            .arg(scripts.join("issuer.js"))
+            .arg(scripts.join(script))
+            .args(args)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -41,7 +46,7 @@ impl Issuer {
         Some(Issuer { process, site })
     }
 
-    fn token(&self, wishes: &Value) -> String {
+    pub(super) fn token(&self, wishes: &Value) -> String {
         self.site.send("POST /token", &wishes.to_string()).text
     }
 }

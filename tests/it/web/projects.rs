@@ -26,7 +26,7 @@ impl Project {
         fs::write(self.0.path().join("vnode.toml"), text).unwrap();
     }
 
-    fn deploy(&self, node: &Node, flags: &[&str]) -> Value {
+    pub(super) fn deploy(&self, node: &Node, flags: &[&str]) -> Value {
         tests::bring_guest(&node.data, &guest("desk"));
         let mut command = tests::command();
         command.args([

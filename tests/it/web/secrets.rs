@@ -67,6 +67,9 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     deploy(keyless, "desk", &[]);
     let stranger = own_token(&Site::of(keyless), "desk", 3600);
     let early = own_token(&Site::of(old), "desk", 3600);
+    let revoked = Site::of(old).call("desk/TOKEN", &json!(["bob", 3600]));
+    let revoked = revoked.json()["value"].as_str().unwrap().to_owned();
+    host(old, "service sign-out desk bob");
     host(old, &format!("backup create {}", arg(&backup)));
 
     let restore = ["backup", "restore", arg(&backup), "--yes"];
@@ -78,7 +81,10 @@ fn a_restore_brings_secrets_and_sessions_back_with_the_key_and_names_them_withou
     );
     let [late, own] = [old, new].map(|node| own_token(&Site::of(node), "desk", 3600));
     let status = |token: String| Site::of(new).signed_in(&token).get("/me").status;
-    assert_eq!([early, late, own].map(status), [200, 401, 200]);
+    assert_eq!(
+        [early, late, own, revoked].map(status),
+        [200, 401, 200, 401]
+    );
 
     for flags in [&["--dry-run"][..], &[]] {
         let said = text(&keyless.cli(&[&restore[..], flags].concat()));

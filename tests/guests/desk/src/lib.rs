@@ -175,6 +175,20 @@ procedures! {
         identity::sign_token_with(subject, Duration::from_secs(seconds), &json!({"role": "clerk"})).await
     }
 
+    /// Sign a token once a gate has opened
+    #[procedure(anonymous)]
+    async fn late_token(subject: String) -> Result<String> {
+        Counter("late".into()).add(1).await?;
+        Counter("late-gate".into()).await_count().await?;
+        identity::sign_token(subject, Duration::from_secs(600)).await
+    }
+
+    /// Revoke the tokens of users
+    #[procedure(anonymous)]
+    async fn sign_out(ids: Vec<String>) -> Result<()> {
+        join_all(ids.into_iter().map(identity::revoke_tokens)).await.map(drop)
+    }
+
     /// The HMAC of a message
     #[procedure]
     async fn sign(secret: String, message: String) -> Result<String> {

@@ -202,9 +202,13 @@ procedures! {
         join_all(names.into_iter().map(|name| Stock(name).left())).await
     }
 
-    /// A token, for the password `secret`
+    /// A token, for the password `secret` or `reset`
     #[procedure(anonymous, sensitive)]
     async fn login(name: String, password: String) -> Result<String> {
+        if password == "reset" {
+            identity::revoke_tokens(name.clone()).await?;
+            return identity::sign_token(name, Duration::from_secs(3600)).await;
+        }
         let hash = identity::hash_password("secret").await?;
         match identity::verify_password(password, Some(&hash)).await? {
             true => identity::sign_token(name, Duration::from_secs(3600)).await,

@@ -17,6 +17,7 @@ app! {
         .routes(routes![
             POST "/whole" => whole for anyone,
             GET "/piped" => piped for anyone,
+            GET "/events" => events,
             GET "/upper" => upper for anyone,
             GET "/raced" => raced for anyone,
             GET "/patient" => patient for anyone,
@@ -83,6 +84,12 @@ procedures! {
             Note(note.clone()).add(text).await?;
         }
         Ok("done".into())
+    }
+
+    /// Sign a token
+    #[procedure(anonymous)]
+    async fn token(subject: String, seconds: u64) -> Result<String> {
+        identity::sign_token(subject, Duration::from_secs(seconds)).await
     }
 
     /// Compute
@@ -159,6 +166,11 @@ async fn whole(request: Request) -> Result<Response> {
 async fn piped(request: Request) -> Result<Response> {
     let answer = fetch(outgoing(&request)).await?;
     Response::of_type("text/plain").send(answer.body).await
+}
+
+async fn events(request: Request) -> Result<Response> {
+    let answer = fetch(outgoing(&request)).await?;
+    Response::of_type("text/event-stream").send(answer.body).await
 }
 
 /// Relays a text in upper case, and traps at the chunk `trap`.

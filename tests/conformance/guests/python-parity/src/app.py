@@ -159,7 +159,10 @@ async def stocks(names: list[str]) -> list[int]:
 
 @service.procedure("anonymous", sensitive=True)
 async def login(name: str, password: str) -> str:
-    """A token, for the password `secret`"""
+    """A token, for the password `secret` or `reset`"""
+    if password == "reset":
+        await identity.revoke_tokens(name)
+        return await identity.sign_token(name, timedelta(hours=1))
     hash = await identity.hash_password("secret")
     if not await identity.verify_password(password, hash):
         raise Unauthorized("wrong password")

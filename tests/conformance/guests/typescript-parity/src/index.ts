@@ -147,12 +147,16 @@ const stocks = procedure('stocks', {
 });
 
 const login = procedure('login', {
-  summary: 'A token, for the password `secret`',
+  summary: 'A token, for the password `secret` or `reset`',
   visibility: 'anonymous',
   sensitive: true,
   params: { name: z.string(), password: z.string() },
   returns: z.string(),
   async run({ name, password }) {
+    if (password === 'reset') {
+      await identity.revokeTokens(name);
+      return identity.signToken(name, { lifetimeMs: HOUR_MS });
+    }
     const hash = await identity.hashPassword('secret');
     if (await identity.verifyPassword(password, hash)) {
       return identity.signToken(name, { lifetimeMs: HOUR_MS });
