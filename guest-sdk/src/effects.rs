@@ -233,6 +233,16 @@ pub fn repeat_timer(
     apply(Effect::SetTimer(name, due_ms, every_ms, call))
 }
 
+/// Like [`set_timer`], but the timer fires at the times of a cron expression, such as
+/// `30 7 * * MON-FRI`, in a time zone, such as `Europe/Berlin`. Occurrences that were missed become
+/// one late run. Needs host 0.1.3, and the feature `cron` in native tests.
+pub fn schedule_timer(name: impl AsRef<[u8]>, cron: &str, zone: &str, call: Call) -> Result<()> {
+    // See `set-timer` in wit/effects.wit.
+    let [cron, zone] = [cron, zone].map(|line| line.replace('\n', " ") + "\n");
+    let name = [cron.as_bytes(), zone.as_bytes(), name.as_ref()].concat();
+    apply(Effect::SetTimer(name, 0, Some(0), call))
+}
+
 /// Removes the tag's timer of this name, if there is one.
 pub fn cancel_timer(name: impl AsRef<[u8]>) -> Result<()> {
     apply(Effect::CancelTimer(name.as_ref().into()))

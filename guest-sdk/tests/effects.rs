@@ -17,6 +17,7 @@ impl Vnode for Desk {
         write("NOTE").arity(-3).key(1),
         write("FAIL").arity(3).key(1),
         write("EVERY").arity(3).key(1),
+        write("CRON").arity(4).key(1),
         write("STOP").arity(2).key(1),
         write("TELL").arity(5).key(1),
         write("HOOK").arity(2).key(1),
@@ -33,6 +34,10 @@ impl Vnode for Desk {
             "EVERY" => {
                 let call = Call::new("NOTE").arg(command.bytes(2)?).arg("t");
                 effects::repeat_timer("tick", command.context().now_ms + 1000, second, call)?;
+            }
+            "CRON" => {
+                let (cron, call) = (command.text(2)?, Call::new("NOTE").arg(key).arg("c"));
+                effects::schedule_timer("tick", &cron.replace('_', " "), command.text(3)?, call)?;
             }
             "STOP" => effects::cancel_timer("tick")?,
             "TELL" => {
@@ -89,5 +94,19 @@ fn http_response_runs_the_callback_command_unless_its_status_is_retryable() -> R
     assert_eq!(desk.value("k"), Some(b"404".into()));
     desk.call("AWAIT k")?;
     assert_eq!(desk.waited(), Some(Duration::from_secs(1)));
+    Ok(())
+}
+
+#[test]
+#[cfg(feature = "cron")]
+fn a_cron_timer_fires_on_each_day_of_a_year_until_it_is_cancelled() -> Result<()> {
+    let (mut desk, day) = (TestVnode::<Desk>::new(), Duration::from_secs(86_400));
+    let refusal = desk.call("CRON k 30_2_*_*_* Europe/Bonn").unwrap_err();
+    assert!(refusal.to_string().contains("not a time zone"), "{refusal}");
+    desk.call("CRON k 30_2_*_*_* Europe/Berlin")?;
+    desk.advance(365 * day);
+    desk.call("STOP k")?;
+    desk.advance(2 * day);
+    assert_eq!(desk.value("k").map(|notes| notes.len()), Some(365));
     Ok(())
 }

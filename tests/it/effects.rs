@@ -8,6 +8,7 @@ mod http;
 mod messages;
 mod operations;
 mod publishing;
+mod schedules;
 mod timers;
 mod waiting;
 
@@ -95,6 +96,8 @@ fn a_command_that_requests_an_invalid_side_effect_is_refused_with_the_reason() {
         ("TIMER k t 0 0 NOTES k", "must be a write command"),
         ("TIMER k t 0 0 NOTE other x", "send a message instead"),
         ("TIMER k t 0 9 NOTE k x", "at least 10 ms"),
+        ("CRON k t 0_24_*_*_* UTC NOTE k x", "not a valid cron"),
+        ("CRON k t 0_7_*_*_* CEST NOTE k x", "not a time zone"),
         ("TELL k kv FLUSHALL", "receiver's key"),
         ("HOOK k http://127.0.0.1:1/", "--allow-http"),
         ("SAY k c m 1025", "over the limit of 1024"),

@@ -1,6 +1,7 @@
 //! The `effects` interface of a native build. It validates each effect as the host does, and
 //! records it.
 
+use super::calendar::Calendar;
 use super::{Limits, ROWS, at_most, hash};
 use crate::effects::{Call, Effect, FILES, Http};
 use crate::spec::{CommandSpec, Kind};
@@ -156,8 +157,13 @@ impl Owner {
             _ if self.kind != Kind::Write => {
                 Err("only a write command can create timers, messages or other effects".into())
             }
-            Effect::SetTimer(_, _, Some(..PERIOD_MIN_MS), _) => {
-                Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
+            Effect::SetTimer(name, _, every_ms @ Some(..PERIOD_MIN_MS), call) => {
+                let (calendar, _) = Calendar::of(name, *every_ms).ok_or_else(|| {
+                    Error::err(format!(
+                        "a timer's period must be at least {PERIOD_MIN_MS} ms"
+                    ))
+                })?;
+                calendar.next_ms(0).and_then(|_| own(call, 0))
             }
             Effect::SetTimer(.., call) => own(call, 0),
             Effect::Http(request) | Effect::NamedHttp(_, Some(request)) => request

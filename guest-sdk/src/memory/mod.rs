@@ -3,6 +3,7 @@
 //! Each thread has its own store, so parallel tests are isolated. Scans run in hash order, as on
 //! the ring, so that no test can rely on sorted keys.
 
+pub(crate) mod calendar;
 pub(crate) mod effects;
 pub(crate) mod keyspace;
 mod limits;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::TestVnode;
 use crate::caller::source::without_caller;
 use crate::effects::{Call, Effect, Http};
+use crate::memory::calendar::Calendar;
 use crate::memory::hash;
 use crate::{Error, Reply, Result, Vnode};
 
@@ -28,6 +29,7 @@ struct Task {
     due_ms: u64,
     /// The scheduled time and the period of a repeating timer, in milliseconds.
     repeats: Option<(u64, u64)>,
+    calendar: Option<Calendar>,
     failures: u32,
     call: Call,
 }
@@ -52,15 +54,21 @@ impl Later {
         let task = |due_ms: u64, every_ms: Option<u64>, call| Task {
             due_ms,
             repeats: every_ms.map(|every_ms| (due_ms, every_ms)),
+            calendar: None,
             failures: 0,
             call,
         };
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         match effect {
-            Effect::SetTimer(name, due_ms, every_ms, call) => {
-                self.tasks
-                    .insert(Id::Timer(tag, name), task(due_ms, every_ms, call));
-            }
+            Effect::SetTimer(name, due_ms, every_ms, call) => match Calendar::of(&name, every_ms) {
+                Some((calendar, name)) => {
+                    self.schedule(Id::Timer(tag, name.into()), calendar, call, now_ms);
+                }
+                None => drop(
+                    self.tasks
+                        .insert(Id::Timer(tag, name), task(due_ms, every_ms, call)),
+                ),
+            },
             Effect::CancelTimer(name) => drop(self.tasks.remove(&Id::Timer(tag, name))),
             Effect::Send(Some(other), call) if !other.eq_ignore_ascii_case(service) => {
                 self.sent.push((other, call));
@@ -84,6 +92,23 @@ impl Later {
             }
             Effect::Wait(timeout_ms) => self.waited = Some(Duration::from_millis(timeout_ms)),
         }
+    }
+
+    /// Sets a timer for its next occurrence, or for the one that an equal timer has pending.
+    fn schedule(&mut self, id: Id, calendar: Calendar, call: Call, now_ms: u64) {
+        let old = self.tasks.get(&id);
+        let due_ms = match old.filter(|old| old.calendar.as_ref() == Some(&calendar)) {
+            Some(old) => old.due_ms,
+            None => calendar.next_ms(now_ms).unwrap_or(u64::MAX),
+        };
+        let task = Task {
+            due_ms,
+            repeats: None,
+            calendar: Some(calendar),
+            failures: 0,
+            call,
+        };
+        self.tasks.insert(id, task);
     }
 
     /// Removes and returns the next task, if it is due by `until_ms`.
@@ -129,10 +154,14 @@ impl<T: Vnode> TestVnode<T> {
             let next = Task {
                 due_ms,
                 repeats: Some((due_ms, every_ms)),
+                calendar: None,
                 failures: 0,
                 call: task.call.clone(),
             };
             self.later.tasks.insert(id.clone(), next);
+        }
+        if let Some(calendar) = task.calendar.clone() {
+            (self.later).schedule(id.clone(), calendar, task.call.clone(), now_ms);
         }
         let Err(error) = without_caller(|| self.call_command(&words(&task.call))) else {
             return;

@@ -37,3 +37,37 @@ pub struct Effects {
     /// Whether every range has answered. If not, the counts are too low.
     pub complete: bool,
 }
+
+/// The schedules of a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ScheduleReports {
+    /// Whether they wait because the service's effects are paused.
+    pub paused: bool,
+    /// The schedules, by name.
+    pub schedules: Vec<ScheduleReport>,
+}
+
+/// One schedule in `vnode.toml`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ScheduleReport {
+    /// Its name.
+    pub name: String,
+    /// Its cron expression.
+    pub cron: String,
+    /// The time zone of that.
+    pub zone: String,
+    /// The command, procedure or workflow that it starts.
+    pub run: String,
+    /// The arguments, without a workflow's id.
+    pub args: Vec<String>,
+    /// Its next occurrence, which is in the past while it waits; null just after its deploy.
+    pub next: Option<String>,
+    /// The occurrence that it has started last.
+    pub last: Option<String>,
+    /// The state of that run: `running`, `retrying`, `failed` or `done`.
+    pub outcome: Option<String>,
+    /// Why that run has failed, for a user who may deploy the service.
+    pub error: Option<String>,
+}

@@ -30,7 +30,8 @@ use crate::ReplicaError;
 use crate::ledger::Ledger;
 use crate::rows::RowStore;
 use crate::tables::value_of;
-use crate::tasks::is_held;
+use crate::tasks::schedules::Declared;
+use crate::tasks::{Lineage, TaskQueues, Tasks, is_held};
 
 /// A page of rows ends after this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -51,6 +52,10 @@ pub enum EntityRequest {
     Unindexed(Option<u64>),
     /// Returns whether a backup holds the range.
     IsHeld,
+    /// Returns the [`Standing`](crate::tasks::schedules::Standing) of each schedule.
+    Schedules,
+    /// Starts the runs that are due among all schedules of this service. Returns when to ask again.
+    RunSchedules(String, Vec<Declared>),
 }
 
 /// Some keys with their values, and the key with which the next page starts.
@@ -61,6 +66,8 @@ pub struct Entities<'a> {
     pub(crate) store: &'a mut RowStore,
     pub(crate) spans: &'a mut EmptySpans,
     pub(crate) ledger: Option<&'a Ledger>,
+    pub(crate) queues: &'a mut TaskQueues,
+    pub(crate) lineage: &'a mut Lineage,
 }
 
 impl Entities<'_> {
@@ -95,7 +102,20 @@ impl Entities<'_> {
             EntityRequest::Rows(from, end, limit) => encode(&self.rows(hash, &from, &end, limit)?),
             EntityRequest::Unindexed(last) => encode(&shared::unindexed(self.store, hash, last)?),
             EntityRequest::IsHeld => encode(&is_held(self.store, range, now_ms)?),
+            EntityRequest::Schedules => encode(&self.tasks().schedules(hash)?),
+            EntityRequest::RunSchedules(service, declared) => {
+                let mut tasks = self.tasks();
+                encode(&tasks.stage_schedules((&service, hash), &declared, now_ms)?)
+            }
         })
+    }
+
+    fn tasks(&mut self) -> Tasks<'_> {
+        Tasks {
+            store: self.store,
+            queues: self.queues,
+            lineage: self.lineage,
+        }
     }
 
     /// A page ends before an intent, whose transaction may have created an entity and been answered.

@@ -84,6 +84,8 @@ impl Replica {
             store: &mut self.rows,
             spans: &mut self.indexes.empty_spans,
             ledger: self.ledger.as_deref(),
+            queues: &mut self.indexes.tasks,
+            lineage: &mut self.lineage,
         }
     }
 

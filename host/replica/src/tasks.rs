@@ -10,10 +10,13 @@
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
 //! - `chain` follows tasks that cause each other.
 //! - `named` has the HTTP requests that can be cancelled.
+//! - `calendar` has the timers that follow a cron expression, and `schedules` those of a service.
 //! - `hold` holds messages back during a backup.
 //! - `sensitive` keeps arguments out of the history, and encrypts them.
 
 mod agenda;
+#[doc(hidden)]
+pub mod calendar;
 mod cause;
 mod census;
 mod chain;
@@ -27,6 +30,8 @@ mod index;
 #[doc(hidden)]
 pub mod named;
 mod queues;
+#[doc(hidden)]
+pub mod schedules;
 pub(crate) mod sensitive;
 mod task;
 
@@ -40,6 +45,7 @@ use vnode_ring::{ObjectRef, PartitionId};
 use vnode_store::{Batch, RowKey, Scan};
 
 pub use self::agenda::{Agenda, NodeState, Schedule};
+use self::calendar::Calendar;
 pub use self::cause::Cause;
 use self::cause::Descendants;
 pub use self::census::{Call, Census};
@@ -305,8 +311,10 @@ impl Tasks<'_> {
                     named::cancel(self.store, (hash, name), &mut changes)?;
                     (TaskId::of_timer(hash, name), None, None)
                 }
-                Deferred::Add(_, timer @ Action::Timer { name, .. }) => {
-                    let id = TaskId::of_timer(hash, name);
+                Deferred::Add(_, timer @ Action::Timer { name, every_ms, .. }) => {
+                    let calendar = Calendar::of(name, *every_ms);
+                    let id =
+                        TaskId::of_timer(hash, calendar.map_or(name.as_slice(), |one| one.name));
                     (id, Some(timer), descendants.next(id))
                 }
                 Deferred::Add(queue, action) => {
@@ -340,9 +348,13 @@ impl Tasks<'_> {
             if let Some((task, node)) = task.as_mut().zip(self.queues.agenda().node()) {
                 node.encrypt_if_sensitive(id.queue, &mut task.action);
             }
+            let kept = match &mut task {
+                Some(task) => self.continue_calendar((id, task), &changes, now_ms)?,
+                None => None,
+            };
             // A timer fires much later, and does not continue the trace.
             let trace = trace.filter(|_| id.kind != Kind::Timer);
-            let identity = identity.or(trace.and(id.identity()));
+            let identity = kept.or(identity).or(trace.and(id.identity()));
             changes.insert(
                 id,
                 task.map(|task| Row {
@@ -353,6 +365,31 @@ impl Tasks<'_> {
             );
         }
         self.stage_tasks(hash, changes, last_seq, now_ms)
+    }
+
+    /// Lets a timer with a cron expression continue an equal one that it replaces. Returns the
+    /// identity of the occurrence that it keeps.
+    fn continue_calendar(
+        &mut self,
+        (id, task): (TaskId, &mut Task),
+        changes: &Changes,
+        now_ms: u64,
+    ) -> Result<Option<u64>, ReplicaError> {
+        if !matches!(
+            task.action,
+            Action::Timer {
+                every_ms: Some(0),
+                ..
+            }
+        ) {
+            return Ok(None);
+        }
+        let old = match changes.get(&id) {
+            Some(row) => row.as_ref().map(|row| (row.task.clone(), row.identity)),
+            None => find_task(self.store, id)?.map(|old| (old.stored.task, Some(old.identity))),
+        };
+        let kept = old.filter(|(old, _)| calendar::keep_occurrence(task, old, now_ms));
+        Ok(kept.and_then(|(_, identity)| identity))
     }
 
     /// Stages the outcome of a task, unless its row has changed since `version`.

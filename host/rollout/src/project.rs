@@ -7,6 +7,7 @@ use vnode_cluster::ProposeError;
 use vnode_ring::map::project::Declaration;
 use vnode_ring::service::{Change, Deployment, ServiceError, ServiceEvent, Settings};
 use vnode_ring::{MapChange, Release, RolloutEvent, RolloutOptions};
+use vnode_runtime::tasks::schedules;
 use vnode_wasm::Guest;
 
 use crate::RolloutManager;
@@ -97,6 +98,9 @@ impl<'a> Checked<'a> {
         let settings = &entry
             .ok_or_else(|| ServiceError::Unknown(name.to_owned()))?
             .settings;
+        for schedule in next.schedules(name) {
+            schedules::check(&guest, settings.mode, schedule).map_err(DeployError::Unfit)?;
+        }
         let limits = Change {
             limits: settings.limits,
             ..Change::default()

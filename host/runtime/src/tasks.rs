@@ -13,6 +13,7 @@
 //! - `clearance` holds a request back while its secret or its permission is missing.
 //! - `trouble` reports the tasks that keep failing or renewing themselves.
 //! - `workflows` reads and controls workflows for an operator.
+//! - [`schedules`] starts the runs of a service's schedules.
 //! - `entities` carries the requests of listings, and delivers the commands of jobs.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `atomic_step` makes a workflow's transaction, and `recovery` finishes abandoned ones.
@@ -37,6 +38,8 @@ mod node_state;
 mod procedure;
 mod recovery;
 mod rights;
+#[doc(hidden)]
+pub mod schedules;
 mod slots;
 mod step;
 mod suspects;
@@ -114,6 +117,7 @@ impl Worker for Starter {
             }
             if uses_tasks(&view, service) && self.started.insert(service.index) {
                 self.loops.spawn(record_use(of()));
+                self.loops.spawn(schedules::run(of()));
                 for kind in Kind::ALL {
                     self.loops
                         .spawn(dispatcher::run(Slots::new(runtime, service, kind)));
@@ -133,7 +137,9 @@ pub(crate) fn uses_tasks(view: &View, service: &Service) -> bool {
     let entry = view.map().services().get(service.name());
     let mut versions = service.guest_versions().into_iter();
     entry.is_some_and(|entry| {
-        entry.has_tasks || versions.any(|version| version.guest.uses_effects())
+        entry.has_tasks
+            || versions.any(|version| version.guest.uses_effects())
+            || view.map().schedules(service.name()).next().is_some()
     })
 }
 

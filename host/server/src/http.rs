@@ -38,6 +38,7 @@ mod query;
 mod quotas;
 mod ring;
 mod rollouts;
+mod schedules;
 mod scrub;
 mod secrets;
 mod serve;
@@ -163,6 +164,7 @@ fn handlers(component: usize) -> Vec<Binding> {
         }
         differences { list_differences }
         effects { list_effects, pause_effects, resume_effects }
+        schedules { list_schedules }
         events { events }
         files { list_files, put_file, get_file, remove_file, sign_file_url }
         history { show_history, change_history, read_changes, read_past }

@@ -74,6 +74,7 @@ pub(super) fn run(
         Command::Effects(Effects::Resume { service }) => {
             effects::act(session, routes::resume_effects(service))
         }
+        Command::Effects(Effects::Schedules { service }) => effects::schedules(session, service),
         Command::Effects(Effects::DeadLetters(args))
         | Command::Service(Service::DeadLetters(args)) => dead_letters::run(session, args),
         Command::Quota(command) => quota::run(session, command),

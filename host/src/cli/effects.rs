@@ -1,7 +1,7 @@
 //! `host effects`: counts, pauses and resumes pending timers, messages and HTTP requests. Other
 //! commands also use this module to print those counts.
 
-use vnode_api::effects::{AllEffects, Effects};
+use vnode_api::effects::{AllEffects, Effects, ScheduleReport, ScheduleReports};
 use vnode_api::routes::{self, Request};
 use vnode_api::text::count;
 
@@ -11,7 +11,7 @@ use super::filter::narrow;
 use super::output::Session;
 use super::report::Exit;
 use super::table::Table;
-use crate::text::warn;
+use crate::text::{one_line, warn};
 
 /// Runs `host effects pause` or `resume`.
 pub(super) fn act(
@@ -44,6 +44,34 @@ pub(super) fn status(session: &mut Session<'_>, only: &ServiceFilter) -> anyhow:
     session.print_either(&body, &text)?;
     all.services.iter().for_each(warn_of_stranded);
     Ok(Exit::Ok)
+}
+
+pub(super) fn schedules(session: &mut Session<'_>, service: &str) -> anyhow::Result<Exit> {
+    session.show(routes::list_schedules(service), |_, all| {
+        schedules_text(&all, service)
+    })
+}
+
+fn schedules_text(all: &ScheduleReports, service: &str) -> String {
+    let time = |time: &Option<String>| time.as_deref().unwrap_or("-").replace(".000Z", "Z");
+    let outcome = |one: &ScheduleReport| {
+        let parts = Vec::from_iter(one.outcome.iter().chain(&one.error).cloned());
+        one_line(&parts.join(": "))
+    };
+    let table = Table::of(&all.schedules)
+        .column("NAME", |one| &one.name)
+        .column("CRON", |one| &one.cron)
+        .column("ZONE", |one| &one.zone)
+        .column("RUNS", |one| &one.run)
+        .column("NEXT", |one| match all.paused {
+            true => "paused".into(),
+            false => time(&one.next),
+        })
+        .column("LAST", |one| time(&one.last))
+        .column("OUTCOME", outcome);
+    table.or(&format!(
+        "{service} has no schedules; vnode.toml declares them"
+    ))
 }
 
 fn state(effects: &Effects) -> &'static str {

@@ -1,6 +1,7 @@
 //! Serves the requests that run no guest code, but are ordered and replicated like commands. Also
 //! stores the replies of commands with an idempotency token.
 
+use vnode_replica::entities::EntityRequest;
 use vnode_ring::strong::decode;
 use vnode_store::Commit;
 use vnode_wasm::Refusal;
@@ -59,6 +60,10 @@ fn serve_entities(
         return Err(Failure::Moving { partition });
     }
     runner.commit_staged(|replica| {
+        // The history needs the time at which a message was sent.
+        if matches!(operation, EntityRequest::RunSchedules(..)) {
+            replica.history().observe_time(now_ms)?;
+        }
         let answer = replica
             .entities()
             .serve((partition, hash), operation, now_ms)?;

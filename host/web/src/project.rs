@@ -1,12 +1,13 @@
 //! Checks the settings of a project, and carries them in a section of its component. A change of
 //! settings thus makes a new version. Only the route of `host deploy` reads that section.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vnode_protocol::app::sections::{self, Section};
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::map::project::Setting;
+use vnode_ring::map::project::{Schedule, Setting};
 use vnode_ring::service::Endpoints;
+use vnode_runtime::tasks::schedules::next_ms;
 
 use crate::{Mount, Provider, check_issuer, parse_origin};
 
@@ -14,6 +15,9 @@ const SECTION: &str = "vnode-settings";
 /// An SDK whose builds are not reproducible appends a digest of their inputs under this name.
 const INPUTS: &[u8] = b"vnode-inputs";
 const SECTION_BYTES_MAX: usize = 128 << 10;
+const SCHEDULES_MAX: usize = 64;
+/// The limit on the arguments of a schedule.
+const ARGUMENT_BYTES_MAX: usize = 1024;
 
 /// Appends settings to a component.
 pub fn append(component: &mut Vec<u8>, settings: &BTreeMap<Setting, String>) {
@@ -36,6 +40,16 @@ pub fn settings_of(component: &[u8]) -> Result<BTreeMap<Setting, String>, String
     }
     let pairs: Vec<(Setting, String)> = serde_json::from_slice(json)
         .map_err(|why| format!("this node cannot read the settings: {why}"))?;
+    let mut names = BTreeSet::new();
+    for (setting, _) in &pairs {
+        if let Setting::Schedule(one) = setting
+            && (!names.insert(&one.name) || names.len() > SCHEDULES_MAX)
+        {
+            return Err(format!(
+                "a service can have {SCHEDULES_MAX} schedules, each with its own name"
+            ));
+        }
+    }
     pairs
         .into_iter()
         .map(|(setting, value)| normalize(setting, value))
@@ -82,6 +96,33 @@ pub fn normalize(setting: Setting, value: String) -> Result<(Setting, String), S
             check_trust(url, &value)?;
             (setting, value)
         }
+        Setting::Schedule(one) => (
+            Setting::Schedule(normal_schedule(one)?.into()),
+            String::new(),
+        ),
+    })
+}
+
+fn normal_schedule(schedule: &Schedule) -> Result<Schedule, String> {
+    let is_word = |text: &str, signs: &str| {
+        let is_legal = |one: char| one.is_ascii_alphanumeric() || signs.contains(one);
+        (1..=64).contains(&text.len()) && text.chars().all(is_legal)
+    };
+    let (command, args) = (&schedule.command, schedule.args.iter());
+    if !is_word(&schedule.name, "-_") {
+        return Err("a schedule's name has 1 to 64 letters, digits, `-` or `_`".into());
+    }
+    if command.is_empty() || !command.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err("`run` is only a name; put the arguments into `args`".into());
+    }
+    if args.map(|arg| arg.len() + 1).sum::<usize>() > ARGUMENT_BYTES_MAX {
+        return Err(format!("`args` may have {ARGUMENT_BYTES_MAX} bytes"));
+    }
+    next_ms(&schedule.cron, &schedule.zone, 0)?;
+    Ok(Schedule {
+        cron: Vec::from_iter(schedule.cron.split_whitespace()).join(" "),
+        command: command.to_ascii_uppercase(),
+        ..schedule.clone()
     })
 }
 

@@ -296,6 +296,9 @@ fn nodes_join_under_load_in_a_cluster_that_mixes_release_0_1_2_and_this_build() 
     let key = eventually("a key of the new node", || (0..100).find(is_on_new_node));
     let reply = crate::strong::retry(node, &format!("HOOK {key} {}/a?follow", endpoint.url));
     crate::web::assert_has(&format!("{reply:?}"), "needs feature level 4");
+    // It would also drop a timer with a cron expression after one run.
+    let reply = crate::strong::retry(node, &format!("CRON {key} t 0_7_*_*_* UTC NOTE {key} x"));
+    crate::web::assert_has(&format!("{reply:?}"), "needs feature level 4");
 }
 
 /// Runs a scan that alternates between two nodes, so that each must accept the other's cursors.

@@ -1,7 +1,7 @@
 //! The routes for timers, messages, HTTP requests and their dead letters.
 
 use super::{NO_SERVICE, NOT_UPGRADED, RANGE_DOWN};
-use crate::effects::{AllEffects, Effects};
+use crate::effects::{AllEffects, Effects, ScheduleReports};
 use crate::tasks::{DeadLetters, DeadLettersQuery, Settled};
 
 routes! {
@@ -33,6 +33,14 @@ fn resume_effects(service) -> Effects {
     200: "The service's effects were resumed; any that are due start running",
     404: NO_SERVICE,
     409: NOT_UPGRADED,
+}
+
+/// List the schedules of a service
+GET "/v1/services/{service}/schedules" needs Service(Read);
+fn list_schedules(service) -> ScheduleReports {
+    200: "The schedules, with their next and last occurrences",
+    404: NO_SERVICE,
+    503: RANGE_DOWN,
 }
 
 // A failed HTTP request may contain a secret of the service, so reading it needs `Deploy`.

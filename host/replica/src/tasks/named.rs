@@ -55,19 +55,32 @@ pub(super) fn cancel(
 
 fn empty_queue(
     store: &mut RowStore,
-    (hash, kind, queue): (u64, Kind, u64),
+    queue: (u64, Kind, u64),
     changes: &mut Changes,
 ) -> Result<(), ReplicaError> {
-    let first = TaskId {
+    changes
+        .range_mut(first_of(queue).queue_bounds())
+        .for_each(|(_, row)| *row = None);
+    changes.extend(ids_in_queue(store, queue)?.into_iter().map(|id| (id, None)));
+    Ok(())
+}
+
+fn first_of((hash, kind, queue): (u64, Kind, u64)) -> TaskId {
+    TaskId {
         hash,
         kind,
         queue,
         ..TaskId::LOWEST
-    };
-    changes
-        .range_mut(first.queue_bounds())
-        .for_each(|(_, row)| *row = None);
-    let key = &first.key();
+    }
+}
+
+/// The tasks that have a row in one queue.
+pub(super) fn ids_in_queue(
+    store: &mut RowStore,
+    queue: (u64, Kind, u64),
+) -> Result<Vec<TaskId>, ReplicaError> {
+    let (first, mut ids) = (first_of(queue), Vec::new());
+    let (hash, key) = (first.hash, &first.key());
     let scan = Scan {
         from: Bound::Included(RowKey { hash, key }),
         to_hash: hash,
@@ -76,10 +89,10 @@ fn empty_queue(
     };
     store.scan(&scan, &mut |row, _| {
         match TaskId::of_row(row).filter(|id| first.queue_bounds().contains(id)) {
-            Some(id) => changes.insert(id, None),
+            Some(id) => ids.push(id),
             None => return ControlFlow::Break(()),
-        };
+        }
         ControlFlow::Continue(())
     })?;
-    Ok(())
+    Ok(ids)
 }

@@ -11,6 +11,7 @@ use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::HashId;
 use vnode_store::RowKey;
 
+use super::calendar::Calendar;
 use crate::internal::PREFIX;
 
 const TASK_PREFIX: &[u8] = b"task:";
@@ -187,7 +188,7 @@ pub enum Action {
         name: Vec<u8>,
         /// The scheduled time. Unlike [`Task::due_ms`], retries do not change it.
         at_ms: u64,
-        /// The timer's period, if it repeats.
+        /// The timer's period, if it repeats. With 0, its name begins with a cron expression.
         every_ms: Option<u64>,
         /// The command.
         run: Invocation,
@@ -268,9 +269,10 @@ impl Task {
     }
 
     /// For a repeating timer that has just succeeded, returns its next run and the number of
-    /// periods until that run. Missed runs are skipped.
+    /// periods until that run, or of seconds for a cron expression. Missed runs are skipped.
     pub(super) fn succeeded(mut self, now_ms: u64) -> Option<(Task, u64)> {
         let Action::Timer {
+            name,
             at_ms,
             every_ms: Some(every_ms),
             ..
@@ -280,6 +282,16 @@ impl Task {
         };
         if *at_ms > now_ms.saturating_add(SKEW_MAX_MS) {
             *at_ms = now_ms;
+        }
+        if let Some(calendar) = Calendar::of(name, Some(*every_ms)) {
+            // An older node may lack the zone. The timer then becomes a dead letter.
+            let next_ms = match calendar.next_ms(now_ms.max(*at_ms)) {
+                Ok(next_ms) => next_ms,
+                Err(why) => return Some((self.failed(why, Some(0), (now_ms, 0)), 0)),
+            };
+            let seconds = (next_ms - std::mem::replace(at_ms, next_ms)) / 1000;
+            let next = Task::new(self.action, self.set_ms, self.is_sequenced);
+            return Some((next, seconds));
         }
         let periods = now_ms.saturating_sub(*at_ms).checked_div(*every_ms)? + 1;
         *at_ms = at_ms.saturating_add(periods.saturating_mul(*every_ms));
@@ -382,6 +394,10 @@ impl fmt::Display for Action {
                 every_ms,
                 run,
             } => {
+                if let Some(Calendar { cron, zone, name }) = Calendar::of(name, *every_ms) {
+                    let (name, zone) = (name.escape_ascii(), zone.escape_debug());
+                    return write!(f, "timer {name} at {cron:?} {zone}: {run}");
+                }
                 write!(f, "timer {} at {at_ms}", name.escape_ascii())?;
                 every_ms
                     .iter()

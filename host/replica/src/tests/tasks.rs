@@ -9,6 +9,7 @@ use vnode_ring::strong::{decode, encode};
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
 use crate::entities::EntityRequest;
+use crate::tasks::schedules::{Declared, Standing};
 use crate::tasks::{
     Action, Cause, CleanupStep, Deferred, HoldStep, Invocation, Kind, Records, Settlement,
     StoredTask, Task, Ticket,
@@ -477,4 +478,112 @@ fn an_entity_is_indexed_once_its_fill_and_the_updates_from_that_are_delivered() 
         ask::<Option<u64>>(replica, EntityRequest::Unindexed(last)),
         None
     );
+}
+
+const MINUTE_MS: u64 = 60_000;
+/// The start of a minute after `NOW_MS`.
+const FULL_MS: u64 = (NOW_MS / MINUTE_MS + 1) * MINUTE_MS;
+
+fn set_cron_timer(replica: &mut Replica, at_ms: u64, now_ms: u64) {
+    let timer = Action::Timer {
+        name: b"* * * * *\nUTC\nt".into(),
+        at_ms,
+        every_ms: Some(0),
+        run: run("k"),
+    };
+    let (of, timer) = ((row(1).hash, None), [Deferred::Add(0, timer)]);
+    replica.stage_deferred(of, &timer, now_ms).unwrap();
+    replica.commit().unwrap();
+}
+
+#[test]
+fn a_cron_timer_that_is_set_again_neither_loses_nor_repeats_an_occurrence() {
+    let replica = &mut primary();
+    set_cron_timer(replica, FULL_MS, NOW_MS);
+    set_cron_timer(replica, FULL_MS + MINUTE_MS, FULL_MS + 1);
+    let due = take(replica, Kind::Timer, FULL_MS + 1).remove(0);
+    settle(replica, &due, Settlement::Succeeded, FULL_MS + 1);
+    // The next primary has a slower clock.
+    set_cron_timer(replica, FULL_MS, FULL_MS - 1);
+    assert_eq!(take(replica, Kind::Timer, FULL_MS + MINUTE_MS - 1), []);
+
+    // Missed occurrences become one run.
+    let late_ms = FULL_MS + 9 * MINUTE_MS + 1;
+    let due = take(replica, Kind::Timer, late_ms).remove(0);
+    settle(replica, &due, Settlement::Succeeded, late_ms);
+    assert_eq!(take(replica, Kind::Timer, late_ms + MINUTE_MS - 2), []);
+    assert_eq!(take(replica, Kind::Timer, late_ms + MINUTE_MS - 1).len(), 1);
+    defer(replica, &[Deferred::Cancel(b"t".into())]);
+    assert_eq!(take(replica, Kind::Timer, NOW_MS + YEAR_MS), []);
+}
+
+fn minutely(may_run: bool) -> Vec<Declared> {
+    vec![Declared {
+        name: "n".into(),
+        cron: "* * * * *".into(),
+        zone: "UTC".into(),
+        run: may_run.then(|| run("x")),
+        needs_id: true,
+    }]
+}
+
+/// Lets the schedules advance, and returns the runs that are due.
+fn run_schedules(replica: &mut Replica, declared: Vec<Declared>, now_ms: u64) -> Vec<StoredTask> {
+    let request = EntityRequest::RunSchedules("s".into(), declared);
+    let place = (range(), row(1).hash);
+    replica.entities().serve(place, request, now_ms).unwrap();
+    replica.commit().unwrap();
+    take(replica, Kind::Message, now_ms)
+}
+
+#[test]
+fn a_schedule_starts_one_run_at_a_time_and_one_for_all_that_it_has_missed() {
+    let (replica, at) = (&mut primary(), |minutes: u64| FULL_MS + minutes * MINUTE_MS);
+    let id = |minutes| {
+        let time = jiff::Timestamp::from_millisecond(at(minutes).try_into().unwrap());
+        format!("n:{}", time.unwrap()).into_bytes()
+    };
+    assert_eq!(run_schedules(replica, minutely(true), NOW_MS), []);
+    let first = run_schedules(replica, minutely(true), at(0));
+    assert_eq!(args(&first), [id(0)]);
+    assert_eq!(run_schedules(replica, minutely(true), at(2)), first);
+    settle(replica, &first[0], Settlement::Succeeded, at(2));
+    assert_eq!(run_schedules(replica, minutely(false), at(3)), []);
+    let late = run_schedules(replica, minutely(true), at(5));
+    assert_eq!(args(&late), [id(1)]);
+    settle(replica, &late[0], Settlement::Succeeded, at(5));
+    // A repeated request, and one from a slower clock.
+    for now_ms in [at(5), at(5) - 1, at(5)] {
+        assert_eq!(run_schedules(replica, minutely(true), now_ms), []);
+    }
+
+    // A schedule that returns has missed nothing, and a wrong clock does not suspend it.
+    assert_eq!(run_schedules(replica, Vec::new(), at(5)), []);
+    assert_eq!(run_schedules(replica, minutely(true), at(9) + YEAR_MS), []);
+    assert_eq!(run_schedules(replica, minutely(true), at(9)), []);
+    assert_eq!(
+        args(&run_schedules(replica, minutely(true), at(10))),
+        [id(10)]
+    );
+}
+
+#[test]
+fn a_schedule_outlasts_failed_runs_and_keeps_the_latest_as_dead_letters() {
+    let replica = &mut primary();
+    run_schedules(replica, minutely(true), NOW_MS);
+    for minutes in 0..12 {
+        let now_ms = FULL_MS + minutes * MINUTE_MS;
+        let run = run_schedules(replica, minutely(true), now_ms).remove(0);
+        settle(
+            replica,
+            &run,
+            Settlement::Failed(minutes.to_string(), Some(1)),
+            now_ms,
+        );
+    }
+    let dead = replica.dead_letters(range(), None).unwrap().tasks;
+    let errors = Vec::from_iter(dead.iter().map(|one| one.task.error.as_str()));
+    assert_eq!(errors.join(" "), "2 3 4 5 6 7 8 9 10 11");
+    let (_, last) = ask::<Vec<Standing>>(replica, EntityRequest::Schedules).remove(0);
+    assert_eq!(last.unwrap().error, "11");
 }

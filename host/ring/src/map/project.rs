@@ -4,12 +4,14 @@
 //! the event that begins the rollout, and return in the event that rolls it back. What the old
 //! version may still need is removed only once that version no longer runs.
 
+mod schedule;
 mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::schedule::Schedule;
 pub use self::setting::{Limit, Setting, Unit};
 use super::error::refused;
 use super::leases::LeaseEvent;
@@ -51,9 +53,11 @@ impl Difference {
             Setting::Limit(Limit::HistoryTime | Limit::HistorySize) => {
                 number(&self.to) < number(&self.from)
             }
-            Setting::Mount | Setting::Origin(_) | Setting::Issuer(_) | Setting::Provider(_) => {
-                false
-            }
+            Setting::Mount
+            | Setting::Origin(_)
+            | Setting::Issuer(_)
+            | Setting::Provider(_)
+            | Setting::Schedule(_) => false,
             _ => self.to.is_none(),
         }
     }

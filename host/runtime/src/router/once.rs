@@ -36,6 +36,11 @@ impl Token {
         }
     }
 
+    /// The token of a schedule's run. No client's token equals it.
+    pub(crate) fn of_run(nonce: u64) -> Token {
+        Token(digest(b"run", &nonce.to_le_bytes()))
+    }
+
     /// Rejects an idempotency token if at-most-once execution of the command cannot be guaranteed.
     pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
         Token::check_service(service)?;

@@ -210,6 +210,12 @@ async fn attempt(
             Ok(Some(Settlement::Succeeded))
         }
         Action::Message { service: to, run } => {
+            if let Some(name) = procedure::scheduled(service, &action) {
+                let running = procedure::run_scheduled(runtime, (service, id), (name, &run.args));
+                return Box::pin(running)
+                    .await
+                    .map(|()| Some(Settlement::Succeeded));
+            }
             let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
             let (ticket, cause) = taken.ticket(runtime, (service, receiver));
             let trigger = Trigger::Message(task.is_sequenced.then_some(ticket), cause);

@@ -12,6 +12,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_protocol::descriptor::{CommandKind, Descriptor};
+use vnode_replica::tasks::schedules::PROCEDURE;
 pub use vnode_replica::tasks::{Call, Census};
 use vnode_ring::{PartitionId, View};
 
@@ -145,9 +146,13 @@ fn judge(
 }
 
 fn obstacle(guest: &Descriptor, call: &Call) -> Option<&'static str> {
-    match guest.command(&call.command).map(|(_, spec)| spec) {
+    let procedure = call.command.strip_suffix(PROCEDURE);
+    let found = guest.command(procedure.unwrap_or(&call.command));
+    match found.map(|(_, spec)| spec) {
         None => Some("is not a command of the guest"),
-        Some(spec) if spec.kind != CommandKind::Write => Some("is not a write command"),
+        Some(spec) if spec.kind != CommandKind::Write && procedure.is_none() => {
+            Some("is not a write command")
+        }
         Some(spec) if !spec.takes(call.words) => Some("takes a different number of arguments"),
         Some(_) => None,
     }

@@ -2,6 +2,8 @@
 //!
 //! No attempt runs twice. A node that finds it claimed, as after a failover, ends it as interrupted,
 //! and the workflow begins the next. `writer` keeps the writes of the two apart.
+//!
+//! The procedure of a schedule has no workflow. Its attempts share an idempotency token instead.
 
 mod writer;
 
@@ -13,7 +15,8 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_replica::tasks::{Invocation, Kind, StoredTask};
+use vnode_replica::tasks::schedules::PROCEDURE;
+use vnode_replica::tasks::{Action, Invocation, Kind, StoredTask, TaskId};
 use vnode_workflow::tasks::{Attempt, key_of};
 use vnode_workflow::{Call, error};
 
@@ -25,6 +28,7 @@ use super::{
 };
 use crate::Runtime;
 use crate::observe::spans;
+use crate::router::once::Token;
 use crate::router::procedure::{self, Input, Invoke, Liveness, Outcome, StepRun};
 use crate::router::{reply, retry};
 use crate::scheduler::inbox::Message;
@@ -39,6 +43,48 @@ pub(super) fn is_run_by(runtime: &Runtime, own: &Service, stored: &StoredTask) -
     let attempt = Attempt::of(id.queue, &stored.task.action).filter(|_| id.kind == Kind::Message);
     let call = attempt.and_then(Attempt::call);
     call.is_some_and(|(call, _)| find(runtime, own, &call).is_some())
+}
+
+/// The name of the procedure, if a task runs one for a schedule.
+pub(super) fn scheduled<'a>(own: &Service, action: &'a Action) -> Option<&'a str> {
+    let Action::Message { service, run } = action else {
+        return None;
+    };
+    let name = run.command.strip_suffix(PROCEDURE);
+    name.filter(|_| is_own_name(own, service))
+}
+
+/// Makes an attempt to run the procedure of a schedule.
+pub(super) async fn run_scheduled(
+    runtime: &Arc<Runtime>,
+    (own, id): (&Service, TaskId),
+    (name, args): (&str, &[Vec<u8>]),
+) -> Result<(), Failed> {
+    let table = runtime.registry.command_table();
+    let target = table.find(own.index.into(), name);
+    let target = target.filter(|target| table.is_procedure(*target));
+    let target = target.ok_or_else(|| Failed::Rejected(format!("there is no procedure {name}")))?;
+    let invoke = Invoke {
+        target,
+        input: Input::Args(args.to_vec()),
+        caller: None,
+        address: None,
+        token: Some(Token::of_run(id.nonce)),
+        executor: None,
+        liveness: Liveness::None,
+        exchange: None,
+    };
+    let outcome = spawn(runtime, invoke).await;
+    let reply = result_of(outcome.unwrap_or(Err(Failure::Draining)))?;
+    let Some(why) = reply.strip_prefix(b"-") else {
+        return Ok(());
+    };
+    // An outage does not count against the run, but a guest that stays busy does.
+    if retry::is_unanswered(&reply) && !why.starts_with(b"BUSY ") {
+        return Err(Failure::of_answer(&reply).into());
+    }
+    let why = String::from_utf8_lossy(why.trim_ascii_end());
+    Err(Failed::Rejected(why.into_owned()))
 }
 
 fn find<'a>(

@@ -65,7 +65,7 @@ enum Target {
     Suspect,
     /// Any tag, for the timers or messages of long chains.
     Renewing,
-    /// This node, for the steps that run procedures. They may take an hour.
+    /// This node, for the steps and schedules that run procedures. They may take an hour.
     Procedures,
 }
 
@@ -167,7 +167,9 @@ impl Slots {
     }
 
     fn target_of(&self, stored: &StoredTask) -> Target {
-        if procedure::is_run_by(&self.runtime, &self.service, stored) {
+        if procedure::is_run_by(&self.runtime, &self.service, stored)
+            || procedure::scheduled(&self.service, &stored.task.action).is_some()
+        {
             return Target::Procedures;
         }
         if self.kind != Kind::Http

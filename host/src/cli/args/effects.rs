@@ -23,6 +23,12 @@ pub(crate) enum Effects {
         #[arg(value_parser = service_name)]
         service: String,
     },
+    /// List the schedules of a service, with their next and last runs
+    Schedules {
+        /// Name of the service
+        #[arg(value_parser = service_name)]
+        service: String,
+    },
     /// List, retry or delete the timers, messages and HTTP requests that have failed too often
     DeadLetters(DeadLetterArgs),
 }

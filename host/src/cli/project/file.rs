@@ -9,8 +9,9 @@ use bytesize::ByteSize;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Value};
-use vnode_ring::map::project::{Limit, Setting, Unit};
+use vnode_ring::map::project::{Limit, Schedule, Setting, Unit};
 use vnode_ring::map::web::Secret;
+use vnode_runtime::tasks::schedules::next_ms;
 use vnode_web::Provider;
 use vnode_web::project::normalize;
 
@@ -72,6 +73,7 @@ struct Document {
     history: Table,
     limits: Table,
     quota: Table,
+    schedules: BTreeMap<Text, ScheduleTable>,
 }
 
 #[derive(Default, Deserialize)]
@@ -106,6 +108,40 @@ impl ProviderTable {
             session_seconds: session.as_secs().try_into().unwrap_or(u32::MAX),
         };
         Ok(serde_json::json!(provider).to_string())
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with `cron` and `run`")]
+struct ScheduleTable {
+    cron: Text,
+    zone: Option<Text>,
+    run: String,
+    #[serde(default)]
+    args: Vec<Spanned<Value>>,
+    /// Lets an environment leave it out.
+    enabled: Option<bool>,
+}
+
+impl ScheduleTable {
+    fn setting(&self, name: &Text) -> Result<(Setting, String), Mistake> {
+        let (cron, zone) = (self.cron.get_ref(), self.zone.as_ref());
+        next_ms(cron, "UTC", 0).map_err(at(self.cron.span()))?;
+        if let Some(zone) = zone {
+            next_ms(cron, zone.get_ref(), 0).map_err(at(zone.span()))?;
+        }
+        let arg = |arg: &Spanned<Value>| {
+            let why = "an argument is a string, a number or a boolean; put JSON into a string";
+            scalar(arg.get_ref()).map_err(|_| at(arg.span())(why))
+        };
+        let schedule = Schedule {
+            name: name.get_ref().clone(),
+            cron: cron.clone(),
+            zone: zone.map_or("UTC", |zone| zone.get_ref()).into(),
+            command: self.run.clone(),
+            args: self.args.iter().map(arg).collect::<Result<_, _>>()?,
+        };
+        normalize(Setting::Schedule(schedule.into()), String::new()).map_err(at(name.span()))
     }
 }
 
@@ -259,6 +295,10 @@ impl Document {
                 add(key, &|key| limit(name, &key, &scalar(value)?));
             }
         }
+        for (name, table) in &self.schedules {
+            let setting = table.setting(name)?;
+            all.extend((table.enabled != Some(false)).then_some(Ok(setting)));
+        }
         all.into_iter().collect()
     }
 }
@@ -322,6 +362,19 @@ mod tests {
     }
 
     #[test]
+    fn an_environment_changes_or_disables_a_schedule_whose_format_is_fixed() {
+        let text = "service = 'shop'\n[schedules.a]\ncron = '0  7 * * *'\nrun = 'add'\n\
+                    args = ['k', 1]\n[env]\nlive.schedules.a.zone = 'Asia/Tokyo'\n\
+                    dev.schedules.a.enabled = false";
+        let settings = |name| parse(Path::new("."), text, Some(name)).unwrap().settings;
+        assert_eq!(settings(DEV), BTreeMap::new());
+        assert_eq!(
+            serde_json::json!(Vec::from_iter(settings("live").keys())).to_string(),
+            r#"[{"Schedule":{"name":"a","cron":"0 7 * * *","zone":"Asia/Tokyo","command":"ADD","args":["k","1"]}}]"#
+        );
+    }
+
+    #[test]
     fn a_mistake_is_located_on_its_line() {
         for (rest, words) in [
             ("secret = []", "`secrets`"),
@@ -341,6 +394,22 @@ mod tests {
             (
                 "[web.providers]\na = { issuer = 'a.example', client_id = 'c' }",
                 "https://",
+            ),
+            (
+                "[schedules.a]\nrun = 'A'\ncron = '0 24 * * *'",
+                "not a valid cron",
+            ),
+            (
+                "[schedules.a]\nrun = 'A'\ncron = '0 7 * * *'\nzone = 'CEST'",
+                "not a time zone",
+            ),
+            (
+                "[schedules]\na = { run = 'A b', cron = '0 7 * * *' }",
+                "into `args`",
+            ),
+            (
+                "[schedules.a]\nrun = 'A'\ncron = '0 7 * * *'\nargs = [[]]",
+                "JSON",
             ),
         ] {
             let text = format!("service = 'shop'\n{rest}");

@@ -7,6 +7,7 @@ use std::mem;
 
 use vnode_protocol::app::request_options::{RequestOptions, SECRET_HEADER, is_instruction};
 use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::tasks::calendar::Calendar;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
 };
@@ -181,7 +182,7 @@ impl Effects<'_> {
     pub(crate) fn set_timer(
         &mut self,
         name: Vec<u8>,
-        (at_ms, every_ms): (u64, Option<u64>),
+        (mut at_ms, every_ms): (u64, Option<u64>),
         run: Invocation,
     ) -> Result<(), Refusal> {
         check_size(
@@ -189,7 +190,9 @@ impl Effects<'_> {
             name.len(),
             self.txn.limits().key_bytes_max,
         )?;
-        if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
+        if let Some(calendar) = Calendar::of(&name, every_ms) {
+            at_ms = self.first_occurrence(calendar)?;
+        } else if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
             let why = format!("a timer's period must be at least {PERIOD_MIN_MS} ms");
             return Err(EffectError::Invalid(why).into());
         }
@@ -202,6 +205,16 @@ impl Effects<'_> {
             run,
         };
         self.defer(Deferred::Add(0, timer), bytes)
+    }
+
+    /// Refuses the timer while an older node could take it over, and drop it after one run.
+    fn first_occurrence(&self, calendar: Calendar<'_>) -> Result<u64, EffectError> {
+        let node = self.txn.replica.agenda().node();
+        if node.is_some_and(|node| !node.is_at_level_4()) {
+            let why = "a cron expression needs feature level 4; finish upgrading all nodes";
+            return Err(EffectError::Invalid(why.into()));
+        }
+        (calendar.next_ms(self.txn.scope.now_ms)).map_err(EffectError::Invalid)
     }
 
     pub(crate) fn cancel_timer(&mut self, name: Vec<u8>) -> Result<(), Refusal> {

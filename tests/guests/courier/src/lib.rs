@@ -40,6 +40,8 @@ impl Vnode for Courier {
         write("AGAIN").arity(3).key(1).syntax("key delay").summary("Set a timer for AGAIN"),
         write("VOLLEY").arity(3).key(1).syntax("key peer").summary("Have the peer send it back"),
         write("SPIN").arity(2).key(1).syntax("key").summary("Never return"),
+        write("CRON").arity(-6).key(1).syntax("key name cron zone command [arg ...]"),
+        write("STAMP").arity(2).key(1).syntax("key").summary("NOTE the second"),
     ];
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {
@@ -76,6 +78,11 @@ impl Vnode for Courier {
                     ms => effects::repeat_timer(name, due_ms, Duration::from_millis(ms), call)?,
                 }
             }
+            "CRON" => {
+                let (cron, zone) = (command.text(3)?.replace('_', " "), command.text(4)?);
+                effects::schedule_timer(command.bytes(2)?, &cron, zone, call_from(5)?)?;
+            }
+            "STAMP" => note(key, (now_ms / 1000).to_string().as_bytes())?,
             "CANCEL" => effects::cancel_timer(command.bytes(2)?)?,
             "TELL" => effects::send_to(command.text(2)?, call_from(3)?)?,
             "HOOK" => {

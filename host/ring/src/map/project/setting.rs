@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::Schedule;
 use crate::map::apps::{AppEvent, check_compute_ms};
 use crate::map::error::refused;
 use crate::map::history::{BYTES_DEFAULT, RetentionChange};
@@ -36,6 +37,8 @@ pub enum Setting {
     Limit(Limit),
     /// An OpenID Connect provider with which users sign in. The value is a JSON object.
     Provider(String),
+    /// A schedule. Like the member of a list, it is replaced rather than changed.
+    Schedule(Box<Schedule>),
 }
 
 /// What a [`Limit`] measures.
@@ -105,6 +108,7 @@ impl fmt::Display for Setting {
             Setting::Issuer(url) => write!(f, "web.issuers {url}"),
             Setting::Provider(name) => write!(f, "web.providers.{name}"),
             Setting::Limit(limit) => f.write_str(limit.name()),
+            Setting::Schedule(schedule) => schedule.fmt(f),
         }
     }
 }
@@ -114,7 +118,7 @@ impl Setting {
     /// single settings have the same rules.
     pub(super) fn needs_admin(&self, is_removal: bool) -> bool {
         match self {
-            Setting::Config(_) | Setting::Origin(_) => false,
+            Setting::Config(_) | Setting::Origin(_) | Setting::Schedule(_) => false,
             Setting::Endpoint(_) => !is_removal,
             Setting::Callable(_) | Setting::Mount | Setting::Issuer(_) | Setting::Provider(_) => {
                 true
@@ -139,6 +143,10 @@ impl Setting {
             Setting::Issuer(url) => web?.issuers.get(url).cloned(),
             Setting::Provider(name) => map.app(service)?.providers.get(name).cloned(),
             Setting::Limit(limit) => Some(limit.read(map, service)?.to_string()),
+            Setting::Schedule(own) => map
+                .schedules(service)
+                .any(|one| *one == **own)
+                .then(String::new),
         }
     }
 
@@ -179,6 +187,8 @@ impl Setting {
                     )));
                 }
             }
+            // Being declared is all its state.
+            (Setting::Schedule(_), _) => return Ok(()),
             (Setting::Limit(limit), value) => {
                 let number = value.as_deref().unwrap_or("0").parse();
                 let number = number.map_err(|_| refused(format!("{self} is not a number")))?;

@@ -1,0 +1,205 @@
+//! The schedules of a service. One internal row has the next occurrence of each. The commit that
+//! advances it also stores the *run*, which is a message. The order of fields is part of the stored
+//! and wire formats.
+
+use bincode::{Decode, Encode};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::RowKey;
+
+use super::calendar::{is_plausible, next_ms};
+use super::task::Row;
+use super::{Action, Changes, Invocation, Kind, Task, TaskId, Tasks, digest, find_task, named};
+use crate::ReplicaError;
+
+const ROW: &[u8] = b"\xffhost:schedules";
+/// Ends the name of a procedure in the message that runs it. No real name has a space.
+pub const PROCEDURE: &str = " (procedure)";
+/// How many dead letters a schedule keeps, so that one that always fails needs bounded room.
+const DEAD_MAX: usize = 10;
+/// How often a schedule that is due looks whether it must still wait.
+const CHECK_EVERY_MS: u64 = 1_000;
+
+/// A schedule that the service has now.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Declared {
+    /// Its name.
+    pub name: String,
+    /// Its cron expression.
+    pub cron: String,
+    /// The time zone of that.
+    pub zone: String,
+    /// What it runs; `None` while it must wait.
+    pub run: Option<Invocation>,
+    /// Whether the run gets a workflow's id as its first argument.
+    pub needs_id: bool,
+}
+
+/// The stored state of a schedule.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct State {
+    /// Its name.
+    pub name: String,
+    cron: String,
+    zone: String,
+    /// The first occurrence that has not begun. It is in the past while the schedule waits.
+    pub next_ms: u64,
+    /// The last occurrence that has.
+    pub last_ms: Option<u64>,
+}
+
+/// A schedule's state, and its last run unless that has succeeded or was deleted.
+pub type Standing = (State, Option<Task>);
+
+fn queue_of(name: &str) -> u64 {
+    digest(b"schedule", name.as_bytes())
+}
+
+/// Identifies a run, so that it has the same idempotency keys after a restore.
+fn nonce_of(name: &str, at_ms: u64) -> u64 {
+    digest(name.as_bytes(), &at_ms.to_le_bytes())
+}
+
+impl Declared {
+    /// Its state, given the stored one; `None` if it has no occurrence.
+    fn state(&self, stored: Option<&State>, now_ms: u64) -> Option<State> {
+        let Declared { cron, zone, .. } = self;
+        let kept = stored.filter(|old| {
+            (&old.cron, &old.zone) == (cron, zone)
+                && is_plausible((cron, zone), old.next_ms, now_ms)
+        });
+        Some(State {
+            name: self.name.clone(),
+            cron: cron.clone(),
+            zone: zone.clone(),
+            next_ms: match kept {
+                Some(old) => old.next_ms,
+                None => next_ms(cron, zone, now_ms).ok()?,
+            },
+            last_ms: stored.and_then(|old| old.last_ms),
+        })
+    }
+
+    fn run_at(&self, at_ms: u64) -> Option<Invocation> {
+        let mut run = self.run.clone()?;
+        if self.needs_id {
+            let time = jiff::Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
+            run.args.insert(0, format!("{}:{time}", self.name).into());
+        }
+        Some(run)
+    }
+}
+
+impl Tasks<'_> {
+    fn schedule_states(&mut self, hash: u64) -> Result<Vec<State>, ReplicaError> {
+        let stored = self.store.get_internal(RowKey { hash, key: ROW })?;
+        Ok(stored.and_then(decode).unwrap_or_default())
+    }
+
+    /// The runs of a schedule that are pending or dead, oldest first.
+    fn runs(&mut self, hash: u64, name: &str) -> Result<Vec<(TaskId, Task)>, ReplicaError> {
+        let mut runs = Vec::new();
+        for id in named::ids_in_queue(self.store, (hash, Kind::Message, queue_of(name)))? {
+            runs.extend(find_task(self.store, id)?.map(|found| (id, found.stored.task)));
+        }
+        runs.sort_by_key(|(id, _)| *id);
+        Ok(runs)
+    }
+
+    pub(crate) fn schedules(&mut self, hash: u64) -> Result<Vec<Standing>, ReplicaError> {
+        let mut all = Vec::new();
+        for state in self.schedule_states(hash)? {
+            let nonce = state.last_ms.map(|at_ms| nonce_of(&state.name, at_ms));
+            let mut runs = self.runs(hash, &state.name)?.into_iter();
+            let last = runs.find(|(id, _)| Some(id.nonce) == nonce);
+            all.push((state, last.map(|(_, task)| task)));
+        }
+        Ok(all)
+    }
+
+    /// Makes the row follow `declared`, and starts a run of each schedule that is due and has none
+    /// pending. That run stands for all occurrences so far. Returns when to do that again.
+    pub(crate) fn stage_schedules(
+        &mut self,
+        (service, hash): (&str, u64),
+        declared: &[Declared],
+        now_ms: u64,
+    ) -> Result<Option<u64>, ReplicaError> {
+        let stored = self.schedule_states(hash)?;
+        let mut states = Vec::new();
+        let (mut changes, mut last_seq) = (Changes::new(), None);
+        for one in declared {
+            let old = stored.iter().find(|old| old.name == one.name);
+            let Some(mut state) = one.state(old, now_ms) else {
+                continue;
+            };
+            if state.next_ms <= now_ms
+                && let Some(run) = one.run_at(state.next_ms)
+                && let Ok(following_ms) = next_ms(&one.cron, &one.zone, now_ms)
+                && let runs = self.runs(hash, &one.name)?
+                && runs.iter().all(|(_, task)| task.due_ms.is_none())
+            {
+                let oldest = runs.iter().rev().skip(DEAD_MAX - 1);
+                changes.extend(oldest.map(|(id, _)| (*id, None)));
+                let id = TaskId {
+                    hash,
+                    kind: Kind::Message,
+                    queue: queue_of(&one.name),
+                    seq: self.next_seq(hash, &mut last_seq, now_ms)?,
+                    nonce: nonce_of(&one.name, state.next_ms),
+                };
+                let service = service.to_owned();
+                let row = Row {
+                    task: self.new_task(Action::Message { service, run }, now_ms),
+                    identity: None,
+                    trace: None,
+                };
+                changes.insert(id, Some(row));
+                (state.last_ms, state.next_ms) = (Some(state.next_ms), following_ms);
+            }
+            states.push(state);
+        }
+        if states != stored {
+            let value = (!states.is_empty()).then(|| encode(&states));
+            self.store
+                .update_internal(RowKey { hash, key: ROW }, value.as_deref(), now_ms)?;
+        }
+        self.stage_tasks(hash, changes, last_seq, now_ms)?;
+        let again_ms = |state: &State| match state.next_ms > now_ms {
+            true => state.next_ms,
+            false => now_ms + CHECK_EVERY_MS,
+        };
+        Ok(states.iter().map(again_ms).min())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entities::EntityRequest;
+
+    #[test]
+    fn the_row_and_the_request_have_fixed_formats() {
+        let declared = Declared {
+            name: "n".into(),
+            cron: "* * * * * *".into(),
+            zone: "UTC".into(),
+            run: Some(Invocation {
+                command: "R".into(),
+                args: vec!["a".into()],
+            }),
+            needs_id: true,
+        };
+        let state = State {
+            last_ms: Some(7),
+            ..declared.state(None, 0).unwrap()
+        };
+        assert_eq!(
+            encode(&vec![state]),
+            b"\x01\x01n\x0b* * * * * *\x03UTC\xfb\xe8\x03\x01\x07"
+        );
+        assert_eq!(
+            encode(&EntityRequest::RunSchedules("s".into(), vec![declared])),
+            b"\x07\x01s\x01\x01n\x0b* * * * * *\x03UTC\x01\x01R\x01\x01a\x01"
+        );
+    }
+}

@@ -1,0 +1,201 @@
+//! Starts the runs of a service's schedules, on the node that leads the range with their row.
+//!
+//! A run is a message of the service to itself, so it is delivered, retried, paused and backed up
+//! like any other. Only such a message can run a procedure.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
+use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::entities::EntityRequest;
+use vnode_replica::entities::jobs::TAG;
+use vnode_replica::tasks::Invocation;
+pub use vnode_replica::tasks::calendar::next_ms;
+use vnode_replica::tasks::schedules::{Declared, PROCEDURE, Standing};
+use vnode_ring::map::project::Schedule;
+use vnode_ring::service::Mode;
+use vnode_ring::{Stage, View};
+use vnode_wasm::Guest;
+
+use super::{entities, is_paused, leads};
+use crate::Runtime;
+
+/// The longest sleep, in case the wall clock jumps.
+const SLEEP_MAX_MS: u64 = 10_000;
+
+/// What a schedule starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Command,
+    Procedure,
+    Workflow,
+}
+
+/// Checks that a service with this guest and mode can run a schedule.
+///
+/// # Errors
+/// Says why not.
+pub fn check(guest: &Guest, mode: Mode, schedule: &Schedule) -> Result<(), String> {
+    target_of(guest, mode, schedule).map(drop)
+}
+
+fn target_of(guest: &Guest, mode: Mode, schedule: &Schedule) -> Result<Target, String> {
+    let Schedule { name, command, .. } = schedule;
+    let refusal = |why: &str| format!("the schedule {name} cannot run {command:.64}: {why}");
+    if mode == Mode::Causal {
+        return Err(refusal(
+            "it needs a strong service; see `host service set --consistency`",
+        ));
+    }
+    let (_, spec) = (guest.descriptor().command(command))
+        .ok_or_else(|| refusal("the guest has no such command, procedure or workflow"))?;
+    let manifest = guest.manifest();
+    let target = if manifest.workflows.contains_key(&spec.name) {
+        Target::Workflow
+    } else if manifest.procedures.contains(&spec.name) {
+        Target::Procedure
+    } else {
+        Target::Command
+    };
+    let words = 1 + usize::from(target == Target::Workflow) + schedule.args.len();
+    let mut routes = manifest.routes.iter().chain(&manifest.error_routes);
+    if routes.any(|route| route.procedure == spec.name) {
+        return Err(refusal("it handles a route"));
+    }
+    if manifest.policy(&spec.name).is_sensitive {
+        return Err(refusal(
+            "it is sensitive, and a schedule shows its arguments",
+        ));
+    }
+    if !spec.takes(words) {
+        let id = (target == Target::Workflow).then_some(", and the schedule adds the id");
+        let usage = format!("it takes `{}`{}", spec.syntax, id.unwrap_or_default());
+        return Err(refusal(&usage));
+    }
+    let is_write = spec.kind == CommandKind::Write && spec.key_positions(words).eq([1]);
+    match is_write || target == Target::Procedure {
+        true => Ok(target),
+        false => Err(refusal(
+            "a command must be a write whose first argument is its only key",
+        )),
+    }
+}
+
+/// Reads the stored state of a service's schedules.
+///
+/// # Errors
+/// If their range does not answer.
+pub async fn standings(runtime: &Runtime, service: &Service) -> Result<Vec<Standing>, Failure> {
+    let hash = service.hash_of(TAG);
+    entities::call(runtime, service, hash, &EntityRequest::Schedules).await
+}
+
+/// Runs until the service is purged or the node drains.
+pub(super) async fn run((runtime, service): (Arc<Runtime>, Arc<Service>)) {
+    let views = runtime.router.views();
+    let scheduler = Scheduler {
+        runtime,
+        service,
+        is_clear: false,
+    };
+    worker::run(views, scheduler).await;
+}
+
+struct Scheduler {
+    runtime: Arc<Runtime>,
+    service: Arc<Service>,
+    /// Whether this node has removed the row since the service last had a schedule.
+    is_clear: bool,
+}
+
+impl Worker for Scheduler {
+    async fn round(&mut self) -> Round {
+        let (runtime, service) = (&*self.runtime, &*self.service);
+        if runtime.router.is_draining() || service.is_retired() {
+            return Ok(Next::Done);
+        }
+        worker::unmonitored(runtime.clock.trusted()).await;
+        let (view, hash) = (runtime.view(), service.hash_of(TAG));
+        let schedules = Vec::from_iter(view.map().schedules(service.name()));
+        self.is_clear &= schedules.is_empty();
+        if self.is_clear
+            || schedules.is_empty() && !(service.is_strong() && runtime.is_at_level_4())
+            || view.map().services().is_removed(service.name())
+            || !leads(&view, service, view.ring().size().range_of(hash))
+        {
+            return Ok(Next::OnChange);
+        }
+        let (mut declared, mut fault) = (Vec::new(), None);
+        for schedule in &schedules {
+            let target = self.target_now(&view, schedule);
+            declared.push(declare(schedule, target.clone().ok().flatten()));
+            fault = fault.or(target.err());
+        }
+        let own = service.placement.service.to_ascii_lowercase();
+        let request = EntityRequest::RunSchedules(own, declared);
+        let due: Result<Option<u64>, _> =
+            worker::unmonitored(entities::call(runtime, service, hash, &request)).await;
+        if schedules.is_empty() {
+            self.is_clear = due.is_ok();
+            return Ok(Next::OnChange);
+        }
+        let due = due.map_err(|failure| {
+            let why = format!("the schedules of {} wait: {failure}", service.name());
+            Stop::in_view(&view, why)
+        })?;
+        if let Some(why) = fault {
+            return Err(Stop::Failed(format!("in {}, {why}", service.name())));
+        }
+        let pause_ms = due
+            .unwrap_or(u64::MAX)
+            .saturating_sub(runtime.clock.now_ms());
+        Ok(Next::Within(Duration::from_millis(
+            pause_ms.min(SLEEP_MAX_MS),
+        )))
+    }
+}
+
+impl Scheduler {
+    /// What a schedule starts, or `None` while it must wait: for effects to resume, or for every
+    /// partition to run a version that has its command.
+    fn target_now(&self, view: &View, schedule: &Schedule) -> Result<Option<Target>, String> {
+        let (runtime, service) = (&self.runtime, &self.service);
+        next_ms(&schedule.cron, &schedule.zone, runtime.clock.now_ms())?;
+        let versions = view.map().versions().get(service.name());
+        let Some(versions) = versions.filter(|_| !is_paused(runtime, service)) else {
+            return Ok(None);
+        };
+        let target_in = |digest: &str| {
+            let version = service.guest_version(digest);
+            let target = version.map(|one| target_of(&one.guest, service.mode(), schedule));
+            target.transpose()
+        };
+        let Some(rollout) = versions.under_way() else {
+            return target_in(&versions.current().digest);
+        };
+        let target = target_in(&rollout.to.digest)?;
+        let is_everywhere =
+            rollout.stage == Stage::Done || target_in(&rollout.from.digest) == Ok(target);
+        Ok(target.filter(|_| is_everywhere))
+    }
+}
+
+fn declare(schedule: &Schedule, target: Option<Target>) -> Declared {
+    let run = |target| Invocation {
+        command: match target {
+            Target::Procedure => format!("{}{PROCEDURE}", schedule.command),
+            Target::Command | Target::Workflow => schedule.command.clone(),
+        },
+        args: schedule.args.iter().cloned().map(Vec::from).collect(),
+    };
+    Declared {
+        name: schedule.name.clone(),
+        cron: schedule.cron.clone(),
+        zone: schedule.zone.clone(),
+        run: target.map(run),
+        needs_id: target == Some(Target::Workflow),
+    }
+}
