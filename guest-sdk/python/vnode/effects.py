@@ -10,7 +10,17 @@ from . import _runtime
 from ._runtime import Call, Headers, RequestOptions, Secret, checked_call, http_request
 from ._values import Data, encode, unsigned
 
-__all__ = ["Call", "Secret", "call_http", "cancel_timer", "publish", "send", "set_timer", "wait"]
+__all__ = [
+    "Call",
+    "Secret",
+    "call_http",
+    "cancel_timer",
+    "publish",
+    "schedule_timer",
+    "send",
+    "set_timer",
+    "wait",
+]
 
 
 def set_timer(name: Data, run: Call, *, due_ms: int, every_ms: int | None = None) -> None:
@@ -22,6 +32,16 @@ def set_timer(name: Data, run: Call, *, due_ms: int, every_ms: int | None = None
     _runtime.transaction.extended().set_timer(
         encode(name), unsigned("due_ms", due_ms), every_ms, checked_call(run)
     )
+
+
+def schedule_timer(name: Data, run: Call, *, cron: str, zone: str = "UTC") -> None:
+    """Like `set_timer`, but at the times of a cron expression, such as `30 7 * * MON-FRI`.
+
+    Occurrences that were missed become one late run. Native tests need the package `cronsim`.
+    """
+    # See `set-timer` in wit/effects.wit.
+    lines = "".join(line.replace("\n", " ") + "\n" for line in (cron, zone))
+    _runtime.transaction.extended().set_timer(encode(lines) + encode(name), 0, 0, checked_call(run))
 
 
 def cancel_timer(name: Data) -> None:

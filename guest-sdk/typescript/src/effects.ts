@@ -11,9 +11,24 @@ export type { Call, HttpRequest };
 /** When a timer first fires, and how often it repeats. Times are in milliseconds since 1970. */
 export type Schedule = ({ at: number } | { inMs: number }) & { everyMs?: number };
 
+/**
+ * The times of a cron expression, such as `30 7 * * MON-FRI`, in a time zone that defaults to UTC.
+ * Occurrences that were missed become one late run.
+ */
+export interface Calendar {
+  cron: string;
+  zone?: string;
+}
+
 /** Runs a write command of this service and tag later. Replaces the tag's timer of this name. */
-export function setTimer(name: string, schedule: Schedule, call: Call): void {
+export function setTimer(name: string, schedule: Schedule | Calendar, call: Call): void {
   const host = running.transaction.host();
+  if ('cron' in schedule) {
+    // See `set-timer` in wit/effects.wit.
+    const lines = [schedule.cron, schedule.zone ?? 'UTC'].map((line) => line.replace(/\n/g, ' '));
+    host.setTimer(fromText([...lines, name].join('\n')), 0, 0, invocation(call));
+    return;
+  }
   const due =
     'at' in schedule
       ? wholeNumber('at', schedule.at)

@@ -4,7 +4,7 @@ import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from typing import Any, Protocol
@@ -14,6 +14,7 @@ from .._command import Command
 from .._runtime import Call, HttpRequest
 from .._service import Service
 from .._values import Data, Error, Reply, Status, Verbatim, encode, not_a_reply
+from ._cron import next_ms
 from ._files import FileStore
 from ._limits import Limits
 from ._memory import (
@@ -159,7 +160,9 @@ class CommandNode:
     def _fire(self, service: str, key: tuple[bytes, bytes]) -> None:
         timers = self._states[service].timers
         timer = timers.pop(key)
-        if timer.every_ms:
+        if timer.calendar:
+            timers[key] = replace(timer, due_ms=next_ms(*timer.calendar, self.now_ms))
+        elif timer.every_ms:
             timers[key] = Timer(self.now_ms + timer.every_ms, timer.every_ms, timer.run)
         self._deliver(service, timer.run)
 

@@ -15,6 +15,7 @@ from .._runtime import Bounds, Call, HttpRequest, Lifetime, Row
 from .._service import Service
 from .._values import Error
 from ..app import App
+from ._cron import next_ms
 from ._limits import Limits, at_most, check_request, size_of_call
 
 WORKFLOW_WRITES = {"WORKFLOW.SIGNAL": 3, "WORKFLOW.CANCEL": 1, "WORKFLOW.RETRY": 1}
@@ -87,6 +88,8 @@ class Timer:
     due_ms: int
     every_ms: int | None
     run: Call
+    calendar: tuple[str, str] | None = None
+    """Its cron expression and time zone."""
 
 
 @dataclass
@@ -199,11 +202,18 @@ class MemoryTransaction:
         return len(rows)
 
     def set_timer(self, name: bytes, due_ms: int, every_ms: int | None, run: Call) -> None:
-        if every_ms is not None and every_ms < _PERIOD_MS_MIN:
+        calendar = None
+        if every_ms == 0 and name.count(b"\n") >= 2:
+            cron, zone, name = name.split(b"\n", 2)
+            calendar = cron.decode(), zone.decode()
+            old = self.state.timers.get((self._owner(), name))
+            kept = old if old and old.calendar == calendar else None
+            due_ms = kept.due_ms if kept else next_ms(*calendar, self.now_ms)
+        elif every_ms is not None and every_ms < _PERIOD_MS_MIN:
             raise Error(f"a timer's period must be at least {_PERIOD_MS_MIN} ms")
         self._check_own(run)
         self._add_effect(name, len(name) + size_of_call(run))
-        self.state.timers[self._owner(), name] = Timer(due_ms, every_ms, run)
+        self.state.timers[self._owner(), name] = Timer(due_ms, every_ms, run, calendar)
 
     def cancel_timer(self, name: bytes) -> None:
         self._add_effect(name, 0)

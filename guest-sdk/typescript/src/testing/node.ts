@@ -10,12 +10,14 @@ import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
 import type { Service } from '../service.ts';
 import { keyIndexes, type Spec } from '../spec.ts';
 import { checkAtomic, commandsOf } from './atomic.ts';
+import { nextOccurrence } from './cron.ts';
 import { FileStore } from './files.ts';
 import { asGuest } from './globals.ts';
 import { httpCall, isTransient, show, type HttpCall } from './http.ts';
 import { join, route, split, tagOf } from './keys.ts';
 import type { Limits } from './limits.ts';
 import { MemoryTransaction, type Effect, type Sender, type Stored } from './transaction.ts';
+import type { Repetition } from './transaction.ts';
 import { Workflows, type Attempt } from './workflows.ts';
 
 /** A command that may be waiting. */
@@ -36,7 +38,7 @@ export interface Deployed {
 interface Timer {
   service: string;
   due: number;
-  every: number | undefined;
+  every: Repetition;
   run: Invocation;
 }
 
@@ -218,6 +220,7 @@ export abstract class CommandNode {
     for (const [id, timer] of this.timers) {
       if (timer.due > this.clock) continue;
       if (timer.every === undefined) this.timers.delete(id);
+      else if (Array.isArray(timer.every)) timer.due = nextOccurrence(...timer.every, this.clock);
       else timer.due = this.clock + timer.every;
       return timer;
     }
@@ -329,9 +332,13 @@ export abstract class CommandNode {
     const answer = (run: Invocation, status: number, parts: Binary[]) =>
       this.deliver(service, { ...run, args: [...run.args, `${status}`, ...parts] });
     switch (effect.type) {
-      case 'timer':
-        this.timers.set(id(effect.name), { ...effect, service });
+      case 'timer': {
+        // An equal cron expression keeps its pending occurrence.
+        const old = this.timers.get(id(effect.name));
+        const isSame = Array.isArray(old?.every) && String(old.every) === String(effect.every);
+        this.timers.set(id(effect.name), { ...effect, service, due: (isSame ? old : effect).due });
         break;
+      }
       case 'cancel':
         this.timers.delete(id(effect.name));
         break;

@@ -9,6 +9,7 @@ import type { Entry, Host, HttpRequest, Invocation, Level, Lifetime, Range } fro
 import type { VerifiedUser } from '../host.ts';
 import type { Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
+import { nextOccurrence } from './cron.ts';
 import { explicitTag, privatePrefix, route, tagOf } from './keys.ts';
 import { atMost, checkRequest, sizeOfCall, type Limits } from './limits.ts';
 import { workflowArgs } from './workflows.ts';
@@ -22,8 +23,11 @@ export interface Stored {
   deadline: number | undefined;
 }
 
+/** A period in milliseconds, or a cron expression with its time zone. */
+export type Repetition = number | [cron: string, zone: string] | undefined;
+
 export type Effect =
-  | { type: 'timer'; name: Binary; due: number; every: number | undefined; run: Invocation }
+  | { type: 'timer'; name: Binary; due: number; every: Repetition; run: Invocation }
   | { type: 'cancel'; name: Binary }
   | { type: 'send'; service: string; run: Invocation }
   | { type: 'delete-file'; id: Binary }
@@ -133,10 +137,17 @@ export class MemoryTransaction implements Host {
   }
 
   setTimer(name: Binary, due: number, every: number | undefined, run: Invocation): void {
+    const bytes = name.length + this.checkCallback(run, 0);
+    const [, cron = '', zone = '', own] = (every === 0 && /^(.*?)\n(.*?)\n(.*)$/s.exec(name)) || [];
+    if (own !== undefined) {
+      const first = nextOccurrence(cron, zone, this.scope.now);
+      this.add({ type: 'timer', name: own, due: first, every: [cron, zone], run }, bytes);
+      return;
+    }
     if (every !== undefined && every < PERIOD_MIN_MS) {
       throw new CommandError(`a timer's period must be at least ${PERIOD_MIN_MS} ms`);
     }
-    this.add({ type: 'timer', name, due, every, run }, name.length + this.checkCallback(run, 0));
+    this.add({ type: 'timer', name, due, every, run }, bytes);
   }
 
   cancelTimer(name: Binary): void {

@@ -1,0 +1,70 @@
+"""The times of a cron expression in a time zone, by the rules of guest-sdk/src/memory/cron.rs."""
+
+import re
+from bisect import bisect_left
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from importlib import import_module
+from zoneinfo import ZoneInfo
+
+from .._values import Error
+
+_DAY = 86_400
+
+
+def next_ms(expression: str, zone: str, after_ms: int) -> int:
+    """The first occurrence after a time."""
+    try:
+        # Only the tests of guests with schedules need the package.
+        library = import_module("cronsim")
+    except ImportError as error:
+        raise AssertionError("add cronsim to the group `dev` in pyproject.toml") from error
+    try:
+        rules = ZoneInfo(zone)
+    except (KeyError, OSError, ValueError) as error:
+        raise Error(f"{zone!r} is not a time zone") from error
+
+    def offset_at(second: int) -> int:
+        offset = datetime.fromtimestamp(second, rules).utcoffset() or timedelta()
+        return int(offset.total_seconds())
+
+    def next_local(second: int) -> int:
+        times = library.CronSim(" ".join(fields), datetime.fromtimestamp(second, UTC))
+        return int(next(times).timestamp())
+
+    try:
+        fields = _in_dialect(expression)
+        return 1000 * _search(after_ms // 1000, fields[-4] == "*", next_local, offset_at)
+    except (library.CronSimError, StopIteration, ValueError) as error:
+        why = str(error) or "it never occurs"
+        raise Error(f"{expression!r} is not a valid cron expression: {why}") from error
+
+
+def _in_dialect(expression: str) -> list[str]:
+    """Returns the fields, spelled so that the library reads them as a host does."""
+    if re.search(r"(^|[\s,])\w+/", expression):
+        raise ValueError("a step must follow `*` or a range")
+    *time, day, month, weekday = expression.upper().replace("?", "*").split()
+    if len(time) not in (2, 3):
+        raise ValueError("it needs a minute, hour, day, month and weekday")
+    weekday = re.sub(r"(?<!SUN)-SUN", "-7", weekday)
+    return [*time, day.replace("*/", "1-31/"), month, weekday.replace("*/", "0-7/")]
+
+
+def _search(
+    after: int, is_hourly: bool, next_local: Callable[[int], int], offset_at: Callable[[int], int]
+) -> int:
+    offset = offset_at(after)
+    while True:
+        found = next_local(after + offset) - offset
+        if offset_at(found) == offset:
+            earlier = offset_at(found - _DAY)
+            is_repeat = earlier > offset and offset_at(found + offset - earlier) == earlier
+            if is_hourly or not is_repeat:
+                return found
+            after = found
+            continue
+        change = bisect_left(range(found), True, after + 1, key=lambda at: offset_at(at) != offset)
+        if not is_hourly and found + offset < change + offset_at(change):
+            return change
+        after, offset = change - 1, offset_at(change)
