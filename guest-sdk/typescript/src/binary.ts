@@ -64,9 +64,13 @@ const SEQUENCE = new RegExp(
   'g',
 );
 
+/** `replace` holds all matches at once, so it gets pieces that end between two sequences. */
+const PIECE = /[^]{1,4096}[\x80-\xbf]{0,3}/g;
+
 /** Replaces each sequence that is not UTF-8 by U+FFFD. */
 export function toTextLossy(binary: Binary): string {
-  return toText(binary) ?? binary.replace(SEQUENCE, (sequence) => toText(sequence) ?? '\ufffd');
+  const decode = (one: Binary) => (one.length > 1 && toText(one)) || '\ufffd';
+  return toText(binary) ?? binary.replace(PIECE, (piece) => piece.replace(SEQUENCE, decode));
 }
 
 export function toHex(binary: Binary): string {

@@ -40,3 +40,11 @@ test("TextDecoder and TextEncoder agree with Node's, also on broken input", () =
   const strict = new text.TextDecoder('utf8', { fatal: true });
   assert.throws(() => strict.decode(Uint8Array.of(0xff)), TypeError);
 });
+
+test('a long broken text is decoded whole, wherever its pieces end', () => {
+  const tail = [0xf0, 0x9f, 0x98, 0x80, 0x80, 0xe2, 0x82, 0xac, 0xf0, 0x9f, 0xff];
+  for (let length = 4080; length < 4100; length++) {
+    const bytes = Uint8Array.from([...Array<number>(length).fill(0x61), ...tail]);
+    assert.equal(new text.TextDecoder().decode(bytes), new TextDecoder().decode(bytes));
+  }
+});
