@@ -35,8 +35,16 @@ const inboxOf = (records: typeof notes) =>
   });
 
 const Inbox = inboxOf(notes);
-const older = app({ name: 'notes', entities: [inboxOf(plain)] });
 const newer = app({ name: 'notes', entities: [Inbox], indexes: indexes(notes) });
+const older = app({ name: 'notes', entities: [inboxOf(plain)] });
+
+test('an application must list the table of a shared index', () => {
+  const drafts = table('drafts', Note, { key: ({ id }) => id });
+  sharedIndex(drafts, 'due', { value: ({ due }) => due });
+  const declaration = { name: 'notes', entities: [inboxOf(drafts)] };
+  assert.throws(() => app(declaration), /the table drafts has a shared index; list it/);
+  app({ ...declaration, indexes: indexes(drafts) });
+});
 
 class Inspected extends TestNode {
   values = () => [...this.main.rows.values()].map(({ value }) => value);

@@ -9,7 +9,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 
-from .. import _ambient, _runtime, _typed
+from .. import _ambient, _listing, _runtime, _typed
 from .._failure import SOURCES, explain
 from .._platform import missing, packing
 from .._platform.bundle import Bundle
@@ -129,4 +129,5 @@ def _import_service() -> Service:
             raise ImportError(
                 f"the build could not see this; add `import vnode.{feature}` to src/app.py"
             )
+    _listing.require_listed()
     return found

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from itertools import islice, product
 from typing import Any
 
-from .. import _json, effects, store
+from .. import _json, _listing, effects, store
 from .._command import Command
 from .._runtime import Call
 from .._values import Conflict, Key
@@ -93,6 +93,7 @@ def read(key: Key, selection: bytes) -> str:
 
 def commands_of(tables: Iterable[Table[Any, Any]]) -> list[Command]:
     definitions = [table._definition for table in tables]
+    _listing.LISTED.update(of.name for of in definitions)
 
     def names(key: Key) -> str:
         """List the indexes"""

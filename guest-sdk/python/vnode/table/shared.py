@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from typing import Any, Generic, Self, TypeVar, overload
 
-from .. import _json
+from .. import _json, _listing
 from .._calls import Invocation
 from .._values import unsigned
 from . import Table
@@ -126,6 +126,7 @@ class SharedIndex(Generic[V]):
             part = storing(**{one: getattr(record, one) for one in kept}) if storing else record
             return self._stored.encode(part)[1].decode()
 
+        _listing.SHARED.add(of.name)
         of.shared.append(Shared(name, value, stored))
 
     def of(self, first: SortKey) -> SharedQuery[V]:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from .. import _json, migration
+from .._listing import require_listed
 from .._resp import read, resp
 from .._route import Route
 from .._runtime import Call
@@ -46,6 +47,7 @@ class TestNode(ProcedureNode):
         secrets: Mapping[str, Data] | None = None,
         limits: Limits | None = None,
     ) -> None:
+        require_listed()
         super().__init__([service, *others], config or {}, secrets or {})
         self.limits = limits or Limits()
         self._user: User | None = None

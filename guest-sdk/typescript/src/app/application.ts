@@ -4,6 +4,7 @@ import type { Data } from '../binary.ts';
 import { CommandError, unwrapped } from '../error.ts';
 import { service, type Declaration, type Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
+import { requireListed } from '../table/listing.ts';
 import { runCommand } from '../unused.ts';
 import { COMMANDS, type EntityType } from './entity.ts';
 import type { Procedure } from './procedure.ts';
@@ -72,6 +73,7 @@ function withErrorPage(
 export function app(declaration: AppDeclaration): Service {
   const { entities = [], procedures = [], workflows = [], routes = [] } = declaration;
   const { commands = {}, indexes = {}, files = {}, errorPage } = declaration;
+  requireListed();
   const base = service({ ...declaration, commands: { ...commands, ...indexes } });
   if (workflows.length > 0 && base.consistency !== 'strong') {
     throw new Error('workflows need a strong service; remove `consistency`');

@@ -6,6 +6,7 @@ import { fromHex, toHex, type Binary } from '../binary.ts';
 import { read, write, type Command } from '../command.ts';
 import { send } from '../effects.ts';
 import { CommandError } from '../error.ts';
+import { noteListed } from './listing.ts';
 import { fillIndexes } from './maintenance.ts';
 import { Rows, type Definition } from './rows.ts';
 import type { Selection } from './shared.ts';
@@ -93,6 +94,7 @@ function select({ key, selection }: Record<'key' | 'selection', string>): string
 /** Lists the tables that have indexes, for `app`. The host fills those after each deploy. */
 export function indexes(...tables: { [DEFINITION]: object }[]): Record<string, Command> {
   const definitions = tables.map((one) => one[DEFINITION] as Definition<unknown>);
+  for (const { name } of definitions) noteListed(name);
   const namesOf = ({ name, indexes, shared }: Definition<unknown>) =>
     [...indexes, ...shared].map((index) => `${name}.${index.name}`);
   const names = () => JSON.stringify(definitions.flatMap(namesOf));

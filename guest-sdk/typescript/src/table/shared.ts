@@ -7,6 +7,7 @@ import { check, type Output, type Schema } from '../app/schema.ts';
 import { fromText, toHex } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import { encode, type SortKey } from './key.ts';
+import { noteShared } from './listing.ts';
 import type { Bound, Page } from './query.ts';
 import { entityOf, share } from './sharing.ts';
 import { DEFINITION, type Key, type TableType } from './table.ts';
@@ -105,6 +106,7 @@ export function sharedIndex<S extends Schema, K, I, V extends Key, P extends Sch
   if ([...table.indexes, ...table.shared].some((other) => other.name === name)) {
     throw new Error(`the index ${name} of ${table.name} is declared twice`);
   }
+  noteShared(table.name);
   table.share = share;
   table.shared.push({
     name,

@@ -7,6 +7,7 @@ use std::mem;
 
 use vnode_protocol::app::request_options::{RequestOptions, SECRET_HEADER, is_instruction};
 use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::entities::shared;
 use vnode_replica::tasks::calendar::Calendar;
 use vnode_replica::tasks::{
     Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, named,
@@ -434,7 +435,10 @@ impl Effects<'_> {
         let refuse = |why| EffectError::Invocation(run.command.clone(), why);
         let mut commands = self.txn.guest().descriptor().commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&run.command));
-        let spec = spec.ok_or_else(|| refuse("the guest has no such command"))?;
+        let spec = spec.ok_or_else(|| match shared::is_command(&run.command) {
+            true => refuse("list the table of each shared index in the application's `indexes`"),
+            false => refuse("the guest has no such command"),
+        })?;
         let words = run.args.len() + 1 + more;
         if !spec.takes(words) {
             return Err(refuse("wrong number of arguments"));
