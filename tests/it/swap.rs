@@ -1,6 +1,7 @@
 //! Guest upgrades on a serving cluster: no command fails, no write is lost, and a bad version is
 //! rolled back automatically.
 
+mod backups;
 mod bad;
 mod crashes;
 mod good;

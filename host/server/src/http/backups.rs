@@ -23,6 +23,7 @@ use vnode_api::backup::{
 use vnode_handoff::survey::survey;
 use vnode_history::intents::settle;
 use vnode_protocol::descriptor::MergePolicy;
+use vnode_ring::rollout::{Release, Stage};
 use vnode_ring::service::{Entry, Mode, Settings};
 use vnode_ring::{MemberStatus, Versions, View};
 use vnode_rollout::deploy::DeployError;
@@ -68,13 +69,21 @@ pub(super) async fn backup_catalog(
     }))
 }
 
+/// The guest version that a backup keeps. A deploy leaves its rollout done but not finalized, so
+/// that is the new one, unless values are still stored in the old one's schema.
+fn release_to_keep(versions: &Versions) -> &Release {
+    let done = versions.under_way().filter(|one| one.stage == Stage::Done);
+    done.filter(|one| one.to.schema_writes == one.from.schema_writes)
+        .map_or(versions.current(), |one| &one.to)
+}
+
 fn describe(
     node: &Shared,
     view: &View,
     name: &str,
     (entry, versions): (&Entry, &Versions),
 ) -> CatalogEntry {
-    let (all, release) = (view.map().services(), versions.current());
+    let (all, release) = (view.map().services(), release_to_keep(versions));
     let short_names = all.short_names().into_iter();
     let short_names = short_names.filter(|(_, owner)| *owner == name);
     let service = node.runtime().registry.service(name);
@@ -91,7 +100,7 @@ fn describe(
         Some("the service is being converted to strong consistency")
     } else if versions
         .under_way()
-        .is_some_and(|one| !one.to.leads_back_to(release))
+        .is_some_and(|one| !one.to.leads_back_to(&one.from))
     {
         Some("a rollout of the service is storing values that the old version cannot read")
     } else {
@@ -162,11 +171,9 @@ pub(super) async fn backup_component(
 ) -> Result<Vec<u8>, Problem> {
     let (service, view) = (hosted(&node, &name)?, node.runtime().view());
     let versions = view.map().versions().get(service.name());
-    let release = versions
-        .ok_or_else(|| services::not_found(&node, &name))?
-        .current();
+    let versions = versions.ok_or_else(|| services::not_found(&node, &name))?;
     node.rollouts()
-        .component_bytes(release)
+        .component_bytes(release_to_keep(versions))
         .await
         .map_err(unavailable)
 }
