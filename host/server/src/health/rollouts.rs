@@ -30,8 +30,9 @@ pub(super) fn undecided(runtime: &Runtime, view: &View) -> Vec<Problem> {
                 why
             };
             let text = format!(
-                "{service} {} was rolled back after its rollout was done, and {} serves again: {why}",
-                rollout.to.version, rollout.from.version
+                "{service} {} was rolled back after its rollout was done, and {} ({:.12}) serves \
+                 again: {why}",
+                rollout.to.version, rollout.from.version, rollout.from.digest
             );
             let hint = "if the change is intended, upgrade again with --expect-divergence; \
                         otherwise confirm the rollback with `host guest rollback`";

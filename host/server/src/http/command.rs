@@ -345,7 +345,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         _ => (
             StatusCode::BAD_REQUEST,
-            "the service refused the command; \"code\" and \"detail\" say why",
+            "the service refused the command; its documentation explains the error's code",
         ),
     };
     Problem::new(status, message).code(code).hint(hint)

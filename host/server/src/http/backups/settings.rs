@@ -122,7 +122,9 @@ impl Plan<'_> {
             };
             self.warnings.extend(value.err().map(|why| {
                 let why = why.describe(name, secret);
-                format!("{why}; requests that need it wait for `host secret set {name}`")
+                format!(
+                    "{why}; until `host secret set {name}`, effects with it wait and fetches fail"
+                )
             }));
         }
     }
