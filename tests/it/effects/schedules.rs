@@ -29,7 +29,7 @@ fn deploy(cluster: &Cluster, name: &str, schedules: &[(&str, &str)]) -> String {
         tests::bring_guest(&node.data, &guest(name));
     }
     let folder = project(name, schedules);
-    (cluster.node(1)).must(&["deploy", "--soak=0s", arg(folder.path())])
+    (cluster.node(1)).must(&["deploy", "--soak=0s", arg(&folder.path())])
 }
 
 /// Waits until a schedule is as wanted.
@@ -112,7 +112,7 @@ fn schedules_change_with_a_deploy_report_their_failures_and_return_with_a_rollba
         ("run = 'unlock', args = ['a', 'b']", "sensitive"),
     ] {
         let folder = project("desk", &[("bad", keys)]);
-        node.refuses(&["deploy", arg(folder.path())], &["the schedule bad", why]);
+        node.refuses(&["deploy", arg(&folder.path())], &["the schedule bad", why]);
     }
 
     // The procedure adds one and then fails, and its second attempt does not add again.
@@ -158,14 +158,14 @@ fn a_paused_schedule_starts_its_first_missed_occurrence_in_the_cluster_that_rest
     let folder = tempfile::tempdir().unwrap();
     let paused = eventually("a backup during which the schedule stands still", || {
         let before = await_schedule(node, name, |_| true);
-        node.must(&["backup", "create", arg(folder.path())]);
+        node.must(&["backup", "create", arg(&folder.path())]);
         Some(await_schedule(node, name, |_| true)).filter(|after| *after == before)
     });
     assert_has(&host(node, "effects schedules steps"), "paused");
 
     let node = new.node(1);
     tests::bring_guest(&node.data, &guest("steps"));
-    node.must(&["backup", "restore", arg(folder.path()), "--yes"]);
+    node.must(&["backup", "restore", arg(&folder.path()), "--yes"]);
     await_schedule(node, name, |one| one["next"] == paused["next"]);
     host(node, "effects resume steps");
     let id = format!(
