@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { deflateSync, gzipSync } from 'node:zlib';
 
 import { TextDecoder as GuestDecoder } from '../src/web/text.ts';
 import { app, arg, call, disconnected, effects, read, route, sleep } from '../src/index.ts';
@@ -88,6 +89,19 @@ test('an upload and its answer are relayed once, with a secret', () => {
     const headers = { authorization: 'Bearer s3cret' };
     assert.deepEqual(node.fetches, [{ method: 'PUT', url, headers, body: 'photo' }]);
   }
+});
+
+test('a fetch asks for no compression, and decodes it or names it', () => {
+  const load = () => fetch(url, { headers: { 'accept-encoding': 'gzip, br' } });
+  const answer = (coding: string, body: Uint8Array) =>
+    nodeWith({ headers: { 'content-encoding': coding }, body }, load);
+  for (const node of [answer('gzip', gzipSync('é')), answer('deflate', deflateSync('é'))]) {
+    assert.equal(node.run(async () => (await load()).text()), 'é');
+    assert.deepEqual(node.fetches[0]?.headers, {});
+    const relayed = node.request('PUT', '/');
+    assert.deepEqual([relayed.header('content-encoding'), relayed.text()], [undefined, 'é']);
+  }
+  assert.throws(() => answer('br', new Uint8Array(1)).run(load), /the response has br/);
 });
 
 test("a failed fetch is a TypeError, and uncaught it has the host's code", () => {

@@ -3,7 +3,9 @@
 import { fromBytes, toBytes, toJson } from '../binary.ts';
 import { hostHeaders, isInstruction } from '../invocation.ts';
 import { Body } from './body.ts';
-import { send, streamOf } from './host-body.ts';
+import { DecompressionStream } from './compression.ts';
+import { Headers } from './headers.ts';
+import { send, streamOf, type ByteStream } from './host-body.ts';
 import { abort, activeRun, begin, NO_BYTES } from './operation.ts';
 import { REASONS } from './reasons.ts';
 import { Request, type RequestInit } from './request.ts';
@@ -21,9 +23,24 @@ function headersOf({ headers, redirect, keepalive, vnode }: Request): [string, s
   const option = [...headers.keys()].find(isInstruction);
   if (option) throw new TypeError(`the header ${option} is reserved; use the option \`vnode\``);
   for (const name of Object.keys(vnode.secrets ?? {})) headers.delete(name);
+  // The guest would have to decompress the response, so the host could not pipe it.
+  if (headers.get('accept-encoding') !== 'identity') headers.delete('accept-encoding');
   if (vnode.batched) headers.set('vnode-batched', 'true');
   if (keepalive) headers.set('vnode-keepalive', 'true');
   return [...headers, ...hostHeaders({ ...vnode, headers: vnode.secrets, redirect })];
+}
+
+/** Some endpoints compress without being asked. The headers then describe the decoded body. */
+function decoded(body: ByteStream, headers: Headers): ByteStream {
+  const coding = headers.get('content-encoding')?.toLowerCase().replace('x-gzip', 'gzip') ?? '';
+  const isCompressed = /\b(br|deflate|gzip|zstd)\b/.test(coding);
+  if (!isCompressed || headers.get('content-length') === '0') return body;
+  if (coding !== 'gzip' && coding !== 'deflate') {
+    void body.cancel();
+    throw new TypeError(`a guest can decode gzip and deflate, but the response has ${coding}`);
+  }
+  for (const name of ['content-encoding', 'content-length']) headers.delete(name);
+  return body.pipeThrough(new DecompressionStream(coding));
 }
 
 async function exchange(request: Request, data: Uint8Array, body?: number): Promise<Response> {
@@ -31,10 +48,12 @@ async function exchange(request: Request, data: Uint8Array, body?: number): Prom
   const fetching = begin({ name: 'fetch', method, url, headers: headersOf(request), body }, data);
   signal.addEventListener('abort', () => abort(fetching));
   const result = await fetching.result.finally(() => signal.throwIfAborted());
-  const { headers, ...head } = toJson(fromBytes(result)) as Head;
+  const { headers: pairs, ...head } = toJson(fromBytes(result)) as Head;
   const hasBody = method !== 'HEAD' && allowsBody(head.status);
   if (!hasBody) abort(fetching);
-  const response = new Response(hasBody ? streamOf({ ...fetching, signal }) : null, { headers });
+  const headers = new Headers(pairs);
+  const content = hasBody ? decoded(streamOf({ ...fetching, signal }), headers) : null;
+  const response = new Response(content, { headers });
   const statusText = REASONS.get(head.status) ?? '';
   return Object.assign(response, head, { type: 'basic', statusText });
 }
