@@ -107,6 +107,7 @@ test('a mounted handler gets what no route or file answers', () => {
   for (const name of ['own', 'file']) assert.equal(site.request('GET', `/a/${name}`).text(), name);
   const statuses = ['/a', '/ab', '/a/closed/b'].map((path) => site.request('GET', path).status);
   assert.deepEqual(statuses, [200, 404, 401]);
+  assert.match(site.request('GET', '/a/closed\\b').text(), /localhost\/a\/closed%5Cb"/);
 });
 
 test("a procedure that awaits another's promise continues in its own surroundings", () => {

@@ -47,7 +47,9 @@ const ENV = new Proxy({}, {
 function requestOf(raw: RawRequest, upload: ByteStream | undefined): globalThis.Request {
   const { method, headers, path, query, params } = raw;
   const hasBody = method !== 'GET' && method !== 'HEAD' && (upload ?? raw.body.length > 0);
-  const url = `${new Map(params).get('origin')}${path}${query && `?${query}`}`;
+  // A URL takes a backslash for a slash, and so could lead below a mount that needs a user.
+  const target = path.replaceAll('\\', '%5C') + (query && `?${query}`);
+  const url = `${new Map(params).get('origin')}${target}`;
   const request = new Request(url, {
     method,
     headers,
