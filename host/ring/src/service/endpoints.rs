@@ -47,7 +47,13 @@ impl Endpoints {
     /// Whether a URL is one of the prefixes or lies under one.
     #[must_use]
     pub fn allows(&self, url: &str) -> bool {
-        is_plain(url) && self.prefix_of(url).is_some()
+        // No path can leave an origin, so escapes are harmless if all of that is allowed.
+        let end = url.match_indices(['/', '?']).nth(2);
+        let origin = end.and_then(|(at, _)| url.get(..at));
+        match origin.is_some_and(|origin| self.0.contains(origin)) {
+            true => is_visible(url),
+            false => is_plain(url) && self.prefix_of(url).is_some(),
+        }
     }
 
     /// The longest prefix that equals a URL or that the URL lies under.
@@ -70,9 +76,13 @@ impl Endpoints {
 fn is_plain(url: &str) -> bool {
     let path = url.split('?').next().unwrap_or(url).to_ascii_lowercase();
     let escapes = ["/..", "%2e", "%2f", "%5c", "%25"];
+    is_visible(url) && !escapes.iter().any(|escape| path.contains(escape))
+}
+
+/// Whether a URL is visible ASCII, without a backslash or a fragment.
+fn is_visible(url: &str) -> bool {
     url.bytes()
         .all(|byte| byte.is_ascii_graphic() && !b"\\#".contains(&byte))
-        && !escapes.iter().any(|escape| path.contains(escape))
 }
 
 #[cfg(test)]
@@ -88,6 +98,7 @@ mod tests {
         for url in [
             "http://a.test",
             "http://a.test/x?y=%2f",
+            "http://a.test/files/a%2Fb%25",
             "https://b.test:8443/v1/z",
         ] {
             assert!(endpoints.allows(url), "{url}");
@@ -99,6 +110,8 @@ mod tests {
             "https://a.test/",
             "http://a.test/x y",
             "https://b.test:8443/v10",
+            "http://a.test%2f@other.test/",
+            "https://b.test:8443/v1/a%2F..%2F..%2Fadmin",
             "https://b.test:8443/v1/../admin",
             "https://b.test:8443/v1/%2E%2e/admin",
             "https://b.test:8443/v1/..\\admin",
