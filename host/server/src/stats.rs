@@ -211,9 +211,11 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         let commands = growth(&before, &after);
         let answered = by_service(&commands, services.len());
         let inboxes = coordinator.runtime.scheduler.inboxes();
+        let of_resp: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
+        let listener = coordinator.health.web.get();
         let sample = Sample {
             at_ms: now_ms(),
-            clients: inboxes.iter().map(|inbox| inbox.connected()).sum(),
+            clients: of_resp + listener.map_or(0, |listener| listener.web.connections()),
             services: answered.iter().map(ServiceSample::of).collect(),
         };
         let latencies = answered.iter().map(|totals| trimmed(&totals.durations));

@@ -261,6 +261,10 @@ fn an_address_has_a_limited_number_of_connections() {
     eventually("both to be counted", || {
         (node.metric("vnode_web_connections") == Some(2.0)).then_some(())
     });
+    eventually("the dashboard to show both", || {
+        let stats = node.json("/v1/stats");
+        (stats["samples"].as_array()?.last()?["clients"] == 2).then_some(())
+    });
     assert_eq!(site.get("/counters/a").status, 429);
     drop(open);
     eventually("room for a connection", || {
