@@ -168,8 +168,8 @@ upgrade-test: nodes conformance-guests
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
 # BullMQ, RQ, Celery, Django and others against the redis guest, while a node is killed, and
-# the cluster clients of redis-py and ioredis.
-libraries: nodes
+# the cluster clients of redis-py and ioredis. Then packages in guests.
+libraries: nodes conformance-guests
 	@echo "== real libraries on the redis guest"
 	@tests/libraries/install.sh
 	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries:: slots::
@@ -177,6 +177,8 @@ libraries: nodes
 	@tests/libraries/python.sh
 	@echo "== real libraries and the web's globals in a TypeScript guest"
 	@tests/libraries/typescript/run.sh
+	@echo "== an answer of 90 s through the openai package in guests/chat"
+	@CHAT_ANSWER_SECONDS=90 $(PROCESS_TESTS) -- examples::chat::
 
 # Backups in S3, against SeaweedFS, which needs micromamba. `make soak` includes it.
 .PHONY: s3-test
