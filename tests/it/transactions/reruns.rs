@@ -119,6 +119,19 @@ fn a_write_that_both_the_guest_and_its_client_repeat_applies_once() {
         }
         assert_eq!(cluster.failures_left(1, "call-refused"), 0);
     }
+    // A failed read ends the guest's first try, in the client's first attempt or in a later one.
+    let nodes = Vec::from_iter(cluster.nodes());
+    persist(cluster.node(1), &["INSIST", "ITEMS e"]);
+    for (list, order) in [("e", [0, 1, 2]), ("f", [1, 0, 2])] {
+        cluster.fail_at(1, "call-refused", 1);
+        let script = format!("ITEMS {list}; atomic PUSH {list} 1");
+        for node in order.map(|nth| nodes[nth]) {
+            let reply = persist(node, &["VNODE.WITH", "ID", list, "--", "INSIST", &script]);
+            assert_eq!(reply.text(), "[[]]", "{script}");
+            assert_eq!(items(node, &[list]), "[[1]]", "{script}");
+        }
+        assert_eq!(cluster.failures_left(1, "call-refused"), 0);
+    }
     cluster.fail_at(1, "call-refused", 2);
     for node in cluster.nodes() {
         let call = ["VNODE.WITH", "ID", "d", "--", "INSIST_TWICE", "PUSH d 1"];

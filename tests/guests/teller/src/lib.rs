@@ -152,11 +152,11 @@ procedures! {
         perform(&second).await
     }
 
-    /// Run a script, and once more if it has failed
+    /// Run a script with consistent reads, and once more if it has failed
     #[procedure]
     async fn insist(script: String) -> Result<String> {
-        match perform(&script).await {
-            Err(_) => perform(&script).await,
+        match consistent(perform(&script)).await {
+            Err(_) => consistent(perform(&script)).await,
             done => done,
         }
     }

@@ -45,6 +45,8 @@ pub(super) struct ReadSet {
     is_stale: bool,
     /// Whether there were too many to record, which only a concurrent procedure can cause.
     is_partial: bool,
+    /// Why the latest read without an answer has failed.
+    failure: Option<Failure>,
     /// The entities of this run and of those that have met conflicts.
     entities: BTreeSet<u64>,
     conflicts: u32,
@@ -205,7 +207,8 @@ impl Calls<'_> {
         }
         let (ranges, reads) = (self.own_ranges().ok()?, self.reads.get()?);
         let reply = self.read(&ranges, reads, command).await;
-        let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
+        let reply =
+            reply.unwrap_or_else(|failure| reply::encode(reads.lock().failure.insert(failure)));
         Some(match self.liveness {
             Liveness::Query(query) => query.interpret(reply),
             _ => reply,
@@ -229,6 +232,7 @@ impl Calls<'_> {
             }
             return Ok(reply);
         }
+        self.refuse_at_failpoint()?;
         route::admit(self.runtime, self.service, 1)?;
         if let Liveness::Query(query) = self.liveness {
             read.words = query.watch((self.runtime, self.service), read.hash, &read.words);
@@ -372,7 +376,13 @@ impl Calls<'_> {
         let is_empty = call.args.is_empty() && transaction.reads.is_empty();
         let note = match self.may_run_again && (!is_empty || reads.earlier.is_some()) {
             true => Box::pin(self.anchor(&mut transaction, nth, reads)).await?,
-            false => Note::default(),
+            false => {
+                // If all its reads have failed, it uses up its number and stores nothing.
+                if let Some(failure) = &reads.failure {
+                    self.note_failed(ranges, nth, failure);
+                }
+                Note::default()
+            }
         };
         let writes = transaction.commands.iter().any(|one| one.writes);
         let mut is_retry = reads.earlier.is_some();

@@ -103,10 +103,11 @@ impl Calls<'_> {
         Ok(note)
     }
 
-    /// Notes a failure of the `nth` transaction that a client's retry might not meet.
+    /// Notes a failure of the `nth` transaction, which a client's retry might not meet. After
+    /// `IDREUSED` the number has an outcome already, and is used again.
     pub(super) fn note_failed(&self, ranges: &Ranges, nth: u32, failure: &Failure) {
-        let error = reply::encode(failure);
-        if self.may_run_again && retry::is_unanswered(&error) {
+        if self.may_run_again && failure.code() != "IDREUSED" {
+            let error = reply::encode(failure);
             self.unrecorded.lock().insert(nth, (ranges.clone(), error));
         }
     }
