@@ -12,7 +12,6 @@ fn a_user_lists_only_its_prefixes_and_its_job_ends_with_its_rights() {
     let node = cluster.node(1);
     deploy(node, "tracker", &[]);
     for key in ["project:a1", "project:a2", "project:b1"] {
-        retry(node, &format!("FUND {key} 0"));
         retry(node, &format!("DEPOSIT {key} 1"));
     }
     let root = User::first(node);
@@ -21,25 +20,36 @@ fn a_user_lists_only_its_prefixes_and_its_job_ends_with_its_rights() {
 
     assert_eq!(ann.must(node, "entity list wallet").lines().count(), 2);
     ann.refused(node, "entity list wallet --type project:b", "project:a");
-    // A guest with internal commands keeps its rows from clients.
-    bob.refused(node, "entity list tracker", "deploy");
+    // A guest with internal commands keeps its rows from clients, and a job's failures name keys.
+    for command in [
+        "entity list tracker",
+        "job start tracker --each project: FUND x",
+        "job list tracker",
+    ] {
+        bob.refused(node, command, "deploy");
+    }
 
     ann.refused(
         node,
-        "job start tracker --each project: FUND 1",
+        "job start wallet --each project: DEPOSIT 1",
         "project:a",
     );
-    ann.must(node, "job start tracker --each project:a --wait FUND 1");
-    assert_eq!(bob.must(node, "job list tracker"), "no jobs\n");
-    root.must(node, "effects pause tracker");
-    ann.must(node, "job start tracker --each project:a FUND 10");
+    ann.must(node, "job start wallet --each project:a --wait DEPOSIT 1");
+    assert_eq!(bob.must(node, "job list wallet"), "no jobs\n");
+    root.must(node, "effects pause wallet");
+    ann.must(node, "job start wallet --each project:a DEPOSIT 10");
     root.must(node, "user remove ann");
     let namesake = root.add(node, "ann", "--role write");
-    assert_eq!(namesake.must(node, "job list tracker"), "no jobs\n");
-    root.must(node, "effects resume tracker");
+    assert_eq!(namesake.must(node, "job list wallet"), "no jobs\n");
+    root.must(node, "effects resume wallet");
     eventually("the job to fail", || {
-        root.must(node, "job list tracker").find("failed at 0%")
+        root.must(node, "job list wallet").find("failed at 0%")
     });
-    let budget = |id| root.resp(node).run(&format!("FUND project:{id} 0")).int();
-    assert_eq!(["a1", "a2", "b1"].map(budget), [1, 1, 0]);
+    let balance = |id| {
+        root.resp(node)
+            .run(&format!("BALANCE project:{id}"))
+            .items()[0]
+            .int()
+    };
+    assert_eq!(["a1", "a2", "b1"].map(balance), [2, 2, 1]);
 }

@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_access::{Resource, Role};
 use vnode_api::jobs::{JobReport, JobReports, JobStart};
 use vnode_jobs::Start;
 use vnode_replica::tasks::{Invocation, digest};
@@ -15,6 +14,7 @@ use vnode_replica::tasks::{Invocation, digest};
 use super::Node;
 use super::access::Identity;
 use super::body::JsonBody;
+use super::history::browse::visible;
 use super::problem::{Problem, unavailable};
 use super::services::find;
 use crate::shared::Shared;
@@ -83,15 +83,10 @@ pub(super) async fn cancel_job(
     )
 }
 
-/// Finds a service of which the user may read at least some keys.
+/// Finds a service whose entities the user may list, since a job reports their keys and number.
 fn granted(node: &Shared, name: &str, identity: &Identity) -> Result<Arc<Service>, Problem> {
     let service = find(node, name)?;
-    if identity
-        .caller()
-        .is_some_and(|user| !user.grant().has_service(service.name()))
-    {
-        identity.authorize(Role::Read, Resource::Service(service.name()))?;
-    }
+    visible(node, &service, identity)?;
     Ok(service)
 }
 

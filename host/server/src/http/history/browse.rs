@@ -55,7 +55,8 @@ pub(in crate::http) async fn read_table(
     answer(tables::page(scope, (key, query.table), page).await)
 }
 
-fn visible<'a>(
+/// Refuses a user who may not see which entities a service has.
+pub(in crate::http) fn visible<'a>(
     node: &'a Shared,
     service: &'a Service,
     identity: &Identity,
