@@ -131,6 +131,9 @@ fn nothing_reads_or_changes_a_transaction_that_is_decided_but_not_applied() {
         }
         assert!(ledger.read(node, 1) && ledger.transfers.is_empty());
     });
+    eventually("the status to show the intent", || {
+        tests::text(&node.cli(&["status"])).find("bank cannot finish transactions")
+    });
     eventually("the intent to resolve", || {
         cluster.fail_at(1, UNRESOLVED, 0);
         (entity(locked)["rows"][0]["value"] != "1000").then_some(())
