@@ -110,14 +110,19 @@ fn a_procedure_keeps_its_reserved_entities_for_as_long_as_it_runs() {
 #[test]
 fn a_write_that_both_the_guest_and_its_client_repeat_applies_once() {
     let cluster = tellers(&[]);
-    for (list, script) in [("a", "PUSH a 1"), ("b", "atomic PUSH b 1, PUSH c 1")] {
-        cluster.fail_at(1, "call-refused", 1);
+    for (list, script, failpoint) in [
+        ("a", "PUSH a 1", "call-refused"),
+        ("b", "atomic PUSH b 1, PUSH c 1", "call-refused"),
+        ("g", "PUSH g 1", "call-trapped"),
+        ("h", "atomic PUSH h 1, PUSH i 1", "call-trapped"),
+    ] {
+        cluster.fail_at(1, failpoint, 1);
         for node in cluster.nodes() {
             let reply = persist(node, &["VNODE.WITH", "ID", list, "--", "INSIST", script]);
             assert_eq!(reply.text(), "[]");
             assert_eq!(items(node, &[list]), "[[1]]", "{script}");
         }
-        assert_eq!(cluster.failures_left(1, "call-refused"), 0);
+        assert_eq!(cluster.failures_left(1, failpoint), 0);
     }
     // A failed read ends the guest's first try, in the client's first attempt or in a later one.
     let nodes = Vec::from_iter(cluster.nodes());

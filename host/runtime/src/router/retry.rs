@@ -37,6 +37,13 @@ pub(crate) fn is_unanswered(reply: &[u8]) -> bool {
     invites_retry(reply) || is_lost(reply) || reply.starts_with(b"-NOTACTIVE ")
 }
 
+/// Whether a write has failed with an error of the host, which its idempotency token does not keep.
+/// A client's retry may then apply it.
+pub(crate) fn is_unkept(reply: &[u8]) -> bool {
+    let others: [&[u8]; 3] = [b"-GUESTTRAP ", b"-OOM ", b"-TIMEOUT "];
+    is_unanswered(reply) || others.iter().any(|word| reply.starts_with(word))
+}
+
 /// Returns a `TIMEOUT` error to send in place of `reply`, if `reply` would cause a retry that could
 /// apply the command twice.
 pub(crate) fn correct(kind: CommandKind, reply: &[u8]) -> Option<Vec<u8>> {

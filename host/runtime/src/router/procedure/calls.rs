@@ -70,7 +70,7 @@ pub(super) struct Calls<'a> {
     transactions: AtomicU32,
     /// Those that have failed without a stored outcome, with their errors.
     unrecorded: Mutex<BTreeMap<u32, (Ranges, Vec<u8>)>>,
-    /// The tokens of writes that were refused without effect, by service and digest. A repetition
+    /// The tokens of writes that have failed in the host, by service and digest. A repetition
     /// takes its token from here, or else a client's retry would apply the write again.
     unspent: Mutex<BTreeMap<(usize, u64), Vec<Token>>>,
     reads: OnceLock<Box<Mutex<ReadSet>>>,
@@ -386,7 +386,7 @@ impl<'a> Calls<'a> {
         };
         if let Some(token) = command
             .token
-            .filter(|_| self.may_run_again && retry::invites_retry(&reply))
+            .filter(|_| self.may_run_again && retry::is_unkept(&reply))
         {
             let write = (command.target.service, digest(command.words.iter()));
             self.unspent.lock().entry(write).or_default().push(token);
@@ -398,12 +398,14 @@ impl<'a> Calls<'a> {
     }
 
     fn refuse_at_failpoint(&self) -> Result<(), Failure> {
-        match self.may_run_again && vnode_cluster::fails("call-refused") {
-            true => Err(Failure::of_answer(
-                b"-BUSY a failpoint refuses the call\r\n",
-            )),
-            false => Ok(()),
+        let fails = |name| self.may_run_again && vnode_cluster::fails(name);
+        if fails("call-refused") {
+            return Err(Failure::of_answer(b"-BUSY at a failpoint\r\n"));
         }
+        if fails("call-trapped") {
+            return Err(Failure::of_answer(b"-GUESTTRAP at a failpoint\r\n"));
+        }
+        Ok(())
     }
 
     /// Requests a run of the live queries that have read what a command may have written.
