@@ -25,7 +25,7 @@ use super::{Calls, Prepared};
 use crate::observe::hot_keys;
 use crate::registry::is_own_name;
 use crate::router::atomic::{self, Atomic, Located, Outcome, Ranges, Reservation};
-use crate::router::host_commands::HostCommand;
+use crate::router::host_commands::{HostCommand, REVOKE};
 use crate::router::once;
 use crate::router::procedure::{CALLS_MAX, Liveness, query};
 use crate::router::{reply, retry, route};
@@ -163,6 +163,7 @@ impl Calls<'_> {
             return Bearing::None;
         };
         if call.command == ATOMIC && !call.args.is_empty()
+            || call.command == REVOKE
             || HostCommand::named(&call.command) == Some(HostCommand::StartJob)
         {
             return Bearing::Write;
