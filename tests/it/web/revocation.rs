@@ -89,10 +89,10 @@ fn a_sign_in_that_is_under_way_does_not_outlast_a_revocation() {
     let token: Value = std::thread::scope(|scope| {
         let signing = scope.spawn(|| site.call("desk/LATE_TOKEN", &json!(["ada"])).json());
         eventually("the sign-in to begin", || {
-            (retry(&node, "COUNT late").int() == 1).then_some(())
+            (retry(&node, "desk.COUNT late").int() == 1).then_some(())
         });
         host(&node, "service sign-out desk ada");
-        retry(&node, "ADD late-gate 1");
+        retry(&node, "desk.ADD late-gate 1");
         signing.join().unwrap()
     });
     let late = site.signed_in(token["value"].as_str().unwrap());
