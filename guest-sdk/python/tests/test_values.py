@@ -161,3 +161,12 @@ def test_two_types_of_one_name_get_two_definitions() -> None:
     known, other = Definitions(), Enum("Colour", {"BLUE": "blue"})
     schemas = [codec_of(one).schema(known) for one in (Colour, other)]
     assert _json.dumps(schemas) == '[{"$ref":"#/$defs/Colour"},{"$ref":"#/$defs/Colour2"}]'
+
+
+def test_a_union_refuses_bytes_that_would_come_back_as_text() -> None:
+    codec = codec_of(list[str] | list[bytes])
+    assert codec.load(codec.dump(["a"])) == ["a"]
+    with pytest.raises(ValueError, match="cannot tell these bytes from text"):
+        codec.dump([b"a"])
+    distinct = codec_of(list[bytes] | int)
+    assert distinct.load(distinct.dump([b"a"])) == [b"a"]

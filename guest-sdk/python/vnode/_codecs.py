@@ -4,8 +4,9 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
+from functools import cached_property
 from itertools import count, repeat
 from typing import Any, NamedTuple, TypeAlias
 
@@ -206,7 +207,17 @@ class Either(Codec):
         return self._first("load", value)
 
     def dump(self, value: Any) -> Any:
-        return self._first("dump", value)
+        plain = self._first("dump", value)
+        if self._may_mistake_bytes and _shape(self.load(plain)) != _shape(value):
+            raise Mismatch("a union cannot tell these bytes from text; give each member a Literal")
+        return plain
+
+    @cached_property
+    def _may_mistake_bytes(self) -> bool:
+        known = Definitions()
+        return len(self._members) > 1 and '"byte"' in _json.dumps(
+            [self.schema(known), known.schemas]
+        )
 
     def parse_all(self, texts: list[str]) -> Any:
         with suppress(Mismatch):
@@ -231,6 +242,17 @@ class Either(Codec):
         if len(schemas) == 1 and "type" in schemas[0] and "enum" not in schemas[0]:
             return {**schemas[0], "type": [schemas[0]["type"], "null"]}
         return {"anyOf": [*schemas, {"type": "null"}]}
+
+
+def _shape(value: Any) -> object:
+    """Where a value has bytes."""
+    if isinstance(value, Mapping):
+        return [_shape(one) for one in value.values()]
+    if isinstance(value, (list, tuple)):
+        return [_shape(one) for one in value]
+    if is_dataclass(value):
+        return [_shape(getattr(value, field.name)) for field in fields(value)]
+    return isinstance(value, (bytes, bytearray, memoryview))
 
 
 def _items(converters: Iterable[Convert], values: Any) -> list[Any]:
