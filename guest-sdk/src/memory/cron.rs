@@ -63,7 +63,12 @@ fn search(
         let next = next_local(after + offset)? - offset;
         if offset_at(next) == offset {
             let earlier = offset_at(next - DAY);
-            let is_repeat = earlier > offset && offset_at(next + offset - earlier) == earlier;
+            let first = next + offset - earlier;
+            let is_repeat = first < next && offset_at(first) == earlier;
+            // The offset may have changed twice on the way.
+            if is_repeat && first > after {
+                return Some(first);
+            }
             if is_hourly || !is_repeat {
                 return Some(next);
             }

@@ -59,7 +59,10 @@ def _search(
         found = next_local(after + offset) - offset
         if offset_at(found) == offset:
             earlier = offset_at(found - _DAY)
-            is_repeat = earlier > offset and offset_at(found + offset - earlier) == earlier
+            first = found + offset - earlier
+            is_repeat = first < found and offset_at(first) == earlier
+            if is_repeat and first > after:
+                return first
             if is_hourly or not is_repeat:
                 return found
             after = found

@@ -1,11 +1,15 @@
 // The times of a cron expression in a time zone, by the rules of guest-sdk/src/memory/cron.rs.
 
 import { Cron } from 'croner';
+import type Moment from 'moment-timezone';
 
 import { CommandError } from '../error.ts';
-import { database } from '../intl/icu/dates.ts';
 
 const DAY = 86_400;
+
+/** Few tests need the package, so it loads on first use. */
+// eslint-disable-next-line @typescript-eslint/no-require-imports
+const database = () => (require('moment-timezone') as typeof Moment).tz;
 
 /** The first occurrence after a time. */
 export function nextOccurrence(expression: string, zone: string, afterMs: number): number {
@@ -41,7 +45,9 @@ function search(
     const next = nextLocal(after + offset) - offset;
     if (offsetAt(next) === offset) {
       const earlier = offsetAt(next - DAY);
-      const isRepeat = earlier > offset && offsetAt(next + offset - earlier) === earlier;
+      const first = next + offset - earlier;
+      const isRepeat = first < next && offsetAt(first) === earlier;
+      if (isRepeat && first > after) return first;
       if (isHourly || !isRepeat) return next;
       after = next;
       continue;

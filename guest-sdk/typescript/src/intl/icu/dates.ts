@@ -81,7 +81,7 @@ export const isoDateAtTime = table(() => [keysOf(DATE)], dateAtTimeIn('iso8601')
 
 /** ICU does not list transitions. Few tests need the package, so it loads on first use. */
 // eslint-disable-next-line @typescript-eslint/no-require-imports
-export const database = () => (require('moment-timezone') as typeof Moment).tz;
+const database = () => (require('moment-timezone') as typeof Moment).tz;
 
 function periodsOf(name: string) {
   const { untils, offsets } = database().zone(name)!;
