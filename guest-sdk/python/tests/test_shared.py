@@ -85,7 +85,7 @@ def test_an_upgrade_corrects_what_a_version_without_the_index_has_written() -> N
     assert [node.run(BY_TAG.of(tag).page()).count for tag in "ab"] == [0, 120]
 
 
-def test_an_application_must_list_the_table_of_a_shared_index():
+def test_an_application_must_list_the_table_of_a_shared_index() -> None:
     drafts, service = Table("drafts", Note, key=lambda note: note.id), App("drafts", version="1")
     SharedIndex(drafts, "due", lambda note: note.due)
     with pytest.raises(TypeError, match="the table drafts has a shared index; list it"):
