@@ -40,7 +40,9 @@ function decoded(body: ByteStream, headers: Headers): ByteStream {
     throw new TypeError(`a guest can decode gzip and deflate, but the response has ${coding}`);
   }
   for (const name of ['content-encoding', 'content-length']) headers.delete(name);
-  return body.pipeThrough(new DecompressionStream(coding));
+  // The DOM's types of streams, which pages use, differ from Node's.
+  const decoder: unknown = new DecompressionStream(coding);
+  return body.pipeThrough(decoder as { readable: ByteStream; writable: WritableStream });
 }
 
 async function exchange(request: Request, data: Uint8Array, body?: number): Promise<Response> {
