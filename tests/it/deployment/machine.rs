@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use tests::resp::Client;
 use tests::{PATIENCE, Starter, eventually, signal};
 
-/// The RESP, HTTP and peer ports in the deployment files.
-const PORTS: std::ops::Range<u16> = 7379..7382;
+/// The RESP, HTTP, peer and web ports in the deployment files.
+const PORTS: std::ops::Range<u16> = 7379..7383;
 const DIRECTORIES: [&str; 3] = ["/data/", "/etc/", "/var/"];
 
 pub(super) struct Machine {
