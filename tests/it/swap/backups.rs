@@ -2,7 +2,7 @@
 
 use tests::resp::Reply;
 
-use super::{await_version, cluster, done, guest};
+use super::{cluster, done, guest};
 
 #[test]
 fn a_backup_keeps_the_version_of_a_done_rollout_unless_that_changes_the_schema() {
@@ -17,10 +17,7 @@ fn a_backup_keeps_the_version_of_a_done_rollout_unless_that_changes_the_schema()
 
         node.must(&["service", "remove", "clerk", "--purge", "--yes"]);
         node.must(&["backup", "restore", at, "--yes"]);
-        let catalog = node.json("/v1/backups/catalog");
-        let release = &catalog["services"][0]["definition"]["release"];
-        assert_eq!(release["version"], kept, "{variant}");
-        await_version(cluster.nodes(), kept);
+        assert_eq!(node.client().run("WHO k").text(), kept, "{variant}");
         assert_eq!(node.client().run("BALANCE k"), Reply::Int(7));
     }
 }

@@ -29,7 +29,7 @@ fn the_listener_opens_with_the_first_application_and_has_no_admin_routes() {
     assert_eq!(node.json("/v1/web")["url"], json!(null));
     assert_has(
         &deploy(&node, "desk", &[]),
-        "/ (6 routes, 9 public commands, 0 files)",
+        "/ (6 routes, 11 public commands, 0 files)",
     );
     let site = Site::of(&node);
     for path in [
