@@ -131,8 +131,8 @@ impl App {
         App { entities, ..self }
     }
 
-    /// Sets the tables that have indexes, as listed by [`indexes!`](crate::indexes). From 0.1.3 on,
-    /// the host fills those after each deploy.
+    /// Sets the tables, as listed by [`indexes!`](crate::indexes). From 0.1.3 on, the host fills
+    /// their indexes after each deploy, and knows which of their fields a deploy adds.
     pub const fn indexes(self, tables: Commands) -> App {
         let indexes = Some(tables);
         App { indexes, ..self }
@@ -252,14 +252,10 @@ impl Policy {
         }
     }
 
-    /// Adds the types for generated clients. They are left out of the component unless a web
-    /// client may make the call.
+    /// Adds the types for generated clients and for rollouts.
     #[doc(hidden)]
     pub const fn typed(self, describe: types::Describe) -> Policy {
-        let types = match self.visibility {
-            Visibility::Public | Visibility::Anonymous => Some(describe),
-            Visibility::Internal | Visibility::Trusted => None,
-        };
+        let types = Some(describe);
         Policy { types, ..self }
     }
 
@@ -300,6 +296,9 @@ pub struct Procedure {
     pub summary: &'static str,
     #[doc(hidden)]
     pub parameters: &'static [&'static str],
+    /// How many of the last parameters may be left out.
+    #[doc(hidden)]
+    pub optional: usize,
     #[doc(hidden)]
     pub run: fn(Vec<Vec<u8>>) -> Running<Reply>,
 }

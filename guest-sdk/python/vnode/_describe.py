@@ -1,10 +1,12 @@
-"""Describes the types of an application's public calls and routes, as in wit/signatures.wit."""
+"""Describes the types of an application's calls, routes and tables; see wit/signatures.wit."""
 
 import inspect
 import re
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ._codecs import Codec, Definitions, Mismatch, Schema
+from ._listing import TABLES
 from .app import App
 
 
@@ -14,23 +16,41 @@ class Types(NamedTuple):
 
 
 def describe(app: App) -> tuple[dict[str, Types], dict[str, Schema]]:
-    """The types of each call by its name, and the named types that they refer to."""
-    known, calls = Definitions(), {}
-    for name, signature in app.signatures.items():
-        if not app.policies[name].is_public:
-            continue
-        parameters = [(one, codec.schema(known)) for one, codec in signature.parameters]
-        if name in app.prefixes:
-            prefix = re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", app.prefixes[name])
-            parameters.insert(0, ("key", {"type": "string", "pattern": f"^{prefix}"}))
-        reply = {"type": "boolean"} if name in app.workflows else signature.result.schema(known)
-        calls[name] = Types(parameters, reply)
+    """The types of each public call by its name, and the named types that they refer to."""
+    known = Definitions()
+    public = (name for name in app.signatures if app.policies[name].is_public)
+    calls = {name: _of_call(app, name, lambda codec: codec.schema(known)) for name in public}
     for name, route in app.handlers.items():
         if route.body or route.result or route.query:
             body = [("body", route.body.schema(known))] if route.body else []
             query = [(f"?{one[0]}", _with_default(*one[1:], known)) for one in route.query]
             calls[name] = Types(body + query, route.result.schema(known) if route.result else {})
     return calls, dict(sorted(known.schemas.items()))
+
+
+def describe_private(app: App) -> dict[str, Types]:
+    """The types of the other calls and of the tables, which only a rollout needs."""
+    private = (name for name in app.signatures if not app.policies[name].is_public)
+    described = {name: _of_call(app, name, _self_contained) for name in private}
+    for name, (record, indexes) in TABLES.items():
+        parameters: list[tuple[str, Schema]] = [(index, {}) for index in indexes()]
+        described[f"table:{name}"] = Types(parameters, _self_contained(record))
+    return described
+
+
+def _of_call(app: App, name: str, schema_of: Callable[[Codec], Schema]) -> Types:
+    signature = app.signatures[name]
+    parameters = [(one, schema_of(codec)) for one, codec in signature.parameters]
+    if name in app.prefixes:
+        prefix = re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", app.prefixes[name])
+        parameters.insert(0, ("key", {"type": "string", "pattern": f"^{prefix}"}))
+    reply = {"type": "boolean"} if name in app.workflows else schema_of(signature.result)
+    return Types(parameters, reply)
+
+
+def _self_contained(codec: Codec) -> Schema:
+    known = Definitions()
+    return {**codec.schema(known), "$defs": known.schemas}
 
 
 def _with_default(codec: Codec, default: object, known: Definitions) -> Schema:

@@ -1,5 +1,11 @@
-"""Only a listed table can keep a shared index, so an application must not forget one."""
+"""The tables of an application. Only a listed one can keep a shared index."""
 
+from collections.abc import Callable
+
+from ._codecs import Codec
+
+TABLES: dict[str, tuple[Codec, Callable[[], list[str]]]] = {}
+"""The type of each table's records, and the names of its indexes."""
 SHARED: set[str] = set()
 """The names of the tables that have a shared index."""
 LISTED: set[str] = set()

@@ -69,6 +69,9 @@ pub struct Commands {
     /// Runs the command that has this position in `specs`.
     #[doc(hidden)]
     pub handlers: &'static [fn(&Command) -> Result<Reply>],
+    /// The tables that these commands maintain.
+    #[doc(hidden)]
+    pub tables: &'static [crate::table::Indexed],
 }
 
 /// The commands of all entities in one list, built at compile time.

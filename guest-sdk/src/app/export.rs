@@ -2,7 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
+use super::types::arity;
 use super::{App, Policy, Procedure, Visibility};
 use crate::app_bindings::exports::vnode::host::app as wit;
 use crate::door::Export;
@@ -60,7 +62,7 @@ pub(crate) fn start(app: App, name: &str, input: wit::Input) -> Task<'static, wi
     let task = match input {
         wit::Input::Args(args) => {
             let procedure = app.all_procedures().find(|one| one.policy.name == name);
-            procedure.map(|procedure| Task::new(async { replied((procedure.run)(args).await) }))
+            procedure.map(|procedure| Task::new(async { replied(procedure.call(args).await) }))
         }
         wit::Input::Request(request) => {
             app.routes
@@ -91,12 +93,25 @@ fn responded(app: &App, result: Result<Response>) -> wit::Step {
 }
 
 impl Procedure {
+    /// The numbers of arguments that it takes.
+    pub(crate) fn counts(&self) -> RangeInclusive<usize> {
+        self.parameters.len() - self.optional..=self.parameters.len()
+    }
+
+    async fn call(&self, args: Vec<Vec<u8>>) -> Result<Reply> {
+        if !self.counts().contains(&args.len()) {
+            let name = self.policy.name.to_ascii_lowercase();
+            return Err(format!("wrong number of arguments for '{name}' command").into());
+        }
+        (self.run)(args).await
+    }
+
     pub(crate) fn declaration(&self) -> wit::Procedure {
         wit::Procedure {
             name: self.policy.name.into(),
             summary: self.summary.into(),
             syntax: self.parameters.join(" "),
-            arity: i32::try_from(self.parameters.len() + 1).unwrap_or(i32::MAX),
+            arity: arity(self.parameters.len(), self.optional),
         }
     }
 }

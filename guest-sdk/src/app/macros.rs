@@ -64,7 +64,7 @@ macro_rules! app {
 ///
 /// Each method needs a doc comment, and `#[read]` or `#[write]`. The options of
 /// [`Policy`](crate::app::Policy) follow in parentheses. Parameters and results are any types that
-/// serde can serialize and deserialize.
+/// serde can serialize and deserialize. A client may leave out the `Option`s at the end.
 ///
 /// **Calling the method does not run its body**, but returns a
 /// [`Pending`](crate::procedure::Pending) call. A procedure awaits that, and a command sends it as
@@ -118,7 +118,11 @@ macro_rules! entity {
                         let spec = $crate::entity!(
                             @spec $name $(read [$($($read)*)?])? $(write [$($($write)*)?])?
                         );
-                        with_words(spec, PARAMETERS).syntax(SYNTAX.as_str()).summary($summary.trim_ascii())
+                        let optional = $crate::count_optional!($($type),*);
+                        with_words(spec, PARAMETERS)
+                            .arity($crate::app::types::arity(PARAMETERS.len(), optional))
+                            .syntax(SYNTAX.as_str())
+                            .summary($summary.trim_ascii())
                     }),+],
                     policies: &[$(
                         Policy::of($crate::entity!(@command $name)) $($($(.$read())*)?)? $($($(.$write())*)?)?
@@ -130,9 +134,13 @@ macro_rules! entity {
                         let entity: $entity = $crate::app::entity_of(command)?;
                         let _args = &mut command.rest(2).iter().copied();
                         $(let $arg = values::decode_argument(stringify!($arg), _args.next())?;)*
+                        if _args.next().is_some() {
+                            return Err(command.wrong_arity());
+                        }
                         let value = Bodies::$name(&entity $(, $arg)*)?;
                         values::encode_reply(&value, Policy::of("") $($($(.$read())*)?)? $($($(.$write())*)?)?)
                     }),+],
+                    tables: &[],
                 };
 
                 $(
@@ -239,6 +247,7 @@ macro_rules! procedures {
                 )),
                 summary: $summary.trim_ascii(),
                 parameters: &[$(stringify!($arg)),*],
+                optional: $crate::count_optional!($($type),*),
                 run: |args| Box::pin(async move {
                     let _args = &mut args.iter().map(Vec::as_slice);
                     let running = $name($(values::decode_argument(stringify!($arg), _args.next())?),*);
@@ -307,6 +316,7 @@ macro_rules! workflows {
                         .typed($crate::describe_types!((id: String $(, $arg: $type)*) -> bool)),
                     summary: $summary.trim_ascii(),
                     parameters: &["id" $(, stringify!($arg))*],
+                    optional: $crate::count_optional!($($type),*),
                     run: |args| Box::pin(async move {
                         let args = &mut args.iter().map(Vec::as_slice);
                         let running = body(

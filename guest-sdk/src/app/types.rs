@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::App;
+use super::{App, Visibility};
 use crate::Vnode;
 use crate::app_bindings::exports::vnode::host::signatures as wit;
 use crate::door::Export;
@@ -50,6 +50,48 @@ pub trait Unknown {
 
 impl<T> Unknown for Of<T> {}
 
+impl<T> Of<Option<T>> {
+    /// Takes precedence over [`Required::IS_OPTIONAL`].
+    pub const IS_OPTIONAL: bool = true;
+}
+
+/// The fallback for a type that is no `Option`.
+pub trait Required {
+    /// Whether an argument of this type may be left out.
+    const IS_OPTIONAL: bool = false;
+}
+
+impl<T> Required for Of<T> {}
+
+/// Counts the `Option`s at the end of a list of types.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! count_optional {
+    ($($type:ty),*) => {{
+        #[allow(unused_imports, reason = "an `Option` does not need the trait")]
+        use $crate::app::types::{Of, Required as _};
+        $crate::app::types::trailing(&[$(Of::<$type>::IS_OPTIONAL),*])
+    }};
+}
+
+/// The number of true values at the end.
+pub const fn trailing(flags: &[bool]) -> usize {
+    match flags {
+        [rest @ .., true] => 1 + trailing(rest),
+        _ => 0,
+    }
+}
+
+/// The arity of a call whose last parameters are `optional`.
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "a function has few parameters"
+)]
+pub const fn arity(parameters: usize, optional: usize) -> i32 {
+    let words = (1 + parameters - optional) as i32;
+    if optional == 0 { words } else { -words }
+}
+
 /// The schema of an entity's key.
 pub fn key(prefix: &str) -> String {
     let mut pattern = String::from("^");
@@ -83,18 +125,59 @@ impl<E: Export> wit::Guest for E {
     }
 }
 
+fn new_generator() -> SchemaGenerator {
+    SchemaSettings::draft2020_12().into_generator()
+}
+
+/// Describes types that clients must not see. Each schema carries the named types itself.
+fn describe_privately(describe: Describe) -> Signature {
+    let mut generator = new_generator();
+    let (mut parameters, mut reply) = describe(&mut generator);
+    let named = Value::from(generator.take_definitions(true));
+    let schemas = parameters
+        .iter_mut()
+        .map(|(_, one)| one)
+        .chain([&mut reply]);
+    for schema in schemas.filter(|one| one.contains("$ref")) {
+        *schema = format!(r#"{{"anyOf":[{schema}],"$defs":{named}}}"#);
+    }
+    (parameters, reply)
+}
+
 pub(crate) fn describe(app: &App) -> wit::Description {
-    let mut generator = SchemaSettings::draft2020_12().into_generator();
-    let calls = app.all_policies().map(|one| (one.name.into(), one.types));
-    let routes = app.routes.iter().map(|one| (one.procedure(), one.types));
-    let signatures = calls.chain(routes).filter_map(|(name, types)| {
-        let (parameters, reply) = types?(&mut generator);
+    let mut generator = new_generator();
+    let calls = app.all_policies();
+    let calls = calls.map(|one| {
+        (
+            one.name.into(),
+            one.types,
+            one.visibility >= Visibility::Public,
+        )
+    });
+    let routes = app
+        .routes
+        .iter()
+        .map(|one| (one.procedure(), one.types, true));
+    let calls = calls
+        .chain(routes)
+        .filter_map(|(name, types, is_public)| match is_public {
+            true => Some((name, types?(&mut generator))),
+            false => Some((name, describe_privately(types?))),
+        });
+    let tables = app.all_commands().flat_map(|one| one.tables).map(|table| {
+        let indexes = (table.indexes)()
+            .into_iter()
+            .map(|name| (name, "{}".into()));
+        let (_, record) = describe_privately(table.record);
+        (format!("table:{}", table.name), (indexes.collect(), record))
+    });
+    let signatures = calls.chain(tables).map(|(name, (parameters, reply))| {
         let named = |(name, schema): (&str, _)| (name.replace("r#", ""), schema);
-        Some(wit::Signature {
+        wit::Signature {
             name,
             parameters: parameters.into_iter().map(named).collect(),
             reply,
-        })
+        }
     });
     let signatures = signatures.collect();
     let definitions = generator.take_definitions(true).into_iter();

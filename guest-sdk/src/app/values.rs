@@ -49,9 +49,9 @@ impl Argument<String> for &str {
     }
 }
 
-/// Decodes the argument of the parameter `name`.
+/// Decodes the argument of the parameter `name`. One that is left out is null.
 pub fn decode_argument<T: DeserializeOwned>(name: &str, bytes: Option<&[u8]>) -> Result<T> {
-    let bytes = bytes.unwrap_or_default();
+    let bytes = bytes.unwrap_or(if is_text::<T>() { b"" } else { b"null" });
     let as_text = || match str::from_utf8(bytes) {
         Ok(text) => T::deserialize(Value::from(text)),
         Err(_) => Err(de::Error::custom("it is not UTF-8 text")),

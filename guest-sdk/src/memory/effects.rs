@@ -24,7 +24,7 @@ pub(crate) struct Owner {
     /// All commands of the guest.
     pub(crate) commands: &'static [CommandSpec],
     /// The number of arguments of a write command that the host adds for workflows.
-    pub(crate) workflow_args: fn(&str) -> Option<usize>,
+    pub(crate) workflow_args: fn(&str) -> Option<std::ops::RangeInclusive<usize>>,
 }
 
 pub(crate) fn start_http(name: &[u8], request: Http, on_end: Call) -> Result<()> {
@@ -194,9 +194,9 @@ impl Owner {
     /// is the number of arguments that the host will append.
     fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
         if let Some(id) = call.args.first()
-            && let Some(args) = (self.workflow_args)(&call.command)
+            && let Some(counts) = (self.workflow_args)(&call.command)
         {
-            return match call.args.len() + more == args {
+            return match counts.contains(&(call.args.len() + more)) {
                 true => Ok(hash(id)),
                 false => Err(cannot(call, "wrong number of arguments")),
             };

@@ -115,7 +115,7 @@ impl<T: Vnode> TestVnode<T> {
         args: &[Vec<u8>],
     ) -> Result<Reply> {
         let name = procedure.policy.name;
-        if args.len() != procedure.parameters.len() {
+        if !procedure.counts().contains(&args.len()) {
             return Err(wrong_arity(name));
         }
         match self.run_twice(name, &Input::Args(args.to_vec()))? {

@@ -4,6 +4,7 @@
 mod usage;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use self::usage::{Usage, check_event, check_name};
 use super::later::is_transient;
@@ -71,12 +72,12 @@ impl<T: Vnode> TestVnode<T> {
         name.to_ascii_uppercase().starts_with("WORKFLOW.") || T::APP.workflow(name).is_some()
     }
 
-    /// The number of arguments of a write command that the host adds for workflows.
-    pub(super) fn workflow_args(name: &str) -> Option<usize> {
+    /// The numbers of arguments of a write command that the host adds for workflows.
+    pub(super) fn workflow_args(name: &str) -> Option<RangeInclusive<usize>> {
         match name.to_ascii_uppercase().as_str() {
-            "WORKFLOW.SIGNAL" => Some(3),
-            "WORKFLOW.CANCEL" | "WORKFLOW.RETRY" => Some(1),
-            _ => Some(T::APP.workflow(name)?.procedure.parameters.len()),
+            "WORKFLOW.SIGNAL" => Some(3..=3),
+            "WORKFLOW.CANCEL" | "WORKFLOW.RETRY" => Some(1..=1),
+            _ => Some(T::APP.workflow(name)?.procedure.counts()),
         }
     }
 
@@ -87,9 +88,9 @@ impl<T: Vnode> TestVnode<T> {
             return Err(wrong_arity(&name));
         };
         let is_internal = INTERNAL.contains(&name.as_str());
-        match Self::workflow_args(&name).or((name == "WORKFLOW.STATUS").then_some(1)) {
+        match Self::workflow_args(&name).or((name == "WORKFLOW.STATUS").then_some(1..=1)) {
             None if !is_internal => return Err(format!("unknown command '{name}'").into()),
-            Some(count) if count != args.len() + 1 => return Err(wrong_arity(&name)),
+            Some(counts) if !counts.contains(&(args.len() + 1)) => return Err(wrong_arity(&name)),
             _ => self.memory.limits.check_key(id)?,
         }
         // The call may reach this workflow too, so it runs while that is still in the map.

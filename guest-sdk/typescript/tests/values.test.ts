@@ -126,6 +126,8 @@ test('the signatures have what web clients may call, with shared named types', (
   const { signatures, definitions } = guest.app!.describeTypes();
   const item = '{"$ref":"#/$defs/Item"}';
   const key = '{"type":"string","pattern":"^a\\\\.b:"}';
+  const [hidden] = signatures.splice(1, 1);
+  assert.match(`${hidden?.name} ${hidden?.reply}`, /^HIDDEN .*"properties"/);
   assert.deepEqual(signatures, [
     { name: 'ADD_ITEM', parameters: [['key', key], ['item', item]], reply: '{"type":"null"}' },
     { name: 'TREE', parameters: [], reply: '{"$ref":"#/$defs/TREE_returns"}' },
@@ -133,6 +135,16 @@ test('the signatures have what web clients may call, with shared named types', (
     { name: 'WEB.ITEMS', parameters: [], reply: `{"type":"array","items":${item}}` },
   ]);
   assert.deepEqual(definitions.map(([name]) => name), ['Item', 'TREE_returns']);
+});
+
+test('optional parameters at the end may be left out', async () => {
+  const params = { a: z.int().optional(), b: z.int(), c: z.int().default(4) };
+  const sum = procedure('sum', { summary: '', params, returns: z.int(), run: ({ b, c }) => b + c });
+  assert.equal(await sum.handle(['1', '2']), 6);
+  assert.equal(await sum.handle(['1', '2', '3']), 5);
+  for (const words of [['1'], ['1', '2', '3', '4']]) {
+    await assert.rejects(sum.handle(words), /wrong number of arguments/);
+  }
 });
 
 test('a bad declaration says what to change', () => {

@@ -12,7 +12,7 @@ from wit_world.imports import request
 
 from .. import _json, app
 from .._calls import CommandCall, HostCall, ProcedureRun
-from .._describe import describe
+from .._describe import describe, describe_private
 from .._failure import as_error
 from .._resp import resp, resp_error
 from ..web import Request, Response
@@ -113,7 +113,7 @@ class Signatures(exports.Signatures):
                 [(parameter, _json.dumps(schema)) for parameter, schema in types.parameters],
                 _json.dumps(types.reply),
             )
-            for name, types in calls.items()
+            for name, types in (calls | describe_private(application())).items()
         ]
         named = [(name, _json.dumps(schema)) for name, schema in definitions.items()]
         return wit_signatures.Description(signatures, named)

@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 from .. import _json
 from .._codecs import Definitions, Mismatch
 from .._hints import codec_of
+from .._listing import TABLES
 from .._values import Error
 from ._key import SortKey, encode_key
 
@@ -44,6 +45,7 @@ class Definition(Generic[R]):
         self.indexes: list[Index[R, Any]] = []
         self._codec, known = codec_of(record), Definitions()
         self._has_floats = '"number"' in _json.dumps([self._codec.schema(known), known.schemas])
+        TABLES[name] = self._codec, self.index_names
 
     def index_names(self) -> list[str]:
         return [one.name for one in self.indexes] + [one.name for one in self.shared]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::Entry;
 use super::query::Selection;
-use super::{Entry, full_name};
+use crate::app::types::Describe;
 use crate::app::{Commands, Policy};
 use crate::effects::{self, Call};
 use crate::store::Range;
@@ -43,16 +44,17 @@ const POLICIES: &[Policy] = &[
     Policy::of("INDEX.READ").internal(),
 ];
 
-/// Lists the types of records that have indexes, for [`App::indexes`](crate::app::App::indexes):
-/// `indexes![Book, Loan]`.
+/// Lists the types of records, for [`App::indexes`](crate::app::App::indexes):
+/// `indexes![Book, Loan]`. A rollout knows the fields of those that derive `JsonSchema`.
 #[macro_export]
 macro_rules! indexes {
     ($($record:ty),+ $(,)?) => {{
         struct Listed;
 
         impl $crate::table::IndexedTables for Listed {
-            const ALL: &'static [$crate::table::Indexed] =
-                &[$($crate::table::Indexed::of::<$record>()),+];
+            const ALL: &'static [$crate::table::Indexed] = &[$(
+                $crate::table::Indexed::of::<$record>($crate::describe_types!(() -> $record))
+            ),+];
         }
 
         <Listed as $crate::table::IndexedTables>::COMMANDS
@@ -68,6 +70,7 @@ pub trait IndexedTables: Sized {
         specs: SPECS,
         policies: POLICIES,
         handlers: &[names::<Self>, fill::<Self>, set, read],
+        tables: Self::ALL,
     };
 }
 
@@ -78,19 +81,21 @@ type Stage = fn(&[u8], &[u8], &mut u32) -> Result<Option<Vec<u8>>>;
 /// A table whose indexes the host fills.
 #[derive(Debug)]
 pub struct Indexed {
-    names: fn() -> Vec<String>,
+    pub(crate) name: &'static str,
+    pub(crate) indexes: fn() -> Vec<&'static str>,
+    pub(crate) record: Describe,
     stages: [Stage; 3],
 }
 
 impl Indexed {
     /// The table of these records.
-    pub const fn of<R: Record>() -> Indexed {
+    pub const fn of<R: Record>(record: Describe) -> Indexed {
         Indexed {
-            names: || {
+            name: R::TABLE,
+            record,
+            indexes: || {
                 let own = R::INDEXES.iter().map(|one| one.definition().name);
-                own.chain(R::SHARED.iter().map(|one| one.name()))
-                    .map(full_name::<R>)
-                    .collect()
+                own.chain(R::SHARED.iter().map(|one| one.name())).collect()
             },
             stages: [fill_own::<R>, share::<R, true>, share::<R, false>],
         }
@@ -135,7 +140,11 @@ fn share<R: Record, const RECORDS: bool>(
 }
 
 fn names<T: IndexedTables>(_: &Command) -> Result<Reply> {
-    let names = Vec::from_iter(T::ALL.iter().flat_map(|table| (table.names)()));
+    let names = Vec::from_iter(T::ALL.iter().flat_map(|table| {
+        (table.indexes)()
+            .into_iter()
+            .map(|index| format!("{}.{index}", table.name))
+    }));
     json::encode(&names).map(Reply::bulk)
 }
 

@@ -5,7 +5,7 @@ import { CommandError } from '../error.ts';
 import type { Spec } from '../spec.ts';
 import { expectUse } from '../unused.ts';
 import { PendingCall } from './call.ts';
-import { commandName, decodeArgs, encodeArgs, signatureOf } from './signature.ts';
+import { arityOf, commandName, decodeArgs, encodeArgs, signatureOf, takes } from './signature.ts';
 import type { Args, CallArgs, Declared, NoParams, Params } from './signature.ts';
 import type { Result, Returned, Signature } from './signature.ts';
 import { decodeReply, encodeReply, type Returns } from './values.ts';
@@ -56,7 +56,7 @@ function specOf(signature: Signature, command: EntityCommand, example: string, l
   const { name, summary, params, returns, visibility } = signature;
   const syntax = ['key', ...params.map(([param]) => param)].join(' ');
   const run = (words: readonly Binary[]) => {
-    if (words.length !== params.length + 1) {
+    if (!takes(signature, words.length - 1)) {
       throw new CommandError(`wrong number of arguments; usage: ${name} ${syntax}`);
     }
     const self = locate(toText(words[0]!) ?? '');
@@ -71,7 +71,7 @@ function specOf(signature: Signature, command: EntityCommand, example: string, l
     name,
     summary,
     syntax,
-    arity: params.length + 2,
+    arity: arityOf(signature, 1),
     kind: command.kind,
     keys: { first: 1, last: 1, step: 1 },
     blind: false,

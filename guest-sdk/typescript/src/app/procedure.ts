@@ -2,7 +2,8 @@
 
 import type { Binary } from '../binary.ts';
 import type { Reply } from '../reply.ts';
-import { commandName, decodeArgs, encodeArgs, signatureOf } from './signature.ts';
+import { CommandError } from '../error.ts';
+import { commandName, decodeArgs, encodeArgs, signatureOf, takes } from './signature.ts';
 import type { Args, CallArgs, Declared, NoParams, Params } from './signature.ts';
 import type { Returned, Signature } from './signature.ts';
 import { encodeReply, type Returns } from './values.ts';
@@ -29,7 +30,11 @@ export function procedure<P extends Params = NoParams, R extends Returns = undef
     new Promise<Returned<R>>((resolve) => resolve(run(encodeArgs(signature, args))));
   return Object.assign(callable, {
     signature,
-    handle: async (words: Binary[]) =>
-      encodeReply(returns, await run(words), visibility === 'internal'),
+    handle: async (words: Binary[]) => {
+      if (!takes(signature, words.length)) {
+        throw new CommandError(`wrong number of arguments for ${signature.name}`);
+      }
+      return encodeReply(returns, await run(words), visibility === 'internal');
+    },
   });
 }

@@ -2,7 +2,7 @@
 
 import type { Binary } from '../binary.ts';
 import { flawOfName } from '../spec.ts';
-import type { Input, Output, Schema } from './schema.ts';
+import { attempt, check, type Input, type Output, type Schema } from './schema.ts';
 import { decodeArgument, encodeArgument, type Returns } from './values.ts';
 
 export type Params = Record<string, Schema>;
@@ -52,6 +52,8 @@ export interface Signature extends Required<Policy> {
   name: string;
   summary: string;
   params: [name: string, schema: Schema][];
+  /** The number of parameters without the optional ones at the end. */
+  fewest: number;
   returns: Returns;
 }
 
@@ -65,7 +67,28 @@ export function commandName(kind: string, name: string): string {
 
 export function signatureOf(name: string, declared: Declared<Params, Returns>): Signature {
   const { summary, visibility = 'trusted', sensitive = false, params = {}, returns } = declared;
-  return { name, summary, visibility, sensitive, params: Object.entries(params), returns };
+  const all = Object.entries(params);
+  const fewest = all.map(([, schema]) => isOptional(schema)).lastIndexOf(false) + 1;
+  return { name, summary, visibility, sensitive, params: all, fewest, returns };
+}
+
+function isOptional(schema: Schema): boolean {
+  try {
+    return !attempt(schema, null).issues;
+  } catch {
+    // A transform may throw for null. `describeTypes` reports what is no schema at all.
+    return false;
+  }
+}
+
+/** Whether a call may have this many arguments, apart from a key or an id. */
+export function takes({ params, fewest }: Signature, count: number): boolean {
+  return count >= fewest && count <= params.length;
+}
+
+/** The arity of a call that has `before` more arguments in front. */
+export function arityOf({ params, fewest }: Signature, before: number): number {
+  return (1 + before + fewest) * (fewest < params.length ? -1 : 1);
 }
 
 // These two loop by index, because the engine optimises neither closures nor iterators away.
@@ -91,7 +114,11 @@ export function decodeArgs<P extends Params>(
   const args: Record<string, unknown> = {};
   for (let i = 0; i < params.length; i++) {
     const { 0: name, 1: schema } = params[i]!;
-    args[name] = decodeArgument(name, schema, words[first + i] ?? '');
+    const word = words[first + i];
+    args[name] =
+      word === undefined
+        ? check(schema, null, `the argument ${name} is missing`)
+        : decodeArgument(name, schema, word);
   }
   return args as Args<P>;
 }

@@ -1,5 +1,6 @@
 // Describes the types of an application as JSON Schema; see `wit/signatures.wit`.
 
+import { tables } from '../table/listing.ts';
 import { hasNativeTypes } from './native.ts';
 import { jsonSchemaOf, type JsonSchema, type Schema } from './schema.ts';
 import type { Signature } from './signature.ts';
@@ -65,7 +66,24 @@ function keySchema(prefix: string): string {
   return JSON.stringify({ type: 'string', pattern });
 }
 
-/** It also converts the schemas that no web client sees, so that the build finds a bad one. */
+/** A table's parameters are its indexes, and its reply is its record. */
+function describeTables(): Description['signatures'] {
+  return [...tables].map(([name, { schema, indexes, shared }]) => ({
+    name: `table:${name}`,
+    parameters: [...indexes, ...shared].map((index) => [index.name, '{}']),
+    reply: describeRecord(schema),
+  }));
+}
+
+function describeRecord(schema: Schema): string {
+  try {
+    return JSON.stringify(jsonSchemaOf(schema));
+  } catch {
+    // A record only has to be stored as JSON, even if JSON Schema cannot describe it.
+    return '{}';
+  }
+}
+
 export function describeTypes(
   commands: (Typed & { prefix: string })[],
   procedures: Typed[],
@@ -78,13 +96,15 @@ export function describeTypes(
   function describe(signature: Signature, first: [string, string][], reply: string, force = false) {
     const { name, visibility, params, returns } = signature;
     const isShown = force || visibility === 'public' || visibility === 'anonymous';
-    const target = isShown ? definitions : new Definitions();
+    // Clients see all definitions, so a private schema keeps its own.
+    const print = (place: string, schema: Schema) =>
+      isShown ? definitions.add(place, schema) : JSON.stringify(convert(place, schema));
     const rest = params.map(([param, schema]): [string, string] => [
       param,
-      target.add(`${name}.${param}`, schema),
+      print(`${name}.${param}`, schema),
     ]);
-    if (returns) reply = target.add(`${name}.returns`, returns);
-    if (isShown) signatures.push({ name, parameters: [...first, ...rest], reply });
+    if (returns) reply = print(`${name}.returns`, returns);
+    signatures.push({ name, parameters: [...first, ...rest], reply });
   }
 
   const nothing = '{"type":"null"}';
@@ -97,7 +117,8 @@ export function describeTypes(
     describe(start, [['id', '{"type":"string"}']], '{"type":"boolean"}');
   }
   for (const { signature } of routes) {
-    describe(signature, [], '{}', signature.params.length > 0 || signature.returns !== undefined);
+    if (signature.params.length > 0 || signature.returns) describe(signature, [], '{}', true);
   }
+  signatures.push(...describeTables());
   return { signatures, definitions: [...definitions.all].sort() };
 }

@@ -4,7 +4,7 @@ import request from 'vnode:host/request@0.1.0';
 
 import type { Addressed } from '../app/procedure-run.ts';
 import { fromError } from '../app/results.ts';
-import type { Signature } from '../app/signature.ts';
+import { arityOf, type Signature } from '../app/signature.ts';
 import { withoutRows } from '../app/task.ts';
 import { fromText, toBytes } from '../binary.ts';
 import type { Failure } from './failure.ts';
@@ -18,8 +18,11 @@ export const taskHost = withoutRows({
   log: (level, message) => host.log(level, message),
 });
 
-export function witDeclaration({ name, summary }: Signature, params: string[]) {
-  return { name, summary, syntax: params.join(' '), arity: params.length + 1 };
+export function witDeclaration(signature: Signature, params: string[]) {
+  const { name, summary } = signature;
+  // A route has no arguments, although its signature may have a body.
+  const arity = params.length ? arityOf(signature, params.length - signature.params.length) : 1;
+  return { name, summary, syntax: params.join(' '), arity };
 }
 
 export function paramNames({ params }: Signature): string[] {

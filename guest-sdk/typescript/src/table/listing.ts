@@ -1,4 +1,11 @@
-// Only a listed table can keep a shared index, so an application must not forget one.
+// The tables of an application. Only a listed one can keep a shared index.
+
+import type { Schema } from '../app/schema.ts';
+
+type Named = { name: string }[];
+
+/** All tables, by name. */
+export const tables = new Map<string, { schema: Schema; indexes: Named; shared: Named }>();
 
 const [shared, listed] = [new Set<string>(), new Set<string>()];
 

@@ -3,6 +3,7 @@
 import { check, type Input, type Output, type Schema } from '../app/schema.ts';
 import { CommandError } from '../error.ts';
 import { encode, type SortKey } from './key.ts';
+import { tables } from './listing.ts';
 import { change, fillIndexes } from './maintenance.ts';
 import { Query, type Bound } from './query.ts';
 import { Rows, type Definition, type Index } from './rows.ts';
@@ -151,5 +152,6 @@ export function table<S extends Schema, K extends Key, I extends Record<keyof I,
       valueFor: (record) => encode(value(record)),
     })),
   };
+  tables.set(name, definition);
   return { of: (entity) => new Table(new Rows(definition, entity.key)), [DEFINITION]: definition };
 }

@@ -177,9 +177,6 @@ export class TestNode extends CommandNode {
     const service = call.service === undefined ? from : this.find(call.service);
     const procedure = service?.guest.app?.procedures.get(call.command.toUpperCase());
     if (!service || !procedure) return this.invoke(from, call, sender).reply();
-    if (call.args.length !== procedure.signature.params.length) {
-      throw new CommandError(`wrong number of arguments for ${call.command}`);
-    }
     const body = () => procedure.handle(call.args);
     return this.limits.checkedReply(this.runProcedure(service, sender, body, true, { step }));
   }
@@ -194,9 +191,6 @@ export class TestNode extends CommandNode {
     const procedure = app?.procedures.get(name);
     if (!procedure) return this.execute(service, name, words, sender);
     this.limits.checkArgs(words);
-    if (words.length !== procedure.signature.params.length) {
-      throw new CommandError(`wrong number of arguments for ${name}`);
-    }
     const value = this.runProcedure(service, sender, () => procedure.handle(words), true);
     const reply = plain(this.limits.checkedReply(value));
     return { done: true, reply: () => reply };

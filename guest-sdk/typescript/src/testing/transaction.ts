@@ -12,7 +12,7 @@ import type { Spec } from '../spec.ts';
 import { nextOccurrence } from './cron.ts';
 import { explicitTag, privatePrefix, route, tagOf } from './keys.ts';
 import { atMost, checkRequest, sizeOfCall, type Limits } from './limits.ts';
-import { workflowArgs } from './workflows.ts';
+import { admits, workflowArity } from './workflows.ts';
 
 const EFFECTS_MAX = 1024;
 const QUEUE_MAX = 1000;
@@ -243,14 +243,11 @@ export class MemoryTransaction implements Host {
     const { service } = this.scope;
     const name = command.toUpperCase();
     const spec = service.specs.find((spec) => spec.name === name && spec.kind === 'write');
-    const least = spec
-      ? Math.abs(spec.arity) - 1
-      : workflowArgs(name, service.app?.workflows.get(name));
-    if (least === undefined || name === 'WORKFLOW.STATUS') {
+    const arity = spec?.arity ?? workflowArity(name, service.app?.workflows.get(name));
+    if (arity === undefined || name === 'WORKFLOW.STATUS') {
       throw new CommandError(`${name} is not a write command of ${service.name}`);
     }
-    const count = args.length + more;
-    if (spec && spec.arity < 0 ? count < least : count !== least) {
+    if (!admits(arity, args.length + more)) {
       throw new CommandError(`wrong number of arguments for ${name}`);
     }
     return spec ? route(spec, args) : tagOf(args[0] ?? '');

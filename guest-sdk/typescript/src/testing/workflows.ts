@@ -1,6 +1,7 @@
 // Runs the workflows of one service. Each result replays a workflow from its start, as a host may.
 // Attempts, sleeps and deadlines happen in `TestNode.advance`.
 
+import { arityOf } from '../app/signature.ts';
 import type { Addressed } from '../app/procedure-run.ts';
 import type { Outcome, Surroundings } from '../app/task.ts';
 import { CONTINUE, type Step } from '../app/workflow-run.ts';
@@ -51,11 +52,16 @@ const cancelled = () => failure('CANCELLED', 'the workflow was cancelled');
 const awaitedBy = ({ steps, outcome }: Instance) =>
   outcome ? [] : [...steps].filter(([, logged]) => logged.isAwaited);
 
-/** The number of arguments of a command, if the host adds it for workflows. */
-export function workflowArgs(command: string, declared: Workflow | undefined): number | undefined {
-  if (declared) return declared.signature.params.length + 1;
-  if (command === 'WORKFLOW.SIGNAL') return 3;
-  return /^WORKFLOW\.(CANCEL|STATUS|RETRY)$/.test(command) ? 1 : undefined;
+/** The arity of a command, if the host adds it for workflows. */
+export function workflowArity(command: string, declared: Workflow | undefined): number | undefined {
+  if (declared) return arityOf(declared.signature, 1);
+  if (command === 'WORKFLOW.SIGNAL') return 4;
+  return /^WORKFLOW\.(CANCEL|STATUS|RETRY)$/.test(command) ? 2 : undefined;
+}
+
+/** Whether an arity admits this many arguments after the name. */
+export function admits(arity: number, count: number): boolean {
+  return arity < 0 ? count + 1 >= -arity : count + 1 === arity;
 }
 
 export class Workflows {
@@ -65,13 +71,13 @@ export class Workflows {
 
   /** Whether the host adds a command of this name. */
   has(command: string): boolean {
-    return workflowArgs(command, this.backend.declared(command)) !== undefined;
+    return workflowArity(command, this.backend.declared(command)) !== undefined;
   }
 
   call(command: string, args: Binary[], user?: VerifiedUser): Reply {
     const [id = '', event = '', payload = ''] = args;
     const declared = this.backend.declared(command);
-    if (args.length !== workflowArgs(command, declared)) {
+    if (!admits(workflowArity(command, declared) ?? 0, args.length)) {
       throw new CommandError(`wrong number of arguments for ${command}`);
     }
     this.backend.limits.checkKey(id);
