@@ -1,8 +1,10 @@
 //! What a web application declares in addition to its descriptor; see wit/app.wit.
 
+pub mod additions;
 #[doc(hidden)]
 pub mod atomic;
 pub mod end_user;
+pub mod evolution;
 pub mod files;
 pub mod pattern;
 pub mod request_options;
@@ -123,6 +125,17 @@ pub struct Manifest {
     pub signatures: BTreeMap<String, Signature>,
     /// The named types to which those refer.
     pub definitions: BTreeMap<String, serde_json::Value>,
+    /// The declared tables, by name.
+    pub tables: BTreeMap<String, Table>,
+}
+
+/// The declaration of a table.
+#[derive(Debug)]
+pub struct Table {
+    /// The JSON Schema of its records.
+    pub record: serde_json::Value,
+    /// The names of its indexes, including the shared ones.
+    pub indexes: Vec<String>,
 }
 
 /// The types of a call, as JSON Schemas; see wit/signatures.wit.

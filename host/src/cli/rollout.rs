@@ -294,9 +294,9 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         if rollout.guard == GuardState::On {
             session.print(
                 "the rollout is still guarded: both versions run each command until enough \
-                 results have been compared, and clients get the old version's\na difference, \
-                 even an added field, rolls it back and is reported by `host status`; finalize now \
-                 if the new version is meant to differ\n",
+                 results have been compared\ndeclared additions are in effect; any other \
+                 difference rolls it back and is reported by `host status`; finalize now if the \
+                 new version is meant to differ\n",
             )?;
         }
         let line = "run `host guest finalize` to discard the old version, or `host guest rollback` to \
@@ -399,11 +399,12 @@ pub(super) fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     };
     list("added", &plan.changes.added);
     list("removed", &plan.changes.removed);
-    let changed = plan.changes.changed.iter();
-    let changed: Vec<String> = changed
-        .map(|one| format!("{} ({})", one.command, one.what.join(", ")))
-        .collect();
-    list("changed", &changed);
+    for one in &plan.changes.changed {
+        list(
+            "changed",
+            &[format!("{} ({})", one.command, one.what.join(", "))],
+        );
+    }
     let (old, new) = (plan.from.schema_writes, plan.to.schema_writes);
     if old != new {
         let how = match (plan.migrates, plan.way_back) {
@@ -434,7 +435,7 @@ pub(super) fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     text.push_str(&format!("soak       {soak} per stage\nrollback   {back}\n"));
     if plan.guarded {
         text.push_str(
-            "guard      both versions run every command, and the old version's result is used\n",
+            "guard      both versions run every command, and must agree in all but declared changes\n",
         );
     }
     for warning in &plan.warnings {

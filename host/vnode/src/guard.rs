@@ -3,7 +3,8 @@
 //! If the versions disagree, the old version's result must be used. So on a guarded vnode the **old
 //! version serves**, and the new version is a *candidate* that dry-runs every command: see `trial`.
 //! The candidate serves only the commands that cannot be compared or are declared to differ, and
-//! [`undo`] records the writes of those commands.
+//! [`undo`] records the writes of those commands. It also serves a command whose results agree but
+//! for the declared additions, because the old version would drop those.
 //!
 //! This file has the state that the vnodes of a node share for one rollout.
 
@@ -15,6 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use vnode_protocol::app::additions::Additions;
+use vnode_protocol::app::evolution::Evolution;
+use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::entities::shared;
 use vnode_ring::rollout::guard::{Distance, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
@@ -80,6 +84,7 @@ pub struct Guard {
     rollout: u64,
     /// The role of each command, by command number.
     roles: Vec<Role>,
+    additions: Arc<Additions>,
     /// The names of the write commands whose results are compared between the versions.
     writes: BTreeSet<String>,
     /// Whether the new version has timed out. After a timeout it is skipped for commands that the
@@ -113,8 +118,23 @@ impl Guard {
     /// id `rollout`.
     pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
         let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (number, comparable) in (0..).zip(new.comparable(old)) {
+        let [from, to] = [old, new].map(|one| (one.guest.descriptor(), one.guest.manifest()));
+        let additions = Evolution::of(from, to).additions;
+        let only_gains_arguments = |(old, new): (&CommandSpec, &CommandSpec)| {
+            let arity = old.arity;
+            additions.old_counts(&new.name).is_some()
+                && old.behaves_like(&CommandSpec {
+                    arity,
+                    ..new.clone()
+                })
+        };
+        for (number, is_alike) in (0..).zip(new.comparable(old)) {
             let spec = new.command(number);
+            let comparable = is_alike
+                || old
+                    .command(number)
+                    .zip(spec)
+                    .is_some_and(only_gains_arguments);
             let name = spec.map(|spec| spec.name.clone()).unwrap_or_default();
             // Each version fills its own indexes.
             let is_expected = expected.has(&name) || shared::is_command(&name);
@@ -135,6 +155,7 @@ impl Guard {
         Guard {
             rollout,
             roles,
+            additions: Arc::new(additions),
             writes,
             overran: AtomicBool::new(false),
             done: AtomicBool::new(false),
@@ -185,6 +206,37 @@ impl Guard {
     pub(crate) fn role(&self, command: u16) -> Role {
         let role = self.roles.get(usize::from(command));
         role.copied().unwrap_or(Role::New)
+    }
+
+    /// The role of one call. The old version would refuse an added argument, and would ignore an
+    /// added field by which a read selects its result.
+    pub(crate) fn role_of_call(
+        &self,
+        (number, spec): (u16, Option<&CommandSpec>),
+        args: &[impl AsRef<[u8]>],
+    ) -> Role {
+        let (role, additions) = (self.role(number), &self.additions);
+        let Some(spec) = spec.filter(|_| !additions.is_empty()) else {
+            return role;
+        };
+        if (additions.old_counts(&spec.name)).is_some_and(|old| !old.contains(&args.len())) {
+            Role::New
+        } else if !spec.writes() && args.iter().any(|arg| additions.occur_in(arg.as_ref())) {
+            role.max(Role::Declared)
+        } else {
+            role
+        }
+    }
+
+    /// What only the new version declares.
+    pub(crate) fn additions(&self) -> &Arc<Additions> {
+        &self.additions
+    }
+
+    /// Whether a write of the old version may drop what the new version has stored.
+    #[doc(hidden)]
+    pub fn has_additions(&self) -> bool {
+        !self.additions.is_empty()
     }
 
     /// Notes that the rollout has reached all partitions.

@@ -11,6 +11,7 @@ use vnode_wasm::{
     CommandRef, CoveragePage, Done, GuestError, Instance, Prepared, Scope, VnodeState,
 };
 
+use crate::guard::{self, Guard};
 use crate::guest_version::GuestVersion;
 use crate::op::codec::EncodedTransaction;
 use crate::origin::Trigger;
@@ -201,10 +202,21 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// The command numbers (ids) of all commands in the job.
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> {
-        let steps = self.steps.unwrap_or_default().iter();
-        steps.map(|step| step.number).chain([self.number])
+    /// The role of each of the job's calls under a guard. `version` is the new one.
+    pub(crate) fn roles(
+        &self,
+        guard: &Guard,
+        version: &GuestVersion,
+    ) -> SmallVec<[guard::Role; 8]> {
+        let command = |number| (number, version.command(number));
+        let steps = self.steps.unwrap_or_default().iter().flat_map(|step| {
+            (step.calls.iter()).map(|call| guard.role_of_call(command(step.number), &call.args))
+        });
+        let own = match self.steps {
+            Some(_) => guard.role(self.number),
+            None => guard.role_of_call(command(self.number), self.command.args),
+        };
+        steps.chain([own]).collect()
     }
 
     /// The job's first key; empty if it has none.

@@ -1,6 +1,7 @@
 //! One guest version's result for a command, and the differences between two such results.
 
 mod indexes;
+mod pruning;
 mod table_rows;
 
 use std::collections::BTreeMap;

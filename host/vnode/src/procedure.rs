@@ -4,11 +4,13 @@
 //! host also keeps a [`Log`], from which another instance can reach the same point.
 
 mod comparison;
+mod pruning;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_wasm::app::{Call, Context, Cursor, Input, Operation, ProcedureInstance, Progress, Step};
+use vnode_protocol::app::additions::Additions;
+use vnode_wasm::app::{Call, Context, Cursor, Input, Operation, ProcedureInstance, Progress};
 use vnode_wasm::{Budget, GuestError};
 
 pub use self::comparison::Candidate;
@@ -34,6 +36,8 @@ pub struct Log {
     pub rounds: Vec<Round>,
     /// The number of dropped rounds.
     pub dropped: usize,
+    /// What may differ between the steps of the two versions that share the log under a guard.
+    pub additions: Option<Arc<Additions>>,
 }
 
 /// What a procedure has asked for in one round, and what it was resumed with.
@@ -84,17 +88,10 @@ impl Log {
             None => instance.start((self.id, &self.name), &self.input, cursor, is_quiet)?,
             Some(round) => instance.resume(self.id, &round.results, cursor, is_quiet)?,
         };
-        match (logged, &progress.step) {
-            (None, _) => Ok(Some(progress)),
-            (Some(logged), Step::Waiting(calls))
-                if comparison::are_alike(calls, &logged.calls)
-                    && comparison::are_operations_alike(
-                        &progress.operations,
-                        &logged.operations,
-                    ) =>
-            {
-                Ok(None)
-            }
+        let additions = self.additions.as_deref();
+        match logged {
+            None => Ok(Some(progress)),
+            Some(logged) if comparison::repeats(&progress, logged, additions) => Ok(None),
             _ => Err(GuestError::Contract(format!(
                 "{} made other calls when it was replayed; a procedure must not depend on global \
                  variables or on the order of a hash map",

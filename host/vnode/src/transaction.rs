@@ -30,7 +30,7 @@ pub(crate) struct Step {
     /// The command's number in the service.
     pub(crate) number: u16,
     database: u8,
-    calls: Vec<TypedCommand>,
+    pub(crate) calls: Vec<TypedCommand>,
 }
 
 /// Splits a transaction into the steps to run. Returns `None` if a watched key has changed.

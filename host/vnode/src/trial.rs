@@ -7,7 +7,9 @@
 //! | `guarded` | the old version, unless the command cannot be compared | every command | is diagnosed, and rolls the rollout back |
 //! | `shadow` | the assigned version | a rate-limited sample | is counted |
 
+mod batched;
 mod compare;
+mod diagnosis;
 mod guarded;
 mod refill;
 mod shadow;
@@ -78,7 +80,7 @@ impl Trial {
     #[inline]
     pub(crate) fn needs_typed(&self, runner: &GuestRunner, command: u16) -> bool {
         self.guard.as_ref().is_some_and(|guard| {
-            runner.has_candidate() && !runner.runs_both()
+            runner.has_candidate() && (!runner.runs_both() || guard.has_additions())
                 || guard.role(command) != Role::Compared
                 || runner.serving().is_typed(command)
         })
@@ -120,7 +122,7 @@ impl Trial {
         budget: Duration,
     ) -> Result<(), GuestError> {
         if let Some(guard) = &self.guard {
-            guarded::follow(runner, guard, &mut call, (answers, took), budget)?;
+            batched::follow(runner, guard, &mut call, (answers, took), budget)?;
         }
         if let Some(shadow) = &mut self.shadow {
             shadow.follow(runner, call.requests, (answers, took), budget / 2);

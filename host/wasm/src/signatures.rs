@@ -1,12 +1,12 @@
-//! Reads the types that a guest declares for its clients; see wit/signatures.wit.
+//! Reads the types that a guest declares; see wit/signatures.wit.
 
 use serde_json::Value;
-use vnode_protocol::app::{Manifest, Signature};
+use vnode_protocol::app::{Manifest, Signature, Table};
 
 use crate::optional_exports::signature_types::Description;
 
 /// The limit on all schemas of a guest together.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 4 << 20;
 
 /// Validates the types, and adds them to the manifest.
 pub(crate) fn declare(description: Description, manifest: &mut Manifest) -> Result<(), String> {
@@ -37,7 +37,15 @@ pub(crate) fn declare(description: Description, manifest: &mut Manifest) -> Resu
                 .collect::<Result<_, _>>()?,
             reply: parse(&one.name, &one.reply)?,
         };
-        manifest.signatures.insert(one.name, signature);
+        if let Some(table) = one.name.strip_prefix("table:") {
+            let indexes = Vec::from_iter(signature.parameters.into_iter().map(|(name, _)| name));
+            let record = signature.reply;
+            manifest
+                .tables
+                .insert(table.into(), Table { record, indexes });
+        } else {
+            manifest.signatures.insert(one.name, signature);
+        }
     }
     Ok(())
 }

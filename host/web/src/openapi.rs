@@ -47,18 +47,18 @@ fn call(manifest: &Manifest, spec: &CommandSpec, is_strong: bool) -> Value {
     let count = spec.arity.unsigned_abs().saturating_sub(1) as usize;
     let typed = signature
         .map(|one| &one.parameters)
-        .filter(|all| all.len() == count);
+        .filter(|all| all.len() == count || spec.arity < 0 && all.len() > count);
     let parameters = typed
         .cloned()
         .unwrap_or_else(|| untyped_parameters(spec, count));
     let (names, schemas): (Vec<_>, Vec<_>) = parameters.into_iter().unzip();
-    let rest = if spec.arity < 0 {
+    let rest = if spec.arity < 0 && schemas.len() == count {
         json!({"type": "string"})
     } else {
         json!(false)
     };
     let mut args = json!({"type": "array", "minItems": count, "items": rest});
-    if let (Value::Object(args), 1..) = (&mut args, count) {
+    if let (Value::Object(args), 1..) = (&mut args, schemas.len()) {
         args.insert("prefixItems".into(), schemas.into());
     }
     let is_procedure = manifest.procedures.contains(&spec.name);

@@ -13,6 +13,8 @@ mod concern;
 mod execution;
 mod limits;
 mod log;
+#[doc(hidden)]
+pub mod pruning;
 mod replay;
 pub mod tasks;
 #[cfg(test)]

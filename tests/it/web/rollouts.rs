@@ -17,11 +17,11 @@ fn upgrade(node: &Node, service: &str, variant: &str, more: &str) -> String {
 }
 
 #[test]
-fn a_route_that_adds_a_field_after_the_rollout_is_done_is_announced() {
+fn a_route_that_adds_an_undeclared_field_after_the_rollout_is_done_is_announced() {
     let (node, site) = desk(&[]);
     assert_has(
         &upgrade(&node, "desk", "desk-other", ""),
-        "even an added field",
+        "any other difference",
     );
     assert_eq!(
         site.send("POST /counters/a", "").json()["counts"],

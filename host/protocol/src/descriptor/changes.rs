@@ -126,7 +126,7 @@ impl Changes {
 }
 
 /// Whether arity `new` accepts every argument count that arity `old` accepts. -N is N or more.
-fn admits(old: i32, new: i32) -> bool {
+pub(crate) fn admits(old: i32, new: i32) -> bool {
     match (old, new) {
         (old, new) if old == new => true,
         (_, new) if new < 0 => new.unsigned_abs() <= old.unsigned_abs(),

@@ -48,6 +48,14 @@ impl Versions {
         self.rollout.as_ref().filter(|one| !one.stage.is_over())
     }
 
+    /// The version that clients get: the new one once its rollout is done, even if that is not final.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn served(&self) -> &Release {
+        let done = self.under_way().filter(|one| one.stage == Stage::Done);
+        done.map_or(self.current(), |one| &one.to)
+    }
+
     /// The replaced versions, latest first.
     #[must_use]
     pub fn past(&self) -> &[Release] {

@@ -3,6 +3,9 @@
 //! It collects the comparison results from all nodes, and rolls back if a threshold is exceeded.
 //! Once enough commands have been compared, it lifts the guard so that only the new version runs.
 
+use std::sync::Arc;
+
+use vnode::guard::Guard;
 use vnode_cluster::failpoint;
 use vnode_ring::rollout::gate::{Sample, Verdict, judge};
 use vnode_ring::rollout::guard::{Findings, Tolerance};
@@ -13,10 +16,20 @@ use vnode_ring::{MapChange, Rollout, View};
 use super::{Driver, Gate};
 
 impl Driver {
-    fn breach(&self, findings: &Findings) -> Option<String> {
+    fn guard(&self, service: &str, rollout: &Rollout) -> Option<Arc<Guard>> {
+        self.runtime.registry.service(service)?.guard(rollout.id)
+    }
+
+    fn breach(&self, service: &str, rollout: &Rollout, findings: &Findings) -> Option<String> {
         let limits = &self.runtime.limits;
+        // The old version takes over a command that traps, and drops the added fields.
+        let is_strict = (self.guard(service, rollout)).is_some_and(|one| one.has_additions());
         let tolerance = Tolerance {
-            traps_per_mille: limits.gate.traps_per_mille,
+            traps_per_mille: if is_strict {
+                0
+            } else {
+                limits.gate.traps_per_mille
+            },
             divergence_per_mille: limits.divergence_per_mille,
         };
         let divergence = findings.breach(tolerance);
@@ -39,7 +52,7 @@ impl Driver {
             memory_percent: sample.memory_percent,
             ..Sample::default()
         });
-        let verdict = match self.breach(&findings) {
+        let verdict = match self.breach(service, rollout, &findings) {
             Some(why) => Verdict::Breach(why),
             None => judge(&new, &old, &self.runtime.limits.gate),
         };
@@ -57,15 +70,10 @@ impl Driver {
             compared: findings.total(),
             ..Gate::default()
         };
-        if let Some(why) = self.breach(&findings) {
+        if let Some(why) = self.breach(service, rollout, &findings) {
             return self.roll_back(service, rollout, gate("breach", why)).await;
         }
-        let guard = self
-            .runtime
-            .registry
-            .service(service)
-            .and_then(|one| one.guard(rollout.id));
-        let Some(guard) = guard.filter(|_| complete) else {
+        let Some(guard) = self.guard(service, rollout).filter(|_| complete) else {
             let waiting = gate("guarding", "waiting for results from all nodes".into());
             self.gates().insert(service.to_owned(), waiting);
             return;

@@ -3,6 +3,7 @@
 
 mod calls;
 mod concurrent;
+mod guarded;
 mod idempotency;
 pub(super) mod keys;
 mod query;
@@ -27,7 +28,7 @@ use vnode::service::traffic::outcome_of;
 use vnode_operations::Exchange;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Context, Invocation, Progress, Step};
+use vnode_wasm::app::{Call, Context, Invocation, Step};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
 use self::calls::{Calls, Sequel};
@@ -233,7 +234,12 @@ async fn begin(
     table.check_active(target, None)?;
     route::admit(runtime, service, 1)?;
     let number = u16::try_from(target.command).unwrap_or(u16::MAX);
-    let guarded = Candidate::of(runtime.view().map(), service, number);
+    let guarded = Candidate::of(
+        runtime.view().map(),
+        service,
+        (number, version),
+        &invoke.input,
+    );
     let (version, candidate) = guarded.unwrap_or_else(|| (Arc::clone(version), None));
     let stepper = |execution| {
         Stepper::new(
@@ -251,6 +257,7 @@ async fn begin(
         context: Arc::clone(&context),
         rounds: Vec::new(),
         dropped: 0,
+        additions: candidate.as_ref().and_then(Candidate::additions),
     };
     // A procedure is never probed, because it may have written before it is cut short.
     let mut permit = version.runaways.admit(number, || digest_of(&log));
@@ -352,9 +359,9 @@ impl Procedure<'_> {
         if self.log.dropped + self.log.rounds.len() <= ROUNDS_MAX {
             spans::note_step(self.runtime, begun);
         }
-        let progress = progress.map_err(|error| self.report(error, host))?;
+        let mut progress = progress.map_err(|error| self.report(error, host))?;
         if self.candidate.is_some() {
-            Box::pin(self.compare(&progress)).await;
+            Box::pin(self.compare(&mut progress)).await;
         }
         Ok(match progress.step {
             Step::Waiting(calls) => Next::Round(Round {
@@ -460,26 +467,6 @@ impl Procedure<'_> {
             }
         }
         calls.await
-    }
-
-    /// Lets the new version take the same step, before any of the old version's calls is made.
-    async fn compare(&mut self, old: &Progress) {
-        let Some((mut stepper, candidate)) = self.candidate.take() else {
-            return;
-        };
-        match stepper.step(&self.log).await {
-            Err(error) => candidate.failed(&error),
-            Ok(new) if new == *old && new.is_waiting() => {
-                self.candidate = Some((stepper, candidate));
-            }
-            Ok(new) if new == *old => candidate.agreed(),
-            Ok(new) if candidate.record_known(&self.log, old, &new) => {}
-            Ok(new) => {
-                let (log, old) = (Arc::clone(&self.log), old.clone());
-                let diagnose = move || candidate.diagnose(&log, &old, &new);
-                drop(stepper.on_own_thread(diagnose).await);
-            }
-        }
     }
 
     /// Accounts for memory that the procedure keeps until it ends.

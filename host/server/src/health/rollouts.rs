@@ -34,8 +34,9 @@ pub(super) fn undecided(runtime: &Runtime, view: &View) -> Vec<Problem> {
                  again: {why}",
                 rollout.to.version, rollout.from.version, rollout.from.digest
             );
-            let hint = "if the change is intended, upgrade again with --expect-divergence; \
-                        otherwise confirm the rollback with `host guest rollback`";
+            let hint = "if the change is intended, upgrade again with --expect-divergence, or for \
+                        an added field declare its type; otherwise confirm the rollback with \
+                        `host guest rollback`";
             problems.push(Problem::new("rollout_reverted", text, hint).about(service));
         }
     }

@@ -23,7 +23,7 @@ use vnode_api::backup::{
 use vnode_handoff::survey::survey;
 use vnode_history::intents::settle;
 use vnode_protocol::descriptor::MergePolicy;
-use vnode_ring::rollout::{Release, Stage};
+use vnode_ring::rollout::{Release};
 use vnode_ring::service::{Entry, Mode, Settings};
 use vnode_ring::{MemberStatus, Versions, View};
 use vnode_rollout::deploy::DeployError;
@@ -72,9 +72,11 @@ pub(super) async fn backup_catalog(
 /// The guest version that a backup keeps. A deploy leaves its rollout done but not finalized, so
 /// that is the new one, unless values are still stored in the old one's schema.
 fn release_to_keep(versions: &Versions) -> &Release {
-    let done = versions.under_way().filter(|one| one.stage == Stage::Done);
-    done.filter(|one| one.to.schema_writes == one.from.schema_writes)
-        .map_or(versions.current(), |one| &one.to)
+    let (served, current) = (versions.served(), versions.current());
+    match served.schema_writes == current.schema_writes {
+        true => served,
+        false => current,
+    }
 }
 
 fn describe(

@@ -16,6 +16,7 @@ use vnode_web::project::{recipe_of, settings_of};
 use super::access::Identity;
 use super::backups::leases::require_unleased;
 use super::problem::{OrHint, Problem};
+use super::rollouts::Breaking;
 use super::{Node, deploys, rollouts, services, web};
 use crate::shared::Shared;
 
@@ -80,7 +81,8 @@ pub(super) async fn deploy_project(
         }
         Some(_) if newest.is_some_and(|one| one.digest == deploy.digest) => Code::Keep,
         Some(service) => {
-            let (plan, from, mut terms) = rollouts::review(&node, service, &guest, &query).await?;
+            let (plan, from, mut terms) =
+                rollouts::review(&node, service, &guest, &query, Breaking::NeedsForce).await?;
             deploy.plan = Some(plan);
             // A plan shows what needs force, and is not refused for it.
             terms.forced |= query.plan;

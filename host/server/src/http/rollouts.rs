@@ -59,7 +59,7 @@ pub(super) async fn start_rollout(
     let (keeps_files, body) = (with_files.is_some(), with_files.unwrap_or(body));
     let guest = load(&node, &identity, &service, body.clone()).await?;
     super::web::check_clash(&node, service.name(), None, guest.manifest())?;
-    let (mut plan, from, terms) = review(&node, &service, &guest, &query).await?;
+    let (mut plan, from, terms) = review(&node, &service, &guest, &query, Breaking::Warns).await?;
     if query.plan {
         let kept = "the present static files stay; --static replaces and --no-static removes them";
         plan.warnings.extend(keeps_files.then(|| kept.into()));
@@ -74,6 +74,14 @@ pub(super) async fn start_rollout(
     Ok((StatusCode::ACCEPTED, Json(rollout)).into_response())
 }
 
+/// What follows from a change to a type or route that may break clients or stored records.
+#[derive(Clone, Copy)]
+pub(super) enum Breaking {
+    NeedsForce,
+    /// For the route of plain rollouts, which has always accepted such changes.
+    Warns,
+}
+
 /// Compares a new version with the serving one. Returns the plan, the serving version and the
 /// rollout's terms. Unless only a plan is requested, it refuses changes that need `force`.
 pub(super) async fn review(
@@ -81,6 +89,7 @@ pub(super) async fn review(
     service: &Arc<Service>,
     guest: &Arc<Guest>,
     query: &RolloutQuery,
+    breaking: Breaking,
 ) -> Result<(api::RolloutPlan, Release, RolloutOptions), Problem> {
     let view = node.runtime().view();
     let from = served(&view, service)?;
@@ -102,6 +111,10 @@ pub(super) async fn review(
             .needs_force
             .extend(workflows::divergences(node, service, guest).await);
     }
+    let mut harms = report::add_evolution(&mut changes, &from.guest, guest);
+    if let Breaking::NeedsForce = breaking {
+        changes.needs_force.append(&mut harms);
+    }
     let terms = terms(node, service, query, guest)?;
     let (from, to) = (from.guest.release(), guest.release());
     changes.needs_force.extend(unverified_members(&view, &to));
@@ -120,6 +133,7 @@ pub(super) async fn review(
         changes,
         guest.migrates(),
     );
+    plan.warnings.extend(harms);
     let obstacle = node.rollouts().cannot_guard(&from, &to);
     plan.guarded = !query.unguarded && obstacle.is_none();
     let obstacle = obstacle.filter(|_| !query.unguarded);
@@ -176,10 +190,7 @@ pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>
     let Some(versions) = view.map().versions().get(service.name()) else {
         return Ok(service.base_version());
     };
-    let release = match versions.under_way() {
-        Some(rollout) if rollout.stage == Stage::Done => &rollout.to,
-        _ => versions.current(),
-    };
+    let release = versions.served();
     service.guest_version(&release.digest).ok_or_else(|| {
         let detail = format!("version {} is not on this node yet", release.version);
         Problem::unavailable(detail).hint("retry, or send the request to another node")

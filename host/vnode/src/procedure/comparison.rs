@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
+use vnode_protocol::app::additions::Additions;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::ClusterMap;
@@ -11,11 +12,12 @@ use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_ring::service::Guarding;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Cursor, Operation, ProcedureInstance, Progress, Step};
+use vnode_wasm::app::{Call, Cursor, Input, Operation, ProcedureInstance, Progress, Step};
 
+use super::pruning;
 use crate::guard::{Guard, Role};
 use crate::guest_version::GuestVersion;
-use crate::procedure::{Execution, Log};
+use crate::procedure::{Execution, Log, Round};
 use crate::service::Service;
 
 /// The maximum length of the description of a step.
@@ -27,15 +29,22 @@ pub struct Candidate {
     number: u16,
     old: Arc<GuestVersion>,
     new: Arc<GuestVersion>,
+    /// Whether clients get the new version's command table, and so expect its additions.
+    is_offered: bool,
+    /// Whether the new version may fail to decode the reply of a partition that has not switched.
+    may_lack_fields: bool,
 }
 
 impl Candidate {
     /// If a guarded rollout compares the procedure with this number, returns the version that must
-    /// serve it. Once a partition has switched, also returns the candidate.
+    /// serve it. Once a partition has switched, also returns the candidate. `offered` is the version
+    /// in the command table, which serves a call that uses an addition. Its commands are still
+    /// compared.
     pub fn of(
         map: &ClusterMap,
         service: &Service,
-        number: u16,
+        (number, offered): (u16, &GuestVersion),
+        input: &Input,
     ) -> Option<(Arc<GuestVersion>, Option<Candidate>)> {
         let rollout = map.versions().get(service.name())?.under_way()?;
         let old = service.guest_version(&rollout.from.digest)?;
@@ -49,8 +58,16 @@ impl Candidate {
         if guard.role(number) != Role::Compared || !new.is_procedure(number) {
             return None;
         }
+        let is_offered = offered.digest() == new.digest();
+        let is_unchecked = guard.has_additions() && guard.known(number).0 == Distance::Different;
+        let name = &new.command(number)?.name;
+        if is_offered && (is_unchecked || pruning::uses(guard.additions(), name, input)) {
+            return None;
+        }
         let compares = !rollout.moved().is_empty() && !guard.has_overrun();
         let candidate = Candidate {
+            is_offered,
+            may_lack_fields: guard.additions().requires_new_replies() && !guard.is_done(),
             guard,
             number,
             old: Arc::clone(&old),
@@ -66,6 +83,22 @@ impl Candidate {
         execution
     }
 
+    /// The new version's additions, if it has any.
+    pub fn additions(&self) -> Option<Arc<Additions>> {
+        (self.guard.has_additions()).then(|| Arc::clone(self.guard.additions()))
+    }
+
+    /// Whether the new version's step is taken if it agrees in all but the additions.
+    pub fn is_preferred(&self) -> bool {
+        self.is_offered && self.guard.has_additions()
+    }
+
+    /// The part of the new version's step that is compared with the old version's.
+    pub fn comparable(&self, mut new: Progress, old: &Progress) -> Progress {
+        pruning::prune(self.guard.additions(), &mut new, old);
+        new
+    }
+
     /// Records that both versions have finished with the same result.
     pub fn agreed(&self) {
         self.guard.agreed([self.number], None);
@@ -78,6 +111,14 @@ impl Candidate {
 
     /// Records differing steps, if that needs no diagnosis. Otherwise returns false.
     pub fn record_known(&self, log: &Log, old: &Progress, new: &Progress) -> bool {
+        let is_internal_error = match &new.step {
+            Step::Replied(reply) => reply.starts_with(b"-ERR "),
+            Step::Responded(response) => response.status == 500,
+            Step::Waiting(_) => false,
+        };
+        if self.may_lack_fields && is_internal_error {
+            return true;
+        }
         let cause = match self.guard.known(self.number) {
             (noise, _) if distance(old, new) <= noise => Cause::Nondeterminism(noise),
             (_, true) => Cause::Versions,
@@ -90,7 +131,9 @@ impl Candidate {
     /// Replays the procedure to find out whether its steps differ because the versions do, and
     /// records the result. Blocks the thread.
     pub fn diagnose(&self, log: &Log, old: &Progress, new: &Progress) {
-        let cause = diagnose((old, new), distance, |probe| self.probe(log, probe));
+        let cause = diagnose((old, new), distance, |probe| {
+            Some(self.comparable(self.probe(log, probe)?, old))
+        });
         self.record(cause.unwrap_or(Cause::Versions), log, old, new);
     }
 
@@ -134,9 +177,26 @@ impl Candidate {
     }
 }
 
+/// Whether a replayed round takes the logged step. Under a guard, the other version may have taken
+/// that, so either one may have additions.
+pub(super) fn repeats(replayed: &Progress, logged: &Round, additions: Option<&Additions>) -> bool {
+    let Some(additions) = additions else {
+        return matches!(&replayed.step, Step::Waiting(calls) if are_alike(calls, &logged.calls))
+            && are_operations_alike(&replayed.operations, &logged.operations);
+    };
+    let mut replayed = replayed.clone();
+    let mut logged = Progress {
+        operations: logged.operations.clone(),
+        step: Step::Waiting(logged.calls.clone()),
+    };
+    pruning::prune(additions, &mut replayed, &logged);
+    pruning::prune(additions, &mut logged, &replayed);
+    distance(&replayed, &logged) < Distance::Different
+}
+
 /// Whether two lists have the same calls in the same order. An argument may have its bytes in
 /// another order, as two serializations of one hash map have.
-pub(super) fn are_alike(calls: &[Call], others: &[Call]) -> bool {
+fn are_alike(calls: &[Call], others: &[Call]) -> bool {
     let is_alike = |(call, other): (&Call, &Call)| match (call, other) {
         _ if call == other => true,
         (Call::Command(one), Call::Command(other)) => {
@@ -155,7 +215,7 @@ pub(super) fn are_alike(calls: &[Call], others: &[Call]) -> bool {
 }
 
 /// Like [`are_alike`], for operations.
-pub(super) fn are_operations_alike(operations: &[Operation], others: &[Operation]) -> bool {
+fn are_operations_alike(operations: &[Operation], others: &[Operation]) -> bool {
     let essence = |one: &Operation| {
         let bytes = [one.options.as_bytes(), &one.data].concat();
         (one.id, one.name.clone(), sorted(bytes))

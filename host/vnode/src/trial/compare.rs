@@ -9,6 +9,7 @@ use vnode_ring::rollout::guard::Distance;
 use vnode_wasm::{CoveragePage, GuestError, Instance, Prepared, VnodeState};
 
 use crate::frames::scope;
+use crate::guard::Guard;
 use crate::job::Job;
 use crate::outcome::Outcome;
 use crate::request::Request;
@@ -75,6 +76,21 @@ pub(super) struct Attempt {
     /// How long the command ran. This excludes conversions between schemas, because they are needed
     /// only during the rollout.
     pub(super) took: Duration,
+    /// Whether the rows of an added table have been pruned from the outcome.
+    pub(super) writes_more: bool,
+}
+
+impl Attempt {
+    /// Removes the new version's additions from its outcome. Returns whether there were any.
+    pub(super) fn prune(&mut self, old: Option<&Outcome>, guard: &Guard) -> bool {
+        let Some((new, old)) = self.outcome.as_mut().zip(old) else {
+            return false;
+        };
+        let rows = new.effects.len();
+        let is_extended = new.prune(old, guard.additions());
+        self.writes_more = new.effects.len() < rows;
+        is_extended
+    }
 }
 
 /// Runs a job without committing it.
@@ -104,6 +120,7 @@ pub(super) fn attempt(
             outcome,
             next,
             took,
+            writes_more: false,
         },
     ))
 }

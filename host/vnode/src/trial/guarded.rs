@@ -1,22 +1,19 @@
 //! The policy of a guarded rollout. The old version serves the commands. The new version (the
 //! *candidate*) must give the same result before any write is committed or any reply is sent.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vnode_replica::entities::shared::FILL;
-use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
+use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
-use vnode_wasm::{Answer, Budget, CoveragePage, Done, GuestError, Instance, VnodeState, answers};
+use vnode_wasm::{Budget, CoveragePage, Done, GuestError, Instance, Prepared, VnodeState};
 
-use super::compare::{Attempt, Mismatch, Verdict, attempt, compare, compare_answers, repeat_batch};
+use super::compare::{Attempt, Verdict, attempt, compare};
+use super::diagnosis::{judge, record};
 use super::refill;
-use crate::dry_run;
-use crate::frames::GuestCall;
 use crate::guard::{Guard, Role, undo};
 use crate::job::Job;
-use crate::outcome::{Outcome, first_key};
+use crate::outcome::Outcome;
 use crate::runner::{GuestRunner, Stopped};
 
 /// The new version's time limit is the request timeout divided by this number. The new version may
@@ -30,24 +27,17 @@ pub(super) fn execute(
     job: &Job<'_>,
     budget: Duration,
 ) -> Result<Done<CoveragePage>, Stopped> {
-    let roles = || job.numbers().map(|number| guard.role(number));
-    let role = roles().fold(Role::Compared, Role::max);
-    let is_strong = runner.service().is_strong();
-    let commit_uncompared = |instance: &mut Instance, prepared| match job.take_changes {
-        None => undo::commit((guard, is_strong), instance, prepared),
-        Some(_) => {
-            undo::list_as_final(guard, instance.peek());
-            job.commit(instance, prepared)
-        }
-    };
+    let roles = job.roles(guard, runner.version());
+    let role = roles.iter().copied().fold(Role::Compared, Role::max);
     if !runner.has_candidate() {
         // The two versions are not compared at this stage, but a rollback is still possible. If the
         // command's writes were never compared, record them so that they can be undone.
+        let is_strong = runner.service().is_strong();
         let instance = runner.instance()?;
         let prepared = job.prepare(instance, budget)?;
         return Ok(match role {
             Role::Compared => job.commit(instance, prepared),
-            _ => commit_uncompared(instance, prepared),
+            _ => commit_uncompared((guard, is_strong), job, instance, prepared),
         });
     }
     // The node that fills the indexes may learn first that the rollout is done.
@@ -59,21 +49,53 @@ pub(super) fn execute(
     let alone = runner.instance().is_err() || role == Role::New;
     // A transaction may mix commands whose results are allowed to differ between the two versions
     // with commands whose results must match. Run such a transaction on the old version, so that no
-    // unverified result of the new version is committed.
-    let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
+    // unverified result of the new version is committed, unless that would drop added fields.
+    let is_mixed =
+        role == Role::Declared && roles.contains(&Role::Compared) && !guard.has_additions();
     if !alone && (guard.has_overrun() || is_mixed) {
         return serve_old(runner, guard, job, budget);
     }
     if !alone && role == Role::Compared {
         return compare_job(runner, guard, job, budget);
     }
+    serve_new(runner, guard, job, alone, budget)
+}
+
+fn commit_uncompared(
+    (guard, is_strong): (&Guard, bool),
+    job: &Job<'_>,
+    instance: &mut Instance,
+    prepared: Prepared<CoveragePage>,
+) -> Done<CoveragePage> {
+    if job.take_changes.is_none() {
+        return undo::commit((guard, is_strong), instance, prepared);
+    }
+    undo::list_as_final(guard, instance.peek());
+    job.commit(instance, prepared)
+}
+
+/// Runs a job on the new version, and commits its writes without a comparison. If it fails, the old
+/// version runs the job, unless the new one is `alone` in being able to.
+fn serve_new(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    job: &Job<'_>,
+    alone: bool,
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    let is_strong = runner.service().is_strong();
     let served = try_candidate(
         (runner, guard),
         budget,
         VnodeState::trade_replicas,
         |instance| {
             let prepared = job.prepare(instance, budget)?;
-            Ok(commit_uncompared(instance, prepared))
+            Ok(commit_uncompared(
+                (guard, is_strong),
+                job,
+                instance,
+                prepared,
+            ))
         },
     );
     match served {
@@ -111,16 +133,18 @@ fn serve_old(
 }
 
 /// Runs a job again on the new version, and commits its writes if they differ from the `old`
-/// version's only in the indexes that they maintain.
-fn serve_with_new_indexes(
+/// version's only in the additions and in the indexes that they maintain.
+fn serve_extended(
     runner: &mut GuestRunner,
     guard: &Guard,
     (job, old): (&Job<'_>, &Outcome),
+    times: Option<[Duration; 2]>,
     budget: Duration,
 ) -> Result<Done<CoveragePage>, Stopped> {
     runner.instance()?.state().roll_back();
     let run = |instance: &mut Instance| -> Result<_, GuestError> {
-        let (prepared, new) = attempt(instance, job, budget)?;
+        let (prepared, mut new) = attempt(instance, job, budget)?;
+        new.prune(Some(old), guard);
         let agrees = new
             .outcome
             .is_some_and(|new| old.distance(&new) == Distance::Same);
@@ -128,10 +152,10 @@ fn serve_with_new_indexes(
     };
     match try_candidate((runner, guard), budget, VnodeState::trade_replicas, run) {
         Ok(Some(done)) => {
-            // The times are not comparable, because the versions do different work.
-            guard.agreed([job.number], None);
+            guard.agreed([job.number], times);
             Ok(done)
         }
+        Ok(None) if guard.has_additions() => serve_new(runner, guard, job, false, budget),
         Ok(None) => serve_old(runner, guard, job, budget),
         Err(error) if runner.needs_more_time(&error, budget) => Err(error.into()),
         Err(error) => {
@@ -145,7 +169,8 @@ fn serve_with_new_indexes(
 }
 
 /// Dry-runs a job on the new version, runs it on the old version, compares the results, and commits
-/// the old version's writes. Once the rollout is done, the new version's indexes are maintained.
+/// the old version's writes. If they agree, the new version's additions are committed too, and once
+/// the rollout is done so are its indexes.
 fn compare_job(
     runner: &mut GuestRunner,
     guard: &Guard,
@@ -154,8 +179,11 @@ fn compare_job(
 ) -> Result<Done<CoveragePage>, Stopped> {
     if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
         // The two versions split results into pages differently, so the new version may not
-        // understand the old version's cursor. Only the old version runs.
-        return serve_old(runner, guard, job, budget);
+        // understand the old version's cursor. Only one version runs.
+        return match guard.has_additions() && job.command.scope.writes {
+            true => serve_new(runner, guard, job, false, budget),
+            false => serve_old(runner, guard, job, budget),
+        };
     }
     let key = job.first_key(runner.version());
     if let Some(state) = runner.state() {
@@ -170,7 +198,7 @@ fn compare_job(
     } else {
         budget.min(patience)
     };
-    let new = try_candidate(
+    let mut new = try_candidate(
         (runner, guard),
         budget,
         VnodeState::trade_rows,
@@ -184,22 +212,37 @@ fn compare_job(
     }
     let (prepared, old) = attempt(runner.instance()?, job, budget)?;
     let failed = new.is_err();
+    let is_extended = (new.as_mut()).is_ok_and(|new| new.prune(old.outcome.as_ref(), guard));
     let both = (old.outcome.as_ref()).zip(new.as_ref().ok().and_then(|new| new.outcome.as_ref()));
     let skips_indexes = guard.is_done() && both.is_none_or(|(old, new)| old.differs_in_tables(new));
-    if let Some((old, new)) = both.filter(|_| skips_indexes && job.page.is_none())
-        && old.distance(new) == Distance::Same
+    let agreed = both.filter(|(old, new)| old.distance(new) == Distance::Same);
+    if let (Some((outcome, _)), Ok(new)) = (agreed, &new)
+        && (is_extended && old.next == new.next || skips_indexes && job.page.is_none())
     {
-        return serve_with_new_indexes(runner, guard, (job, old), budget);
+        return serve_extended(runner, guard, (job, outcome), times(job, &old, new), budget);
     }
+    // The old version may drop added fields only if the rollout is going to be rolled back.
+    let mut needs_new = guard.has_additions()
+        && (agreed.is_none() || is_extended)
+        && (job.command.scope.writes || job.steps.is_some());
     match new {
         // Do not count this timeout as a failure. The new version had a shortened time limit, which
         // the old version would probably have exceeded too.
         Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
         Err(error) => {
+            needs_new = false;
             guard.failed(job.number, &error);
             runner.report_failure(runner.version(), &error);
         }
         Ok(new) => compare_attempts(runner, guard, (job, key), (old, new), (limit, budget))?,
+    }
+    if needs_new && !guard.known(job.number).1 {
+        runner.instance()?.state().roll_back();
+        if failed {
+            runner.stop();
+            runner.instance()?;
+        }
+        return serve_new(runner, guard, job, false, budget);
     }
     if skips_indexes && prepared.is_ok() && runner.service().is_strong() {
         refill::request(guard, runner.instance()?.state());
@@ -211,6 +254,14 @@ fn compare_job(
     Ok(done)
 }
 
+/// The run times of the new and the old version, if they have done the same work.
+fn times(job: &Job<'_>, old: &Attempt, new: &Attempt) -> Option<[Duration; 2]> {
+    let both = old.outcome.as_ref().zip(new.outcome.as_ref());
+    let is_same_work =
+        !new.writes_more && !both.is_some_and(|(old, new)| old.differs_in_tables(new));
+    (job.page.is_none() && is_same_work).then_some([new.took, old.took])
+}
+
 fn compare_attempts(
     runner: &mut GuestRunner,
     guard: &Guard,
@@ -218,9 +269,7 @@ fn compare_attempts(
     (old, new): (Attempt, Attempt),
     (limit, budget): (Duration, Duration),
 ) -> Result<(), GuestError> {
-    let both = old.outcome.as_ref().zip(new.outcome.as_ref());
-    let is_same_work = !both.is_some_and(|(old, new)| old.differs_in_tables(new));
-    let times = (job.page.is_none() && is_same_work).then_some([new.took, old.took]);
+    let times = times(job, &old, &new);
     let succeeded = |one: &Attempt| one.outcome.as_ref().is_some_and(|one| one.reply.is_ok());
     if old.next != new.next && succeeded(&old) && succeeded(&new) {
         // The two versions may split their results into pages differently, which does not count as
@@ -233,8 +282,11 @@ fn compare_attempts(
         Verdict::Same => guard.agreed([job.number], times),
         Verdict::Differs(mismatch) => {
             let command = (job.number, job.command.name, key);
-            let repeat =
-                |instance: &mut Instance, _, budget| attempt(instance, job, budget).ok()?.1.outcome;
+            let repeat = |instance: &mut Instance, is_new: bool, budget| {
+                let (_, mut again) = attempt(instance, job, budget).ok()?;
+                again.prune(is_new.then_some(&mismatch.old), guard);
+                again.outcome
+            };
             if !judge(
                 runner,
                 guard,
@@ -278,189 +330,4 @@ fn try_candidate<T>(
     runner.stop();
     drop(runner.instance());
     once(runner)
-}
-
-/// Runs a batch call on the new version, and compares its answers with the `old` version's.
-///
-/// # Errors
-/// If the commands must run again one by one, because a failure of the candidate cannot be
-/// attributed to one of them.
-pub(super) fn follow(
-    runner: &mut GuestRunner,
-    guard: &Guard,
-    call: &mut GuestCall<'_>,
-    (old, took): (&[Answer<'_>], Duration),
-    budget: Duration,
-) -> Result<(), GuestError> {
-    if !runner.has_candidate() || guard.has_overrun() {
-        return Ok(());
-    }
-    let begun = Instant::now();
-    let bytes = call_candidate(runner, call, budget)?;
-    let count = u32::try_from(old.len()).unwrap_or(u32::MAX).max(1);
-    let times = [begun.elapsed() / count, took / count];
-    let new = answers(&bytes, old.len())?;
-    let schemas = [runner.serving(), runner.version()];
-    let [from, to] = schemas.map(|version| version.guest.descriptor().schema_writes);
-    let budget = Budget::new(budget);
-    let mut agreed = Vec::with_capacity(old.len());
-    for (nth, (request, pair)) in call.requests.iter().zip(old.iter().zip(&new)).enumerate() {
-        let converts =
-            from != to && matches!(pair.1, Answer::Ok { effects, .. } if !effects.is_empty());
-        match pair {
-            (Answer::Deferred, _) => {}
-            (_, Answer::Deferred) => {
-                if call.mirror.is_whole() {
-                    runner.version().set_typed(request.command);
-                }
-                return Err(rerun());
-            }
-            (old, new) if old == new && !converts => agreed.push(request.command),
-            _ => examine(runner, guard, (call, nth), pair, &budget).ok_or_else(rerun)?,
-        }
-    }
-    guard.agreed(agreed, Some(times));
-    Ok(())
-}
-
-fn call_candidate(
-    runner: &mut GuestRunner,
-    call: &mut GuestCall<'_>,
-    budget: Duration,
-) -> Result<Vec<u8>, GuestError> {
-    let (Ok((site, own, rows)), Some(first)) = (runner.both(), call.requests.first()) else {
-        return Err(rerun());
-    };
-    let frames = call.mirror.frames();
-    if frames.1 != call.requests.len() {
-        return Err(rerun());
-    }
-    let repeat =
-        |instance: &mut Instance| repeat_batch(instance, first, frames, call.is_shared, budget);
-    if own.serves_any()
-        && let Some(instance) = call.shared_instances.of(site.version, own, budget)
-    {
-        instance.state().set_quiet(true);
-        let answered = repeat(instance);
-        instance.state().set_quiet(false);
-        return answered.inspect_err(|_| call.shared_instances.forget(site.version));
-    }
-    let answered = dry_run::with_rows(own, rows, |own, _| repeat(own));
-    answered.inspect_err(|_| runner.stop())
-}
-
-/// Compares the old and the new version's answers to the `nth` command of a call. The answers may
-/// be equivalent even if their bytes differ. Returns `None` if the comparison cannot be decided
-/// within this call.
-fn examine(
-    runner: &mut GuestRunner,
-    guard: &Guard,
-    (call, nth): (&GuestCall<'_>, usize),
-    (old, new): (&Answer<'_>, &Answer<'_>),
-    budget: &Budget,
-) -> Option<()> {
-    let (first, request) = (call.requests.first()?, call.requests.get(nth)?);
-    let version = Arc::clone(runner.version());
-    let spec = version.command(request.command)?;
-    let (_, candidate, serving) = runner.both().ok()?;
-    candidate.state().allow(budget.left().unwrap_or_default());
-    let new = Outcome::of_answer(candidate.state(), spec, request, new);
-    let old = Outcome::of_answer(serving, spec, request, old);
-    // Give the comparison access to the vnode's rows only if the guest call serves this vnode
-    // alone. A call that several vnodes share cannot access the rows of each command's vnode.
-    let mismatch = match compare_answers(old, new, (!call.is_shared).then_some(serving)) {
-        Verdict::Unknown => return None,
-        Verdict::Same => {
-            guard.agreed([request.command], None);
-            return Some(());
-        }
-        Verdict::Differs(mismatch) => mismatch,
-    };
-    let repeat = |instance: &mut Instance, new: bool, budget| {
-        let frames = if new {
-            call.mirror.frames()
-        } else {
-            (call.frames, call.requests.len())
-        };
-        let bytes = repeat_batch(instance, first, frames, call.is_shared, budget).ok()?;
-        let answers = answers(&bytes, call.requests.len()).ok()?;
-        let outcome = Outcome::of_answer(instance.state(), spec, request, answers.get(nth)?)?;
-        Some(match call.is_shared {
-            true => outcome,
-            false => outcome.on_rows_of(instance.state()),
-        })
-    };
-    let command = (request.command, &*spec.name, first_key(spec, request));
-    judge(runner, guard, (command, &mismatch), budget, repeat).then_some(())
-}
-
-fn rerun() -> GuestError {
-    GuestError::Contract("the old and new guest versions cannot be compared in a batch call".into())
-}
-
-/// A command's number, name and first key.
-type Command<'a> = (u16, &'a str, &'a [u8]);
-
-/// Decides whether a mismatch is a real difference between the versions or the guest's own
-/// nondeterminism, and records it.
-///
-/// `run` repeats the command on a throw-away instance; its `bool` argument is true for the new
-/// version. Returns false, and records nothing, if these reruns did not decide the cause within
-/// `budget`.
-fn judge(
-    runner: &mut GuestRunner,
-    guard: &Guard,
-    (command, mismatch): (Command<'_>, &Mismatch),
-    budget: &Budget,
-    run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
-) -> bool {
-    let (Mismatch { old, new }, number) = (mismatch, command.0);
-    let cause = match guard.known(number) {
-        (noise, _) if old.distance(new) <= noise => Some(Cause::Nondeterminism(noise)),
-        (_, true) => Some(Cause::Versions),
-        _ => diagnose((old, new), Outcome::distance, |one| {
-            probe(runner, one, budget, &run)
-        }),
-    };
-    match cause {
-        Some(Cause::Versions) => record(guard, command, mismatch),
-        Some(Cause::Nondeterminism(noise)) => {
-            guard.tolerate(number, noise);
-            if noise < Distance::Different {
-                guard.agreed([number], None);
-            }
-        }
-        None => return false,
-    }
-    true
-}
-
-fn probe(
-    runner: &mut GuestRunner,
-    probe: Probe,
-    budget: &Budget,
-    run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
-) -> Option<Outcome> {
-    let version = Arc::clone(if probe.new {
-        runner.version()
-    } else {
-        runner.serving()
-    });
-    let rows = runner.state()?;
-    let mut instance = dry_run::start(rows, &version, probe.hash_seed, budget.left()?).ok()?;
-    let mut once = || {
-        dry_run::with_rows(&mut instance, rows, |instance, _| {
-            run(instance, probe.new, budget.left()?)
-        })
-    };
-    if probe.warm {
-        once()?;
-    }
-    once()
-}
-
-/// Records that the two guest versions gave different results for a command. The mismatch counts as
-/// a real difference, rather than as nondeterminism in the guest.
-fn record(guard: &Guard, (number, name, key): Command<'_>, mismatch: &Mismatch) {
-    guard.differed(number, mismatch.new.differences(&mismatch.old, name, key));
 }

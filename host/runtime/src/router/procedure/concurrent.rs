@@ -267,10 +267,11 @@ impl Procedure<'_> {
             if open.bytes() > LOG_BYTES_MAX {
                 return Err(self.too_big(&format!("{LOG_BYTES_MAX} bytes of open calls")));
             }
-            if !self.log.is_whole()
-                || self.is_log_full(log_bytes, open.operations.has_responded())
-                    && self.serving.may_drop_log()
-            {
+            let is_full = self.is_log_full(log_bytes, open.operations.has_responded());
+            if is_full {
+                self.promote_candidate();
+            }
+            if !self.log.is_whole() || is_full && self.serving.may_drop_log() {
                 Arc::make_mut(&mut self.log).drop_rounds();
                 // Without a log, a difference between the versions could not be diagnosed.
                 (round, log_bytes, self.candidate) = (Round::default(), 0, None);
@@ -298,6 +299,7 @@ impl Procedure<'_> {
             log_bytes += size_of_round(&round);
             Arc::make_mut(&mut self.log).rounds.push(round);
             if self.log.is_whole() && self.is_log_full(log_bytes, open.operations.has_responded()) {
+                self.promote_candidate();
                 Box::pin(self.serving.leave_shared_instance(&self.log)).await;
             }
             let mut next = self.step(host).await?;

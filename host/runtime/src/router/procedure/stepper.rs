@@ -97,6 +97,11 @@ impl<'a> Stepper<'a> {
         self.is_personal
     }
 
+    /// Makes this run personal if the other one is.
+    pub(super) fn share_identity_use(&mut self, other: &Stepper<'_>) {
+        self.is_personal |= other.is_personal;
+    }
+
     /// Whether the procedure waits in an instance that no new procedure can enter.
     pub(super) fn may_drop_log(&self) -> bool {
         (self.is_private || self.stream_slot.is_some())

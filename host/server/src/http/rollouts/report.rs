@@ -9,14 +9,42 @@ use vnode_api::command::Binary;
 use vnode_api::rollout::{self as api, GuardState, Key, PlannedStage, RolloutPlan, RolloutState};
 use vnode_api::service;
 use vnode_api::text::count_is;
-use vnode_protocol::descriptor::changes::Changes;
+use vnode_protocol::app::evolution::{Change, Evolution};
+use vnode_protocol::descriptor::changes::{Changed, Changes};
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
 use vnode_ring::{Order, Release, Rollout, RolloutOptions, Stage, Versions, View};
 use vnode_rollout::driver::{Gate, nodes};
 use vnode_rollout::undo::Writes;
+use vnode_wasm::Guest;
 
 use crate::http::cluster::names;
+
+/// Adds the changed tables, types and routes to `changes`. Returns a line for each harmful one.
+pub(super) fn add_evolution(changes: &mut Changes, old: &Guest, new: &Guest) -> Vec<String> {
+    let [old, new] = [old, new].map(|guest| (guest.descriptor(), guest.manifest()));
+    let mut harms = Vec::new();
+    for Change {
+        subject,
+        what,
+        harm,
+    } in Evolution::of(old, new).changes
+    {
+        harms.extend(harm.map(|harm| format!("{subject}: {what}; {harm}")));
+        match changes
+            .changed
+            .iter_mut()
+            .find(|one| one.command == subject)
+        {
+            Some(changed) => changed.what.push(what),
+            None => changes.changed.push(Changed {
+                command: subject,
+                what: vec![what],
+            }),
+        }
+    }
+    harms
+}
 
 /// Builds the plan that describes what a rollout would do.
 pub(super) fn plan(

@@ -1,0 +1,254 @@
+//! What a new version declares beyond the old one, and its removal from the new version's results.
+//!
+//! A guard *prunes* each result before it compares it. A field is pruned by its name wherever the
+//! old result lacks it, because records also travel through untyped routes and messages. The other
+//! keys of an object may be data, so they are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use serde_json::Value as Json;
+
+use super::atomic;
+use crate::resp::Protocol;
+use crate::resp::value::Value;
+use crate::resp::wire::ReplyLimits;
+
+/// The fields, arguments and tables that only the new version declares.
+#[derive(Debug, Default)]
+pub struct Additions {
+    pub(super) fields: BTreeSet<String>,
+    /// The fields of the types that the old version does not describe. Any of them may be new.
+    pub(super) undescribed: BTreeSet<String>,
+    pub(super) tables: BTreeSet<String>,
+    /// The argument counts that the old version accepts, for the calls that now accept more.
+    pub(super) arguments: BTreeMap<String, RangeInclusive<usize>>,
+    pub(super) requires_new_replies: bool,
+}
+
+impl Additions {
+    /// Whether the results of both versions must be identical.
+    pub fn is_empty(&self) -> bool {
+        [&self.fields, &self.undescribed, &self.tables]
+            .iter()
+            .all(|names| names.is_empty())
+            && self.arguments.is_empty()
+    }
+
+    /// Whether a field of this name is added.
+    pub fn has_field(&self, name: &str) -> bool {
+        self.fields.contains(name)
+    }
+
+    /// Whether only the new version declares this table.
+    pub fn has_table(&self, name: &str) -> bool {
+        self.tables.contains(name)
+    }
+
+    /// The argument counts that the old version accepts, if the new one also accepts others.
+    pub fn old_counts(&self, command: &str) -> Option<&RangeInclusive<usize>> {
+        self.arguments.get(&command.to_ascii_uppercase())
+    }
+
+    /// Whether a reply gains a required field, so that the new version cannot decode an old one.
+    pub fn requires_new_replies(&self) -> bool {
+        self.requires_new_replies
+    }
+
+    /// Whether an argument or a body is JSON with an added field.
+    pub fn occur_in(&self, bytes: &[u8]) -> bool {
+        if self.fields.is_empty() {
+            return false;
+        }
+        let mut unvisited = Vec::from_iter(parse(bytes));
+        while let Some(json) = unvisited.pop() {
+            match json {
+                Json::Object(members) if members.keys().any(|name| self.has_field(name)) => {
+                    return true;
+                }
+                Json::Object(members) => unvisited.extend(members.into_values()),
+                Json::Array(items) => unvisited.extend(items),
+                _ => {}
+            }
+        }
+        false
+    }
+
+    /// Prunes bytes that may be JSON. They equal `old` afterwards, unless something else differs.
+    pub fn prune(&self, new: &mut Vec<u8>, old: &[u8]) {
+        if let Some(pruned) = self.pruned(new, old) {
+            *new = pruned.into_bytes();
+        }
+    }
+
+    /// Like [`prune`](Self::prune), for text.
+    pub fn prune_text(&self, new: &mut String, old: &str) {
+        if let Some(pruned) = self.pruned(new.as_bytes(), old.as_bytes()) {
+            *new = pruned;
+        }
+    }
+
+    /// Prunes the arguments of a call, which may be a transaction.
+    pub fn prune_arguments(&self, command: &str, new: &mut Vec<Vec<u8>>, old: &[Vec<u8>]) {
+        if command == atomic::ATOMIC
+            && let Some(pruned) = self.pruned_transaction(new, old)
+        {
+            *new = pruned;
+        } else {
+            self.prune_command(command, new, old);
+        }
+    }
+
+    /// Prunes one RESP3 value.
+    pub fn prune_reply(&self, new: &mut Vec<u8>, old: &[u8]) {
+        let parse = |reply| Value::parse(reply, &ReplyLimits::default()).ok();
+        if new != old
+            && let Some((mut value, reference)) = parse(new).zip(parse(old))
+        {
+            self.prune_value(&mut value, &reference);
+            new.clear();
+            match value == reference {
+                true => new.extend_from_slice(old),
+                false => value.encode(Protocol::Resp3, new),
+            }
+        }
+    }
+
+    fn may_be_new(&self, field: &str) -> bool {
+        self.fields.contains(field) || self.undescribed.contains(field)
+    }
+
+    fn pruned(&self, new: &[u8], old: &[u8]) -> Option<String> {
+        if new == old {
+            return None;
+        }
+        let (mut json, reference) = (parse(new)?, parse(old)?);
+        self.prune_json(&mut json, &reference);
+        match json == reference {
+            true => String::from_utf8(old.to_vec()).ok(),
+            false => Some(json.to_string()),
+        }
+    }
+
+    fn prune_json(&self, new: &mut Json, old: &Json) {
+        match (new, old) {
+            (Json::Object(new), Json::Object(old)) => new.retain(|name, value| {
+                let counterpart = old.get(name).inspect(|old| self.prune_json(value, old));
+                counterpart.is_some() || !self.may_be_new(name)
+            }),
+            (Json::Array(new), Json::Array(old)) => {
+                (new.iter_mut().zip(old)).for_each(|(new, old)| self.prune_json(new, old));
+            }
+            // A shared index has its copies of records as text.
+            (Json::String(new), Json::String(old)) => self.prune_text(new, old),
+            _ => {}
+        }
+    }
+
+    fn prune_value(&self, new: &mut Value, old: &Value) {
+        match (new, old) {
+            (Value::Map(new), Value::Map(old)) => {
+                let old = BTreeMap::from_iter(old.iter().map(|(key, one)| (key.as_str(), one)));
+                new.retain_mut(|(key, value)| {
+                    let name = key.as_str();
+                    let counterpart = old.get(&name).inspect(|old| self.prune_value(value, old));
+                    counterpart.is_some() || !name.is_some_and(|name| self.may_be_new(name))
+                });
+            }
+            (Value::Array(new), Value::Array(old)) => {
+                (new.iter_mut().zip(old)).for_each(|(new, old)| self.prune_value(new, old));
+            }
+            (Value::Bulk(new), Value::Bulk(old)) => self.prune(new, old),
+            (Value::Verbatim { text: new, .. }, Value::Verbatim { text: old, .. }) => {
+                self.prune_text(new, old);
+            }
+            _ => {}
+        }
+    }
+
+    fn prune_command(&self, command: &str, new: &mut Vec<Vec<u8>>, old: &[Vec<u8>]) {
+        if let Some(counts) = self.old_counts(command) {
+            new.truncate(old.len().max(*counts.end()));
+        }
+        (new.iter_mut().zip(old)).for_each(|(new, old)| self.prune(new, old));
+    }
+
+    fn pruned_transaction(&self, new: &[Vec<u8>], old: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+        let (mut pruned, mut old) = (Vec::new(), atomic::commands(old)?.into_iter());
+        for (name, args) in atomic::commands(new)? {
+            let mut args = args.to_vec();
+            self.prune_command(name, &mut args, old.next()?.1);
+            pruned.extend([args.len().to_string().into(), name.into()]);
+            pruned.extend(args);
+        }
+        Some(pruned)
+    }
+}
+
+/// Parses a JSON object or array.
+fn parse(bytes: &[u8]) -> Option<Json> {
+    match bytes.trim_ascii_start() {
+        [b'{' | b'[', ..] => serde_json::from_slice(bytes).ok(),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn additions() -> Additions {
+        Additions {
+            fields: ["due".to_owned()].into(),
+            arguments: [("FILE".to_owned(), 2..=2)].into(),
+            ..Additions::default()
+        }
+    }
+
+    #[test]
+    fn only_a_declared_field_that_the_old_result_lacks_is_pruned() {
+        for (old, new, agrees) in [
+            (r#"{"id":1}"#, r#"{"due":2,"id":1}"#, true),
+            (r#"[{"a":{}}]"#, r#"[{"a":{"due":null}}]"#, true),
+            (r#"{"copy":"{}"}"#, r#"{"copy":"{\"due\":2}"}"#, true),
+            (r#"{"id":1}"#, r#"{"id":2,"due":2}"#, false),
+            (r#"{"id":1}"#, r#"{"due":2}"#, false),
+            (r#"{"due":1}"#, r#"{"due":2}"#, false),
+            (r#"{"ann":1}"#, r#"{"ann":1,"bob":1}"#, false),
+            ("[{}]", r#"[{"due":2},{}]"#, false),
+            ("text", "due", false),
+        ] {
+            let mut pruned = new.to_owned();
+            additions().prune_text(&mut pruned, old);
+            assert_eq!(pruned == old, agrees, "{new}");
+        }
+    }
+
+    #[test]
+    fn maps_and_verbatim_json_are_pruned_in_replies() {
+        for (old, new, agrees) in [
+            ("*1\r\n%0\r\n", "*1\r\n%1\r\n$3\r\ndue\r\n_\r\n", true),
+            ("=6\r\ntxt:{}\r\n", "=13\r\ntxt:{\"due\":1}\r\n", true),
+            ("%0\r\n", "%1\r\n$3\r\nbob\r\n_\r\n", false),
+        ] {
+            let mut pruned = Vec::from(new);
+            additions().prune_reply(&mut pruned, old.as_bytes());
+            assert_eq!(pruned == old.as_bytes(), agrees, "{new}");
+        }
+    }
+
+    #[test]
+    fn added_arguments_are_pruned_also_in_a_transaction() {
+        let words = |line: &str| Vec::from_iter(line.split(' ').map(Vec::from));
+        for (command, old, new, agrees) in [
+            ("FILE", "k {}", r#"k {"due":1} extra"#, true),
+            ("CLOSE", "k 1", "k 1 extra", false),
+            (atomic::ATOMIC, "2 FILE k a 0 X", "3 FILE k a b 0 X", true),
+            (atomic::ATOMIC, "2 FILE k a", "3 FILE k a b 0 X", false),
+        ] {
+            let mut pruned = words(new);
+            additions().prune_arguments(command, &mut pruned, &words(old));
+            assert_eq!(pruned == words(old), agrees, "{new}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Compares the tables, signatures and routes of two versions of an application.
+
+#[cfg(test)]
+mod tests;
+mod types;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use self::types::{ANY, Comparer, Flow};
+use super::additions::Additions;
+use super::{Manifest, Signature};
+use crate::descriptor::changes::admits;
+use crate::descriptor::{CommandSpec, Descriptor};
+
+/// The declarations of one version.
+pub type Version<'a> = (&'a Descriptor, &'a Manifest);
+
+/// How an application changes from one version to another.
+#[derive(Debug, Default)]
+pub struct Evolution {
+    /// The changes. Those of one subject are adjacent.
+    pub changes: Vec<Change>,
+    /// What a guard leaves out of its comparisons.
+    pub additions: Additions,
+}
+
+/// One difference between the declarations. Its texts have no control characters.
+#[derive(Debug)]
+pub struct Change {
+    /// A call's name, or a text like `table issues` or `route GET /issues`.
+    pub subject: String,
+    /// What has changed, such as `field due is added`.
+    pub what: String,
+    /// Why the change is not safe, if it is not.
+    pub harm: Option<&'static str>,
+}
+
+impl Evolution {
+    /// Compares two versions. [`Changes`](crate::descriptor::changes::Changes) has the commands that
+    /// only one of them declares.
+    pub fn of(old: Version<'_>, new: Version<'_>) -> Evolution {
+        let manifests = [old.1, new.1];
+        let mut comparer = Comparer::new(manifests);
+        compare_tables(&mut comparer, manifests);
+        for spec in &new.0.commands {
+            if let Some((_, before)) = old.0.command(&spec.name) {
+                compare_calls(&mut comparer, manifests, [before, spec]);
+            }
+        }
+        compare_routes(&mut comparer, manifests);
+        comparer.found
+    }
+}
+
+/// Pairs the values of two maps by their keys.
+fn paired<K: Ord, V>(
+    [old, new]: [impl IntoIterator<Item = (K, V)>; 2],
+) -> BTreeMap<K, [Option<V>; 2]> {
+    let mut pairs = BTreeMap::from_iter(old.into_iter().map(|(key, one)| (key, [Some(one), None])));
+    for (key, one) in new {
+        let [_, second] = pairs.entry(key).or_default();
+        *second = Some(one);
+    }
+    pairs
+}
+
+fn compare_tables<'a>(comparer: &mut Comparer<'a>, manifests: [&'a Manifest; 2]) {
+    for (name, tables) in paired(manifests.map(|one| &one.tables)) {
+        comparer.subject = format!("table {name}");
+        match tables {
+            [None, _] => {
+                comparer.note("newly declared", None);
+                comparer.found.additions.tables.insert(name.clone());
+            }
+            [_, None] => comparer.note("no longer declared", Some("its records may go unread")),
+            [Some(old), Some(new)] => {
+                let indexes = [old, new].map(|one| one.indexes.iter().map(|name| (name, ())));
+                for (index, pair) in paired(indexes) {
+                    match pair {
+                        [None, _] => comparer.note(&format!("index {index} is added"), None),
+                        [_, None] => comparer.note(&format!("index {index} is dropped"), None),
+                        _ => {}
+                    }
+                }
+            }
+        }
+        let records = tables.map(|table| table.map_or(&ANY, |one| &one.record));
+        comparer.compare(Flow::Record, "", records);
+    }
+}
+
+fn compare_calls<'a>(
+    comparer: &mut Comparer<'a>,
+    manifests: [&'a Manifest; 2],
+    [old, new]: [&CommandSpec; 2],
+) {
+    let name = &new.name;
+    comparer.subject.clone_from(name);
+    let [from, to] = manifests.map(|one| one.policy(name).visibility);
+    if from != to {
+        let harm = (to < from).then_some("some of its callers will be refused");
+        comparer.note(&format!("{from:?} becomes {to:?}").to_lowercase(), harm);
+    }
+    let [before, Some(after)] = manifests.map(|one| one.signatures.get(name)) else {
+        return;
+    };
+    let earlier = before.map(|one| one.parameters.as_slice());
+    let [_, manifest] = manifests;
+    if manifest.routes.iter().any(|one| one.procedure == *name) {
+        compare_requests(comparer, earlier.unwrap_or_default(), after);
+    } else {
+        compare_arguments(comparer, earlier, after);
+        let fewest = old.arity.unsigned_abs().saturating_sub(1) as usize;
+        let most = earlier
+            .map(<[_]>::len)
+            .or((old.arity > 0).then_some(fewest));
+        if let Some(most) = most.filter(|_| admits(old.arity, new.arity))
+            && (old.arity != new.arity || most < after.parameters.len())
+        {
+            let arguments = &mut comparer.found.additions.arguments;
+            arguments.insert(name.clone(), fewest..=most);
+        }
+    }
+    let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
+    comparer.compare(Flow::Reply, "reply", replies);
+}
+
+/// Arguments are positional. The arity tells whether an added one is optional.
+fn compare_arguments<'a>(
+    comparer: &mut Comparer<'a>,
+    old: Option<&'a [(String, Value)]>,
+    new: &'a Signature,
+) {
+    for (position, (name, schema)) in new.parameters.iter().enumerate() {
+        match old.map(|all| all.get(position)) {
+            None => comparer.compare(Flow::Input, name, [&ANY, schema]),
+            Some(None) => comparer.note(&format!("argument {name} is added"), None),
+            Some(Some((old_name, old_schema))) => {
+                if old_name != name {
+                    comparer.note(&format!("argument {old_name} is now {name}"), None);
+                }
+                comparer.compare(Flow::Input, name, [old_schema, schema]);
+            }
+        }
+    }
+    for (name, _) in old.unwrap_or_default().iter().skip(new.parameters.len()) {
+        let harm = Some("calls that pass it will be refused");
+        comparer.note(&format!("argument {name} is removed"), harm);
+    }
+}
+
+/// A route has named parameters: its `body`, and each `?name` of its query.
+fn compare_requests<'a>(
+    comparer: &mut Comparer<'a>,
+    old: &'a [(String, Value)],
+    new: &'a Signature,
+) {
+    for (name, schema) in &new.parameters {
+        let before = old.iter().find(|(other, _)| other == name);
+        match (before, name.strip_prefix('?')) {
+            (None, Some(field)) => {
+                let harm = schema.get("default").is_none();
+                let harm = harm.then_some("requests without it will be refused");
+                comparer.note(&format!("parameter {name} is added"), harm);
+                comparer.found.additions.fields.insert(field.to_owned());
+            }
+            _ => comparer.compare(
+                Flow::Input,
+                name,
+                [before.map_or(&ANY, |one| &one.1), schema],
+            ),
+        }
+    }
+}
+
+fn compare_routes(comparer: &mut Comparer<'_>, manifests: [&Manifest; 2]) {
+    let routes = manifests.map(|one| one.routes.iter());
+    let routes = routes.map(|all| all.map(|one| ((one.path.shape(), &one.method), one)));
+    let refused = Some("its clients will be refused");
+    for pair in paired(routes).into_values() {
+        let (route, what, harm) = match pair {
+            [None, Some(new)] => (new, "added", None),
+            [Some(old), None] => (old, "removed", refused),
+            [Some(old), Some(new)] => match (old.is_anonymous, new.is_anonymous) {
+                (false, true) => (new, "now open to anyone", None),
+                (true, false) => (new, "now needs a signed-in user", refused),
+                _ => continue,
+            },
+            [None, None] => continue,
+        };
+        comparer.subject = format!("route {} {}", route.method, route.path);
+        comparer.note(what, harm);
+    }
+}

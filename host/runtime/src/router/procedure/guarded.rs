@@ -1,0 +1,47 @@
+//! Runs the new version of a guarded rollout beside the one that serves a procedure.
+
+use std::sync::Arc;
+
+use vnode_wasm::app::Progress;
+
+use super::Procedure;
+
+impl Procedure<'_> {
+    /// Lets the new version take the same step, before any of the old version's calls is made. If
+    /// they agree, the step gains the new version's additions.
+    pub(super) async fn compare(&mut self, step: &mut Progress) {
+        let Some((mut stepper, candidate)) = self.candidate.take() else {
+            return;
+        };
+        let whole = match stepper.step(&self.log).await {
+            Ok(whole) => whole,
+            Err(error) => return candidate.failed(&error),
+        };
+        let preferred = candidate.is_preferred().then(|| whole.clone());
+        let new = candidate.comparable(whole, step);
+        if new != *step {
+            if !candidate.record_known(&self.log, step, &new) {
+                let (log, old) = (Arc::clone(&self.log), step.clone());
+                let diagnose = move || candidate.diagnose(&log, &old, &new);
+                drop(stepper.on_own_thread(diagnose).await);
+            }
+            return;
+        }
+        if let Some(whole) = preferred {
+            *step = whole;
+            // An added field may be all that depends on the user (invariant 37).
+            self.serving.share_identity_use(&stepper);
+        }
+        match step.is_waiting() {
+            true => self.candidate = Some((stepper, candidate)),
+            false => candidate.agreed(),
+        }
+    }
+
+    /// If the new version's steps are being taken, stops comparing and goes on with that version.
+    pub(super) fn promote_candidate(&mut self) {
+        if let Some((stepper, _)) = self.candidate.take_if(|(_, one)| one.is_preferred()) {
+            self.serving = stepper;
+        }
+    }
+}
