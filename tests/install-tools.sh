@@ -11,6 +11,8 @@ for pair in redis-cli:redis-tools redis-server:redis-server curl:curl ip:iproute
 done
 # For the tests of the dashboard.
 command -v chromium >/dev/null || missing+=(chromium)
+# For the tests of ACME.
+command -v pebble >/dev/null || missing+=(pebble)
 # For the tests of host/deploy.
 command -v systemd-analyze >/dev/null || missing+=(systemd)
 /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)

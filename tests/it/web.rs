@@ -1,6 +1,8 @@
 //! Web applications: procedures, the web listener, end users and their rollouts. Most tests use the
 //! guest `desk`.
 
+mod acme;
+mod additions;
 mod channels;
 mod clients;
 mod conduit;

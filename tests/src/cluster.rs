@@ -18,7 +18,7 @@ pub struct Cluster {
     /// The built-in guests that every node runs.
     guests: &'static [&'static str],
     /// Environment variables of every node.
-    env: &'static [(&'static str, &'static str)],
+    env: Vec<(&'static str, String)>,
     /// Whether the nodes run the binary with failpoints.
     faulty: bool,
     program: PathBuf,
@@ -50,7 +50,7 @@ impl Cluster {
     /// freed pages at once; by default it keeps them for a time that depends on scheduling.
     pub fn purging(count: usize, args: &[&str]) -> Cluster {
         let mut cluster = Cluster::empty(args, None, false);
-        cluster.env = &[("MIMALLOC_PURGE_DELAY", "0")];
+        cluster.set_env("MIMALLOC_PURGE_DELAY", "0");
         for _ in 0..count {
             cluster.add(&[]);
         }
@@ -97,7 +97,7 @@ impl Cluster {
             nodes: Vec::new(),
             guests: &["kv", "ping", "counter"],
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            env: &[],
+            env: Vec::new(),
             faulty,
             program: crate::host(),
             folder: tempfile::tempdir().expect("a temporary folder"),
@@ -189,6 +189,11 @@ impl Cluster {
         std::fs::remove_file(file).expect("a member file");
     }
 
+    /// Sets an environment variable for the nodes that start from now on.
+    pub fn set_env(&mut self, name: &'static str, value: &str) {
+        self.env.push((name, value.to_owned()));
+    }
+
     fn starter(&self, number: usize, more: &[&str]) -> Starter {
         let name = format!("node{number}@test");
         let data = self.folder.path().join(&name);
@@ -197,7 +202,7 @@ impl Cluster {
         let starter = Starter::new(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
         let starter = starter.among(self.folder.path());
-        let set = |starter: Starter, (name, value): &(&str, &str)| starter.env(name, value);
+        let set = |starter: Starter, (name, value): &(&str, String)| starter.env(name, value);
         let starter = self.env.iter().fold(starter, set);
         let starter = match self.faulty {
             true => starter.faulty(&self.failpoint_dir(number)),

@@ -5,6 +5,8 @@
 //! resolves the host names of listen addresses; it writes nothing. `settings.rs` has the table of
 //! settings, and `codec.rs` parses and formats their values.
 
+#[doc(hidden)]
+pub mod acme;
 mod allow_list;
 mod check;
 mod codec;
@@ -96,6 +98,9 @@ pub struct Config {
     /// The settings of the web listener.
     #[doc(hidden)]
     pub web: Web,
+    /// The settings for certificates from an ACME server.
+    #[doc(hidden)]
+    pub acme: acme::Acme,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
     /// Number of partitions of a new cluster, a power of two from 8 to 4096. Default 64.
@@ -488,6 +493,10 @@ impl Config {
             let warning = "client_tls_optional: clients cannot use TLS without client_tls_dir";
             config.warnings.push(warning.into());
         }
+        if config.acme.email.is_some() && config.acme.directory.is_none() {
+            let warning = "acme_email: no certificates are ordered without acme_directory";
+            config.warnings.push(warning.into());
+        }
         check::check(&config, &layers.file)?;
         Ok(config)
     }
@@ -702,6 +711,7 @@ impl Default for Config {
             http_allow: AllowList::default(),
             secrets_key_file: None,
             web: Web::default(),
+            acme: acme::Acme::default(),
             data: None,
             ring_size: 64,
             hash: HashId::V1,

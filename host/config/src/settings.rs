@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_store::KEY_BYTES_MAX;
 
+use super::acme::{DirectoryUrl, Email};
 use super::codec::{
     Bytes, Codec, Contact, Count, Directory, Endpoint, File, Kind, Label, MemoryLimit, NodeName,
     Port, Replicas, RingSize, Switch, Time, Word, guests,
@@ -203,6 +204,11 @@ pub const SETTINGS: &[Setting] = &[
     setting!("web_tls_dir", "web-tls-dir", "VNODE_WEB_TLS_DIR", Directory, "DIR", web.tls_dir,
         "Directory with tls.crt and tls.key; the web listener then speaks only HTTPS [default: \
          client_tls_dir]"),
+    setting!("acme_directory", "acme-directory", "VNODE_ACME_DIRECTORY", DirectoryUrl, "URL", acme.directory,
+        "ACME server that issues certificates for the mounted host names; setting it accepts that \
+         server's terms [default: none]"),
+    setting!("acme_email", "acme-email", "VNODE_ACME_EMAIL", Email, "ADDRESS", acme.email,
+        "Contact address of a new ACME account [default: none]"),
     WEB_PROXIES,
     setting!("web_body_bytes_max", "web-body-bytes-max", "VNODE_WEB_BODY_BYTES_MAX", Bytes<KIB, { 8 * MIB }>, "SIZE", web.body_bytes_max,
         "Largest body of a web request; a larger one gets 413"),

@@ -113,6 +113,8 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
         ("log_format", _) => ["json", "text", "auto"],
         ("log", _) => ["debug", "warn", "error"],
         ("otlp_endpoint", _) => ["http://a:1", "https://b", "http://c/d"],
+        ("acme_directory", _) => ["https://a:1", "https://b", "https://c/d"],
+        ("acme_email", _) => ["a@example", "b@example", "c@example"],
         ("name", _) => ["a", "node1@127.0.0.1", "node@[::1]:7381"],
         ("advertise", _) => ["a.example:1", "[::1]:2", "10.0.0.1:3"],
         ("limits.key_bytes_max", _) => ["1B", "1KiB", "5KiB"],

@@ -6,6 +6,8 @@
 //! for the effect of a commit.
 
 #[doc(hidden)]
+pub mod acme;
+#[doc(hidden)]
 pub mod app_settings;
 #[doc(hidden)]
 pub mod apps;
@@ -147,6 +149,7 @@ struct Level4 {
     secrets_key: KeyAgreement,
     erasures: Erasures,
     former_grants: FormerGrants,
+    acme: acme::Acme,
 }
 
 impl ClusterMap {

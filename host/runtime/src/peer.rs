@@ -5,6 +5,8 @@
 //! the tasks that act on what a link receives. Everything else is an [`rpc`] on the control link.
 
 mod admission;
+#[doc(hidden)]
+pub mod epochs;
 pub(crate) mod frame;
 pub mod health;
 pub mod inbound;

@@ -10,6 +10,7 @@ use vnode_cluster::worker::{self, Next, Stop};
 pub use vnode_outbound::SECRET_URLS;
 use vnode_ring::ClusterMap;
 use vnode_ring::MapChange;
+use vnode_ring::map::acme::{AcmeEvent, PrivateKey};
 use vnode_ring::map::apps::{AppEvent, Ciphertext};
 use vnode_ring::map::web::{Secret, StoredSecret, TOKEN_KEY};
 
@@ -17,6 +18,8 @@ use crate::Runtime;
 
 /// The pause before unfinished work is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Stands for the name of a secret when a private key is encrypted. No secret can have this name.
+const PRIVATE_KEY: &str = "acme key";
 
 /// Why a secret cannot be used. The text follows the secret's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,6 +106,22 @@ pub fn decrypt(runtime: &Runtime, name: &str, value: &[u8]) -> Result<Secret, Un
     value.map(Secret).ok_or(Unusable::NoKey)
 }
 
+/// The form in which the cluster map holds a private key.
+#[doc(hidden)]
+pub fn seal_key(runtime: &Runtime, key: &[u8]) -> Result<PrivateKey, Unusable> {
+    let key = Secret(key.to_vec());
+    Ok(encrypt(runtime, PRIVATE_KEY, &key)?.map_or(PrivateKey::Plain(key), PrivateKey::Encrypted))
+}
+
+/// The inverse of [`seal_key`].
+#[doc(hidden)]
+pub fn open_key(runtime: &Runtime, key: &PrivateKey) -> Result<Secret, Unusable> {
+    match key {
+        PrivateKey::Plain(key) => Ok(key.clone()),
+        PrivateKey::Encrypted(key) => decrypt(runtime, PRIVATE_KEY, key),
+    }
+}
+
 /// Announces this node's key, for as long as the node runs. The claimant also encrypts each secret
 /// that is in the clear or has an earlier key. Every node then removes its unencrypted copies.
 pub async fn keep_encrypted(runtime: Arc<Runtime>) {
@@ -118,6 +137,7 @@ pub async fn keep_encrypted(runtime: Arc<Runtime>) {
             Some(MapChange::KeyAnnounced(view.me().clone(), key))
         } else if view.claimant() == Some(view.me()) {
             next_encryption(&runtime, view.map())
+                .or_else(|| next_key_encryption(&runtime, view.map()))
         } else {
             None
         };
@@ -156,4 +176,16 @@ fn next_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<MapChange> {
                 .into_iter()
                 .find_map(|name| event(service, name))
         })
+}
+
+fn next_key_encryption(runtime: &Runtime, map: &ClusterMap) -> Option<MapChange> {
+    let in_use = map.secrets_key().in_use()?;
+    map.acme().keys().enumerate().find_map(|(position, key)| {
+        if matches!(key, PrivateKey::Encrypted(value) if key_of(value) == Some(in_use)) {
+            return None;
+        }
+        let value = encrypt(runtime, PRIVATE_KEY, &open_key(runtime, key).ok()?).ok()??;
+        let event = AcmeEvent::KeyEncrypted(position, value, map.epoch());
+        Some(MapChange::Acme(Box::new(event)))
+    })
 }

@@ -1,5 +1,7 @@
 //! Opens the web listener once a service has something for it, and closes it at shutdown.
 
+mod acme;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// A node's web listener.
 pub(crate) struct WebListener {
     pub(crate) web: Arc<Web>,
+    runtime: Arc<Runtime>,
     address: SocketAddr,
     control: Handle,
     state: Mutex<State>,
@@ -56,8 +59,13 @@ impl WebListener {
             client_rate_max: config.web.client_rate_max,
             limits_loopback: config.limits_loopback_clients(),
         };
+        let mut web = Web::new(Arc::clone(runtime), control.clone(), settings);
+        if config.acme.directory.is_some() {
+            web.use_acme();
+        }
         let listener = Arc::new(WebListener {
-            web: Arc::new(Web::new(Arc::clone(runtime), control.clone(), settings)),
+            web: Arc::new(web),
+            runtime: Arc::clone(runtime),
             address: config.web_address(),
             control,
             state: Mutex::new(State::Closed),
@@ -127,9 +135,14 @@ impl WebListener {
         }
     }
 
+    /// When the first certificate from ACME expires, in seconds since 1970.
+    pub(crate) fn acme_expiry(&self) -> Option<i64> {
+        acme::first_expiry(&self.runtime, &self.web)
+    }
+
     /// What keeps the listener from serving all that it should.
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let (mut problems, sites) = (Vec::new(), self.web.sites());
+        let (mut problems, sites) = (acme::problems(&self.runtime, &self.web), self.web.sites());
         if let State::Failed(error) = &*self.state.lock() {
             let text = format!(
                 "the web listener cannot listen on {}: {error}",

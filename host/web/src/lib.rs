@@ -50,9 +50,11 @@ mod sites;
 mod socket;
 mod stored;
 mod streaming;
+mod tls;
 mod transport;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -62,6 +64,7 @@ use ipnet::IpNet;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use vnode_acme::Resolver;
 use vnode_cluster::tls::ClientTls;
 use vnode_runtime::Runtime;
 
@@ -108,6 +111,7 @@ pub struct Web {
     /// The control runtime, whose blocking threads compress files and fetch keys.
     control: Handle,
     settings: Settings,
+    acme: Option<Resolver>,
     sites: RwLock<Arc<Sites>>,
     clients: Arc<Clients>,
     refusals: Tally,
@@ -136,7 +140,31 @@ impl Web {
             runtime,
             control,
             settings,
+            acme: None,
         }
+    }
+
+    /// Makes the listener speak only TLS, and serve the cluster's certificates from ACME.
+    #[doc(hidden)]
+    pub fn use_acme(&mut self) {
+        self.acme = Some(Resolver::new(Arc::clone(&self.runtime)));
+    }
+
+    /// The host names that need a certificate from ACME.
+    #[doc(hidden)]
+    pub fn acme_names(&self) -> BTreeSet<String> {
+        let sites = self.sites();
+        let names = sites.iter().filter_map(|site| site.mount.dns_name());
+        names
+            .filter(|_| self.acme.is_some())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Whether ACME is the only source of certificates.
+    #[doc(hidden)]
+    pub fn relies_on_acme(&self) -> bool {
+        self.acme.is_some() && self.settings.tls.is_none()
     }
 
     /// The sites that the listener currently serves.
@@ -152,7 +180,7 @@ impl Web {
 
     /// Whether the listener uses TLS.
     pub fn has_tls(&self) -> bool {
-        self.settings.tls.is_some()
+        self.settings.tls.is_some() || self.acme.is_some()
     }
 
     /// The number of open connections.

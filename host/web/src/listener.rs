@@ -23,7 +23,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_rustls::TlsAcceptor;
 use vnode_cluster::net::next_connection;
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::scheduler::load::first_with_time;
@@ -34,7 +33,7 @@ use crate::limits::Limit;
 use crate::streaming::{self, Departure, Remainder};
 use crate::transport::Transport;
 use crate::watch::Client;
-use crate::{Web, clients, events, proxies, socket};
+use crate::{Web, clients, events, proxies, socket, tls};
 
 /// The limit on a request's target and headers.
 const HEAD_BYTES_MAX: u32 = 32 << 10;
@@ -151,13 +150,13 @@ impl Connection {
 
     async fn negotiate(self, socket: Transport) -> io::Result<Option<Upgrade>> {
         let transport = socket.clone();
-        let Some(tls) = &self.web.settings.tls else {
+        if !self.web.has_tls() {
             return self.speak(socket, transport, false).await;
+        }
+        let handshake = Box::pin(tls::accept(&self.web, socket));
+        let Some(stream) = timeout(self.web.settings.read_timeout, handshake).await?? else {
+            return Ok(None);
         };
-        let mut config = rustls::ServerConfig::clone(&tls.config());
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let handshake = Box::pin(TlsAcceptor::from(Arc::new(config)).accept(socket));
-        let stream = Box::new(timeout(self.web.settings.read_timeout, handshake).await??);
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         self.speak(stream, transport, is_http2).await
     }

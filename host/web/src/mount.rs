@@ -1,6 +1,7 @@
 //! Where a service's routes and files appear: a host name, a path prefix, or both.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use vnode_protocol::app::pattern::{RESERVED, is_plain};
 
@@ -52,6 +53,13 @@ impl Mount {
             .as_ref()
             .is_none_or(|own| own.eq_ignore_ascii_case(host));
         (is_host && prefix.iter().map(AsRef::as_ref).eq(&self.prefix)).then_some(rest)
+    }
+
+    /// The host name, unless there is none or it is an IP address.
+    pub(crate) fn dns_name(&self) -> Option<&str> {
+        self.host
+            .as_deref()
+            .filter(|host| host.parse::<IpAddr>().is_err())
     }
 
     /// The path prefix, which is empty or starts with a slash.

@@ -17,7 +17,7 @@ const FLAG: &str = "--secrets-key-file";
 const SECRET: &str = "a-secret-of-more-than-thirty-two-bytes";
 
 /// Writes a file with one key for each letter.
-fn key_file(folder: &Path, letters: &str) -> String {
+pub(super) fn key_file(folder: &Path, letters: &str) -> String {
     let keys = letters
         .chars()
         .map(|one| one.to_string().repeat(42) + "A=\n");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::acme::{Account, AcmeEvent, Certificate};
 use super::app_settings::{self, AppSettings};
 use super::apps::AppEvent;
 use super::change::{self, Staged};
@@ -137,6 +138,8 @@ pub enum MapChange {
     Erasing(Intent),
     /// A project sets its service's settings, in one step with adding it or beginning a rollout.
     ProjectDeployed(String, Declaration, Option<Box<ServiceEvent>>),
+    /// The ACME account or a certificate changes.
+    Acme(Box<AcmeEvent>),
 }
 
 impl MapChange {
@@ -147,6 +150,11 @@ impl MapChange {
         match self {
             MapChange::Founded(map) => map.has_plain_secrets(),
             MapChange::Web(_, SecretSet(_, Some(_)) | TokenKeyOffered(_)) => true,
+            MapChange::Acme(event) => match &**event {
+                AcmeEvent::Registered(Account { key, .. })
+                | AcmeEvent::Issued(_, Certificate { key, .. }) => key.is_plain(),
+                _ => false,
+            },
             _ => false,
         }
     }
@@ -246,6 +254,7 @@ impl ClusterMap {
                 declaration.deploy(self, &service, event)?
             }
             MapChange::App(service, event) => self.apply_app_event(&service, event)?,
+            MapChange::Acme(event) => self.level4.acme.apply(*event, epoch),
             MapChange::KeyAnnounced(node, key) => {
                 self.level4.secrets_key.announce(&self.members, node, key);
             }

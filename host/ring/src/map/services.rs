@@ -84,11 +84,11 @@ impl ClusterMap {
         self.level3.sites.secrets(service, self.app(service))
     }
 
-    /// Whether any service has a secret that is not encrypted.
+    /// Whether any secret or private key is not encrypted.
     #[doc(hidden)]
     #[must_use]
     pub fn has_plain_secrets(&self) -> bool {
-        self.level3.sites.has_secrets()
+        self.level3.sites.has_secrets() || self.acme().keys().any(|key| key.is_plain())
     }
 
     pub(super) fn apply_web_event(

@@ -2,11 +2,8 @@
 
 mod accepted;
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use tokio::time::{Instant, sleep};
 use vnode_access::secret::{self, SecretError};
 use vnode_api::users::{
     self as api, RemoveUserQuery, RevokeQuery, Secret, UserChanged, UserRequest,
@@ -14,10 +11,10 @@ use vnode_api::users::{
 use vnode_cluster::{FeatureLevel, ProposeError};
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::access::{Grant, Role, SecretHash, UserError, UserEvent};
-use vnode_ring::{MapChange, MapError, NodeName};
+use vnode_ring::{MapChange, MapError};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::join_all;
-use vnode_runtime::peer::rpc::{self, messages::GetEpoch};
+use vnode_runtime::peer::epochs::confirms;
 
 use self::accepted::apply_keeping_grant;
 use super::Node;
@@ -25,10 +22,6 @@ use super::body::JsonBody;
 use super::changes::propose_problem;
 use super::problem::Problem;
 use crate::shared::Shared;
-
-/// How long a change to a user waits for each live member to apply it.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
-const CONFIRM_POLL: Duration = Duration::from_millis(10);
 
 const EXAMPLE: &str = r#"send {"name": "ada", "role": "admin", "password": "…"}"#;
 
@@ -156,7 +149,7 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
         .map()
         .members()
         .keys()
-        .map(|member| confirms(node, member, epoch));
+        .map(|member| confirms(node.runtime(), member, epoch));
     let confirmed = join_all(confirmations.collect()).await;
     let members = view.map().members().keys().zip(confirmed);
     let unconfirmed = members
@@ -171,22 +164,6 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
         unconfirmed,
         warnings: crate::access::warnings(node, access_control),
     }))
-}
-
-/// Whether `member` applies the cluster map of `epoch` within `CONFIRM_WITHIN`.
-async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
-    let deadline = Instant::now() + CONFIRM_WITHIN;
-    while Instant::now() < deadline && node.runtime().view().is_seen(member) {
-        let reached = match *member == node.name {
-            true => Some(node.runtime().view().map().epoch()),
-            false => rpc::call(node.runtime(), member, &GetEpoch {}).await.ok(),
-        };
-        if reached >= Some(epoch) {
-            return true;
-        }
-        sleep(CONFIRM_POLL).await;
-    }
-    false
 }
 
 fn invalid(why: impl ToString) -> Problem {

@@ -6,16 +6,26 @@ use super::family::Exposition;
 use crate::health::HealthReport;
 
 pub(super) fn encode(health: &HealthReport, out: &mut Exposition<'_>) -> fmt::Result {
-    let expiries = health.certificates.get().map(|all| all.expiries());
-    let Some(expiries) = expiries.filter(|expiries| !expiries.is_empty()) else {
+    let files = health
+        .certificates
+        .get()
+        .into_iter()
+        .flat_map(|all| all.expiries());
+    let mut expiries = Vec::from_iter(files.map(|one| (one.certificate, one.not_after)));
+    expiries.extend(
+        health
+            .web
+            .get()
+            .and_then(|web| Some(("acme", web.acme_expiry()?))),
+    );
+    if expiries.is_empty() {
         return Ok(());
-    };
+    }
     let name = "tls_certificate_expiry_timestamp_seconds";
     let help = "Expiry time of each TLS certificate in use, in seconds since 1970";
     let mut family = out.gauges(name, help)?;
-    for expiry in expiries {
-        let labels = [("certificate", expiry.certificate)];
-        family.add(labels, expiry.not_after)?;
+    for (certificate, not_after) in expiries {
+        family.add([("certificate", certificate)], not_after)?;
     }
     Ok(())
 }

@@ -142,4 +142,12 @@ pub(super) fn start_web(node: &Shared) {
     supervisor.spawn("web listener", listener, move |listener| {
         listener.follow(views.clone())
     });
+    if let Some(directory) = node.config.acme.directory.clone() {
+        let (email, web) = (node.config.acme.email.clone(), Arc::clone(&listener.web));
+        let authority = vnode_acme::Authority { directory, email };
+        supervisor.spawn("certificates", node.runtime(), move |runtime| {
+            let web = Arc::clone(&web);
+            vnode_acme::keep_current(runtime, authority.clone(), move || web.acme_names())
+        });
+    }
 }

@@ -45,7 +45,7 @@ impl Group {
             "ring_size" | "hash" | "n" | "r" | "w" | "location" => Group::Cluster,
             "storage" | "sync" | "sync_interval" | "tombstone_grace" => Group::Storage,
             "cache_bytes" | "memory_max" => Group::Storage,
-            key if key.starts_with("web") => Group::Web,
+            key if key.starts_with("web") || key.starts_with("acme_") => Group::Web,
             "recover_users" | "http_allow" | "secrets_key_file" => Group::Security,
             key if key.contains("tls_") => Group::Security,
             "executors" | "memory_per_vnode" | "command_budget" => Group::Guests,

@@ -1,0 +1,26 @@
+//! Certificates for the mounted host names, from an ACME server (RFC 8555).
+//!
+//! The claimant's `worker` places an `order` whenever the `schedule` says so, and keeps all state in
+//! the cluster map. Every node's `resolver` therefore serves the certificates and answers the
+//! challenges, and a new claimant carries on. `transport` reaches the server.
+
+#![doc(hidden)]
+
+mod order;
+mod resolver;
+mod schedule;
+mod transport;
+mod worker;
+
+pub use self::resolver::{CHALLENGE_PROTOCOL, Resolver};
+pub use self::schedule::{is_overdue, retry_at_ms};
+pub use self::worker::keep_current;
+
+/// The server that issues the certificates.
+#[derive(Clone)]
+pub struct Authority {
+    /// The URL of its directory.
+    pub directory: String,
+    /// The contact address of a new account.
+    pub email: Option<String>,
+}

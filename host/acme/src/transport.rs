@@ -1,0 +1,66 @@
+//! Sends the ACME library's requests through the node's HTTP client, with its CAs and limits.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
+use http_body_util::{BodyExt, Full};
+use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient};
+use vnode_outbound::{Client, Limits, Payload, Policy, Request};
+use vnode_protocol::app::request_options::Redirect;
+
+/// The size also bounds what a server can put into the cluster map.
+const LIMITS: Limits = Limits {
+    timeout_ms: 30_000,
+    response_bytes: 64 << 10,
+    redirect: Redirect::Error,
+};
+
+type Message = http::Request<BodyWrapper<Bytes>>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Transport(Client);
+
+impl Transport {
+    pub(crate) fn account(&self) -> AccountBuilder {
+        Account::builder_with_http(Box::new(self.clone()))
+    }
+
+    async fn send(self, message: Message) -> anyhow::Result<BytesResponse> {
+        let (head, body) = message.into_parts();
+        let mut request = Request {
+            method: head.method.to_string(),
+            url: head.uri.to_string(),
+            headers: Vec::new(),
+            payload: Payload::Whole(body.collect().await?.to_bytes()),
+        };
+        for (name, value) in &head.headers {
+            request.set_default(name.as_str(), value.to_str()?.into());
+        }
+        let received = self.0.send(request, LIMITS, &self).await?;
+        let (status, headers) = (received.status.try_into()?, received.headers.clone());
+        let mut response = http::Response::new(Full::<Bytes>::from(received.bytes().await?));
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Ok(response.into())
+    }
+}
+
+impl HttpClient for Transport {
+    fn request(&self, message: Message) -> BoxFuture<'static, Result<BytesResponse, Error>> {
+        let sending = self.clone().send(message);
+        sending.map_err(|error| Error::Other(error.into())).boxed()
+    }
+}
+
+impl Policy for Transport {
+    fn allows(&self, url: &str) -> bool {
+        url.starts_with("https://")
+    }
+
+    fn allows_secret(&self, _: &str, _: &str) -> bool {
+        false
+    }
+
+    fn secret(&self, _: &str) -> Result<String, String> {
+        Err("an ACME server gets no secrets".into())
+    }
+}
