@@ -1,10 +1,12 @@
-#![doc = include_str!("../README.md")]
+// The README's example compiles only with the feature `app`.
+#![cfg_attr(any(feature = "app", not(doctest)), doc = include_str!("../README.md"))]
 //!
-//! Start with [`Vnode`], the trait that a guest implements. [`store`] holds the durable state,
-//! [`Command`] and [`Reply`] are a command's input and output, and [`CommandSpec`] declares a
-//! command. [`commands!`] derives those declarations from function signatures, [`effects`] has
-//! timers and messages, and [`testing`] runs a guest without a host. With the feature `app`, the
-//! module `app` is the place to start a web application.
+//! Start with the module `app`. [`store`] holds the durable state, [`effects`] has timers and
+//! messages, and [`testing`] runs a guest without a host.
+//!
+//! Causal services and data servers implement the underlying trait [`Vnode`]. [`Command`] and
+//! [`Reply`] are its input and output, [`CommandSpec`] declares a command, and [`commands!`]
+//! derives those declarations from function signatures.
 
 #[cfg(feature = "app")]
 pub mod app;
