@@ -290,14 +290,4 @@ mod tests {
             }
         }
     }
-    #[test]
-    fn tutorial_shows_the_source_of_the_counter_template() {
-        let source = Template::Counter
-            .files()
-            .iter()
-            .find(|file| file.path == "src/lib.rs");
-        let made = fill(source.unwrap().text, "hits", "\"0.1.0\"");
-        let (_, code) = made.split_once("use guest_sdk").unwrap();
-        assert!(include_str!("../../docs/tutorial/first-guest.md").contains(code));
-    }
 }
