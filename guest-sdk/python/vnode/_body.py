@@ -140,7 +140,7 @@ async def write_all(operations: Operations, content: Content, id: int) -> None:
         else:
             async for piece in pieces:
                 await _write(operations, piece, id)
-        operations.begin("close", {"body": id})
+        _ = operations.begin("close", {"body": id})
     except Exception:
         operations.abort(id)
         if isinstance(pieces, AsyncGenerator):

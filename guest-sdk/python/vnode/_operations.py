@@ -49,7 +49,7 @@ class Operations:
         return operation
 
     def abort(self, id: int) -> None:
-        self.begin("abort", {"id": id})
+        _ = self.begin("abort", {"id": id})
 
     def has_new(self) -> bool:
         return bool(self._new)

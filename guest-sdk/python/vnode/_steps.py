@@ -94,7 +94,7 @@ class Step(Deferred[T_co]):
         self._begun = Begun(name, action, retry, timeout_ms, bool(shielded))
         self.decode = decode
         if isinstance(action, (CommandCall, HttpRequest)):
-            _unused.expect_use(self, f"step {name!r}")
+            _ = _unused.expect_use(self, f"step {name!r}")
 
     def __await__(self) -> Generator[Signal, None, T_co]:
         replay = (yield from current(Progress, "only a workflow can await a step")).replay
