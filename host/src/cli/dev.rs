@@ -175,6 +175,9 @@ fn build_and_swap(
         }
         if let (Some(line), Some(node)) = (&built.page_server, nodes.first()) {
             fleet.serve_pages(project.shell(line).env("WEB_URL", &node.web))?;
+            session.print(&format!(
+                "\npages     open the address that `{line}` prints; `web` has only the API\n"
+            ))?;
         }
     }
     session.print(&startup_text(
@@ -234,8 +237,10 @@ fn startup_text(
         true => format!("keeps their data in {DATA}"),
         false => "deletes their data".into(),
     };
-    let command = inspection.descriptor.commands.first();
-    let try_it = command.map_or_else(String::new, |command| {
+    // A web application's first command may be internal, or need a signed-in user.
+    let is_web = nodes.iter().any(|node| !node.web.is_empty());
+    let command = inspection.descriptor.commands.first().filter(|_| !is_web);
+    let try_it = command.map_or("vnode.help".into(), |command| {
         let text = format!("{}.{} {}", inspection.name, command.name, command.syntax);
         text.trim_end().to_owned()
     });
