@@ -1,4 +1,4 @@
-//! Embeds the SDKs, the WIT files and some templates, which `host new` copies into its projects.
+//! Embeds the SDKs, the WIT files and the templates, which `host new` copies into its projects.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,8 +9,9 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The file sets to embed, which `cli/templates.rs` includes. Each entry is a name and a list of
 /// (source folder, destination in a new project) pairs.
-const LISTS: [(&str, &[(&str, &str)]); 5] = [
+const LISTS: [(&str, &[(&str, &str)]); 6] = [
     ("sdk", &[("guest-sdk", "guest-sdk"), ("wit", "wit")]),
+    ("rust", &[("host/templates/rust", "")]),
     ("python", &[("host/templates/python", "")]),
     ("python-sdk", &[("guest-sdk/python", "sdk")]),
     ("typescript", &[("host/templates/typescript", "")]),
@@ -47,7 +48,7 @@ fn main() -> Result<()> {
         }
         let mut list = String::new();
         for (path, mut text) in files {
-            if path.ends_with("Cargo.toml") {
+            if path.ends_with("guest-sdk/Cargo.toml") {
                 text = standalone_manifest(&text, &workspace);
             }
             writeln!(list, "File {{ path: {path:?}, text: {text:?} }},")?;
@@ -72,6 +73,8 @@ fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Res
             // A template's `.gitignore` is stored without the dot, so that Git does not apply it to
             // this repository.
             "gitignore" => to.join(".gitignore"),
+            // `cargo install --git` would parse a Cargo.toml, and fail at its placeholders.
+            "Cargo.toml.in" => to.join("Cargo.toml"),
             name => to.join(name),
         };
         // `is_dir` follows symbolic links, such as guest-sdk/wit.

@@ -12,8 +12,8 @@ python() {
   export MYPY_CACHE_DIR=$root/target/mypy
   rm -rf "$bindings"
   (cd "$sdk" && python3 build.py --venv "$venv" --bindings "$bindings")
-  for project in guest-sdk/python guests/{queue,checkout} host/templates/python \
-    host/clients/python tests/conformance/guests/python-parity; do
+  for project in guest-sdk/python guests/{queue,checkout} host/clients/python \
+    host/templates/python/{counter,entity,web} tests/conformance/guests/python-parity; do
     local sources=(src tests)
     [ -d "$project/src" ] || sources=(.)
     (
@@ -21,8 +21,8 @@ python() {
       ruff format --quiet --check --config "$sdk/pyproject.toml" "${sources[@]}"
       ruff check --quiet --config "$sdk/pyproject.toml" "${sources[@]}"
       # The generated bindings are not ours to check.
-      MYPYPATH=$sdk:$bindings mypy --follow-imports=silent "${sources[@]}"
-      PYTHONPATH=$sdk pytest --quiet -p no:cacheprovider
+      MYPYPATH=$sdk:$bindings mypy --strict --follow-imports=silent "${sources[@]}"
+      PYTHONPATH=$sdk:src pytest --quiet -p no:cacheprovider
     )
   done
   for folder in tests/libraries tests/clients; do

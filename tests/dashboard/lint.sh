@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 ui=host/server/ui tests=tests/dashboard
-others=({guests/{conduit,poll},host/templates/{live,web}}/static/*.js host/benches/conduit/*.js)
+others=({guests/{conduit,poll},host/templates/{rust/live,shared}}/static/*.js)
+others+=(host/benches/conduit/*.js)
 PATH=$PWD/$tests/node_modules/.bin:$PATH
 
 if ! command -v npm >/dev/null && [ "${CI:-}" != true ]; then
@@ -19,6 +20,7 @@ cmp "$uplot/dist/uPlot.min.css" "$ui/vendor/uPlot.min.css"
 cmp "$uplot/LICENSE" "$ui/vendor/uPlot.LICENSE"
 
 prettier "${1:---check}" --log-level warn --config "$tests/package.json" \
-  "$ui"/*.{css,html,js,ts} "$tests"/*.js "${others[@]}"
+  "$ui"/*.{css,html,js,ts} "$tests"/*.js "${others[@]}" \
+  host/templates/shared/static/*.{css,html} 'host/templates/typescript/**/*.{html,js,ts,tsx}'
 tsc --project "$tests"
 eslint --config "$tests/eslint.config.js" "$ui"/*.js "$tests"/*.js "${others[@]}"

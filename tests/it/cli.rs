@@ -293,11 +293,11 @@ fn completions_are_generated_for_bash_zsh_and_fish() {
 fn a_project_can_be_created_from_every_template() {
     let folder = tempfile::tempdir().unwrap();
     let new = |args: &[&str]| finish(command().current_dir(folder.path()).arg("new").args(args));
-    for template in ["kv", "counter", "ping", "empty"] {
+    for template in ["entity", "web", "live", "kv", "counter", "ping", "empty"] {
         let name = format!("my-{template}");
         let said = expect_success(&new(&[&name, "--template", template]));
         assert!(
-            said.contains("cargo test") && said.contains("host build"),
+            said.contains("cargo test") && said.contains("host dev"),
             "{said}"
         );
         for file in [
@@ -318,7 +318,7 @@ fn a_project_can_be_created_from_every_template() {
         expect_failure(&new(&[name]), 2);
     }
     let made = std::fs::read_dir(folder.path()).unwrap().count();
-    assert_eq!(made, 4);
+    assert_eq!(made, 7);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! files behind when it exits.
 
 mod languages;
+mod starters;
 mod web;
 
 use std::fs;

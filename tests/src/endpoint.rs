@@ -21,6 +21,8 @@ pub struct Request {
     pub key: String,
     /// The header `traceparent`.
     pub traceparent: String,
+    /// The header `Authorization`.
+    pub authorization: String,
     /// The body, as text.
     pub body: String,
     /// The body.
@@ -80,6 +82,7 @@ fn read(stream: &TcpStream) -> io::Result<Request> {
         path: head.split(' ').nth(1).unwrap_or_default().into(),
         key: header("idempotency-key"),
         traceparent: header("traceparent"),
+        authorization: header("authorization"),
         body: String::from_utf8_lossy(&body).into_owned(),
         bytes: body,
     })

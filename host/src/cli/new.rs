@@ -1,5 +1,6 @@
 //! `host new`: creates a guest project that can be built, tested and loaded without changes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -22,68 +23,45 @@ const RESERVED: &str = "\
 
 /// The Cargo dependency for the copy of the SDK inside the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
-const PROJECT_FILE: &str = include_str!("../../templates/vnode.toml");
-const DEV: &str = "host dev          run the guest, and reload it on every save";
 
 /// The contents of a new project.
 struct Project {
-    template: &'static [File],
+    template: BTreeMap<&'static str, &'static str>,
     /// The SDK files to copy into the project. Empty if the project depends on an SDK outside its
     /// directory.
     sdk_files: &'static [File],
     sdk_folders: &'static [&'static str],
     /// The dependency specification that replaces the `{{sdk}}` placeholder in the template.
     sdk: String,
-    /// The commands that `host new` suggests running next. They may contain template placeholders.
-    next: [&'static str; 4],
+    /// The command that runs the project's tests.
+    test: &'static str,
 }
 
 impl Project {
     fn of(args: &New) -> Result<Project, Failure> {
-        let (template, sdk_files, test) = match args.lang {
-            Language::Rust => return Project::rust(args),
-            Language::Python => (
-                templates::PYTHON,
-                templates::PYTHON_SDK,
-                ".venv/bin/pytest  run the tests natively, in memory",
-            ),
-            Language::Typescript => (
-                templates::TYPESCRIPT,
-                templates::TYPESCRIPT_SDK,
-                "npm test          run the tests natively, in memory",
-            ),
+        let template = args.template.unwrap_or(Template::Entity);
+        let template = template.files(args.lang).ok_or_else(|| {
+            Failure::usage("this template is only for Rust")
+                .next("use --template entity, web or counter")
+        })?;
+        let (sdk, sdk_files, sdk_folders): (_, &[File], &[&str]) = match (args.lang, &args.sdk) {
+            (Language::Rust, Some(spec)) => (sdk(spec)?, &[], &[]),
+            (Language::Rust, None) => (OWN_SDK.into(), templates::SDK, &["guest-sdk/", "wit/"]),
+            (Language::Python, None) => ("sdk".into(), templates::PYTHON_SDK, &["sdk/"]),
+            (Language::Typescript, None) => ("sdk".into(), templates::TYPESCRIPT_SDK, &["sdk/"]),
+            (_, Some(_)) => return Err(Failure::usage("--sdk is only for Rust").next("omit --sdk")),
         };
-        if args.template.is_some() || args.sdk.is_some() {
-            return Err(Failure::usage("--template and --sdk are only for Rust")
-                .next("omit --template and --sdk: Python and TypeScript have one template each"));
-        }
-        let build =
-            "host build        install the build tools into the project and compile the guest";
+        let test = match args.lang {
+            Language::Rust => "cargo test",
+            Language::Python => ".venv/bin/pytest",
+            Language::Typescript => "npm test",
+        };
         Ok(Project {
             template,
             sdk_files,
-            sdk_folders: &["sdk/"],
-            sdk: "sdk".to_owned(),
-            next: [build, test, DEV, "host --vnode target/{{name}}.wasm"],
-        })
-    }
-
-    fn rust(args: &New) -> Result<Project, Failure> {
-        let (sdk, sdk_files, sdk_folders) = match &args.sdk {
-            Some(spec) => (sdk(spec)?, &[][..], &[][..]),
-            None => (OWN_SDK.into(), templates::SDK, &["guest-sdk/", "wit/"][..]),
-        };
-        Ok(Project {
-            template: args.template.unwrap_or(Template::Kv).files(),
-            sdk_files,
             sdk_folders,
             sdk,
-            next: [
-                "cargo test        run the tests natively, in memory",
-                "host build        compile for wasm32-wasip2",
-                DEV,
-                "host --vnode target/wasm32-wasip2/release/{{crate}}.wasm",
-            ],
+            test,
         })
     }
 }
@@ -96,21 +74,33 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
     let root = PathBuf::from(name);
     refuse_used(&root)?;
     let project = Project::of(args)?;
-    let sdk = &project.sdk;
-    for file in project.template {
-        write(&root.join(file.path), &fill(file.text, name, sdk))?;
+    let (sdk, test) = (&project.sdk, project.test);
+    for (path, text) in &project.template {
+        write(&root.join(path), &fill(text, name, sdk))?;
     }
-    write(&root.join("vnode.toml"), &fill(PROJECT_FILE, name, sdk))?;
     for file in project.sdk_files {
         write(&root.join(file.path), file.text)?;
     }
-    let mut written: Vec<&str> = project.template.iter().map(|file| file.path).collect();
-    written.push("vnode.toml");
+    let mut written: Vec<&str> = project.template.keys().copied().collect();
     written.extend(project.sdk_folders);
     let body = json!({ "directory": name, "files": written, "sdk": sdk });
-    let list = written.join("  ");
-    let next = fill(&project.next.join("\n  "), name, sdk);
-    let text = format!("made {name}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {name}\n  {next}\n");
+    let tops = written
+        .iter()
+        .filter_map(|path| path.split_inclusive('/').next());
+    let mut tops = Vec::from_iter(tops);
+    tops.dedup();
+    let list = tops.join("  ");
+    let text = format!(
+        "made {name}/: {list}
+guest-sdk: {sdk}
+
+next:
+  cd {name}
+  host dev          build and run it, and reload it on every save
+  {test:16}  run its tests, without a host
+  host deploy       put it on a running node or cluster
+"
+    );
     session.print_either(&body, &text)
 }
 
@@ -276,14 +266,23 @@ mod tests {
     }
 
     #[test]
-    fn generated_project_manifest_has_no_placeholders_left_for_any_template() {
-        for template in Template::value_variants() {
-            for file in template.files() {
-                let text = fill(file.text, "my-guest", "\"0.1.0\"");
-                assert!(!text.contains("{{"), "{}", file.path);
-                if file.path == "Cargo.toml" {
-                    let manifest: toml::Table = text.parse().unwrap();
-                    assert_eq!(manifest["package"]["name"].as_str(), Some("my-guest"));
+    fn every_template_is_a_whole_project_without_placeholders() {
+        let everywhere = [Template::Entity, Template::Web, Template::Counter];
+        for language in Language::value_variants() {
+            for template in Template::value_variants() {
+                let Some(files) = template.files(*language) else {
+                    assert!(*language != Language::Rust && !everywhere.contains(template));
+                    continue;
+                };
+                let made = |path: &str| fill(files[path], "my-guest", "\"0.1.0\"");
+                for path in files.keys() {
+                    assert!(!made(path).contains("{{"), "{template:?}: {path}");
+                }
+                for path in [language.manifest(), "README.md", "vnode.toml"] {
+                    assert!(made(path).contains("my-guest"), "{template:?}: {path}");
+                }
+                if *language == Language::Rust {
+                    let manifest: toml::Table = made("Cargo.toml").parse().unwrap();
                     let sdk = &manifest["dependencies"]["guest-sdk"];
                     assert_eq!(sdk.get("version").unwrap_or(sdk).as_str(), Some("0.1.0"));
                 }

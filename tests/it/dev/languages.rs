@@ -68,8 +68,8 @@ fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fa
     let project = new(folder.path(), language);
     let dev = Dev::start(&[arg(&project), "--port", "0"]);
     let mut client = client(dev.nodes()[0].1);
-    assert_eq!(client.run("INCR a"), Reply::Int(1));
-    assert_eq!(client.run("COUNT a"), Reply::Int(1));
+    assert_eq!(client.run("ADD counter:a 1"), Reply::Int(1));
+    assert_eq!(client.run("COUNT counter:a"), Reply::Int(1));
     let mut tests = Command::new("env");
     let tested = finish(tests.args(test).current_dir(&project));
     assert!(tested.status.success(), "{}", text(&tested));
@@ -78,19 +78,19 @@ fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fa
     let (before, after) = code.rsplit_once(counted).unwrap();
     fs::write(project.join(source), [before, fails, after].concat()).unwrap();
     dev.await_output_within(5 * PATIENCE, 1, &["swapped to sha256 "]);
-    let failed = client.run("COUNT a");
+    let failed = client.run("COUNT counter:a");
     let place = format!("{source}:{}", before.matches('\n').count() + 1);
     assert!(failed.is_error("ERR"), "{failed:?}");
     assert!(failed.text().contains(&place), "{place}: {failed:?}");
     dev.await_output(1, &["about to fail"]);
-    assert_eq!(client.run("INCR a"), Reply::Int(2));
+    assert_eq!(client.run("ADD counter:a 1"), Reply::Int(2));
 }
 
 #[test]
 #[ignore = "soak"]
 fn a_python_guest_project_can_be_built_tested_and_hot_swapped() {
     let edit = [
-        "return store.get_int(key)",
+        "return store.get_int(self.key)",
         "print('about to fail'); open('/etc/hostname')",
     ];
     build_test_and_swap("python", &[".venv/bin/pytest"], "src/app.py", edit);

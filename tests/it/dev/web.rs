@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use serde_json::json;
 use tests::site::Site;
 use tests::{arg, eventually};
 
 use super::{Dev, exclusive_builds, project_from};
-use crate::dashboard::{scenario_at, succeeds};
 
 #[test]
 fn the_web_template_has_a_page_with_sign_in_that_reloads_when_it_is_saved() {
@@ -18,23 +18,23 @@ fn the_web_template_has_a_page_with_sign_in_that_reloads_when_it_is_saved() {
     let said = dev.said();
     let url = said.lines().find_map(|line| line.strip_prefix("web "));
     let site = Site::at(url.expect("the URL is printed").trim());
-    if let Some(mut command) = scenario_at("notes", &site.url) {
-        succeeds(&mut command);
-    }
-
-    let credentials = r#"{"name": "grace", "password": "secret"}"#;
-    let token = site.send("POST /api/sign-up", credentials).json();
-    let grace = site.signed_in(token.as_str().unwrap());
-    assert_eq!(grace.send("POST /api/notes", r#""tea""#).status, 201);
+    let credentials = json!(["grace@example.com", "a password"]);
+    let session = site.call("notes/sign_up", &credentials).json();
+    let grace = site.signed_in(session["value"]["token"].as_str().unwrap());
+    let list = "list:grace@example.com";
+    grace.call("notes/add_todo", &json!([list, "tea"]));
+    site.call("notes/request_reset", &json!(["grace@example.com"]));
+    dev.await_output(1, &["http://localhost:7382/#reset/grace@example.com/"]);
 
     let page = project.join("static/index.html");
     let edited = fs::read_to_string(&page)
         .unwrap()
-        .replace("<h1>", "<h1>My ");
+        .replace("<title>", "<title>My ");
     fs::write(page, edited).unwrap();
-    let is_reloaded = || site.get("/").text.contains("<h1>My notes");
+    let is_reloaded = || site.get("/").text.contains("<title>My notes");
     eventually("the edited page", || is_reloaded().then_some(()));
-    assert_eq!(grace.get("/api/notes").json()[0]["text"], "tea");
+    let todos = grace.call("notes/todos", &json!([list])).json();
+    assert_eq!(todos["value"][0]["text"], "tea");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_project_has_its_settings_and_keeps_its_data_between_runs() {
         let url = said.lines().find_map(|line| line.strip_prefix("web "));
         let site = Site::at(url.unwrap().trim());
         assert_eq!(site.get("/").text, "<h1>Parity</h1>");
-        let sample = serde_json::json!(["2026-01-01T00:00:00Z", count + 10 * flags.len(), ""]);
+        let sample = json!(["2026-01-01T00:00:00Z", count + 10 * flags.len(), ""]);
         let samples = site.call("shop/MEASURE", &sample).json();
         assert_eq!(samples["value"].as_array().unwrap().len(), count);
     }

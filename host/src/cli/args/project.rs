@@ -17,7 +17,7 @@ pub struct New {
     /// Language of the guest
     #[arg(long, value_enum, ignore_case = true, default_value = "rust")]
     pub lang: Language,
-    /// Template to start from, for Rust [default: kv]
+    /// Template to start from; the first three exist in every language [default: entity]
     #[arg(long, value_enum, ignore_case = true)]
     pub template: Option<Template>,
     /// The guest-sdk to depend on, for Rust: a directory or a version

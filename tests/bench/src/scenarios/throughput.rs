@@ -180,24 +180,15 @@ pub(super) fn redis(bench: &Bench) {
 }
 
 pub(super) fn languages(bench: &Bench) {
-    for (language, template, file) in [
-        (
-            "rust",
-            &["--template", "counter"][..],
-            "target/wasm32-wasip2/release/tally.wasm",
-        ),
-        ("python", &[], "target/tally.wasm"),
-        ("typescript", &[], "target/tally.wasm"),
+    for (language, file) in [
+        ("rust", "target/wasm32-wasip2/release/tally.wasm"),
+        ("python", "target/tally.wasm"),
+        ("typescript", "target/tally.wasm"),
     ] {
         let project = LazyCell::new(|| {
             let folder = tempfile::tempdir().expect("a temporary folder");
-            let new = ["new", "tally", "--lang", language];
-            output(
-                tests::command()
-                    .current_dir(&folder)
-                    .args(new)
-                    .args(template),
-            );
+            let new = ["new", "tally", "--lang", language, "--template=counter"];
+            output(tests::command().current_dir(&folder).args(new));
             output(
                 tests::command()
                     .current_dir(&folder)

@@ -1,0 +1,15 @@
+//! A private to-do list for each user.
+
+pub mod accounts;
+pub mod attachments;
+mod mail;
+pub mod todos;
+
+use guest_sdk::app::prelude::*;
+
+app! {
+    pub struct Service as "{{name}}" = App::new()
+        .entities(&[accounts::Account::COMMANDS, todos::TodoList::COMMANDS])
+        .procedures(&[accounts::PROCEDURES, attachments::PROCEDURES, todos::PROCEDURES])
+        .routes(routes![PUT "/api/todos/{id}/file" [upload 10_000_000] => attachments::receive]);
+}

@@ -1,0 +1,3 @@
+import sdk from 'vnode-sdk/eslint.config.js';
+
+export default [{ ignores: ['web/client'] }, ...sdk];

@@ -1,0 +1,120 @@
+// The page of `host new todo --template web`, in any language. The scenario asks its test for what
+// a browser cannot do: it prints a line, and reads the answer.
+
+import assert from 'node:assert/strict';
+import { Buffer } from 'node:buffer';
+import { readFile } from 'node:fs/promises';
+import process from 'node:process';
+import { createInterface } from 'node:readline';
+
+import { checkLayout, click, origin, scenario, sees, until } from './browser.js';
+
+const [ADA, BOB] = ["ada.o'neil+tea@example.com", 'bob@example.com'];
+const input = createInterface({ input: process.stdin });
+const answers = input[Symbol.asyncIterator]();
+
+async function ask(question) {
+  console.log(question);
+  return (await answers.next()).value;
+}
+
+/** Returns the call's value, or its error's code. */
+async function call(token, name, ...args) {
+  const headers = token ? { authorization: `Bearer ${token}` } : {};
+  const options = { method: 'POST', headers, body: JSON.stringify({ args }) };
+  const answer = await (await fetch(`${origin}/_vnode/call/todo/${name}`, options)).json();
+  return answer.error?.code ?? answer.value;
+}
+
+const isRevoked = (token) =>
+  until('a revocation', async () => (await call(token, 'todos', `list:${ADA}`)) === 'UNAUTHORIZED');
+
+async function submit(page, verb, fields) {
+  await page.getByRole('button', { name: verb, exact: true }).waitFor();
+  for (const [label, value] of Object.entries(fields)) await page.getByLabel(label).fill(value);
+  await click(page, verb);
+}
+
+async function signUp(page) {
+  await page.goto(origin);
+  await page.getByRole('link', { name: 'Create an account' }).click();
+  await submit(page, 'Sign up', { Email: ADA.toUpperCase(), Password: 'old password' });
+  await sees(page, '0 of 0 done');
+  assert.equal(await call(null, 'sign_up', ADA, 'another one'), 'CONFLICT');
+  assert.equal(await call(null, 'sign_up', BOB, 'short'), 'INVALID');
+  assert.equal(await call(null, 'sign_up', '{a}@example.com', 'a password'), 'INVALID');
+  return (await call(null, 'sign_in', ADA, 'old password')).token;
+}
+
+async function fillList(page, token) {
+  await submit(page, 'Add', { 'New to-do': '<b>tea</b>' });
+  await sees(page, '<b>tea</b>');
+  const file = { name: 'thé & co.html', mimeType: 'text/html', buffer: Buffer.from('oolong') };
+  await page.getByLabel('Attach a file').setInputFiles(file);
+  const [download] = await Promise.all([page.waitForEvent('download'), click(page, file.name)]);
+  assert.equal(await readFile(await download.path(), 'utf8'), 'oolong');
+
+  await call(token, 'add_todo', `list:${ADA}`, 'long'.repeat(50));
+  await sees(page, '0 of 2 done');
+  await page.getByLabel('<b>tea</b>').click();
+  await sees(page, '1 of 2 done');
+  await page.reload();
+  await sees(page, '1 of 2 done');
+  await checkLayout(page, 'starter-list');
+}
+
+async function checkPrivacy() {
+  const { token } = await call(null, 'sign_up', BOB, 'a password');
+  const calls = { todos: [], add_todo: ['a'], set_done: [1, false], remove_todo: [1] };
+  for (const [name, args] of Object.entries(calls)) {
+    assert.equal(await call(token, name, `list:${ADA}`, ...args), 'FORBIDDEN');
+  }
+  assert.equal(await call(token, 'download_url', 1), 'NOTFOUND');
+  const { paths } = await (await fetch(`${origin}/_vnode/openapi/todo`)).json();
+  const reachable = Object.keys(paths).map((path) => path.split('/').at(-1).toLowerCase());
+  const others = 'sign_up sign_in sign_out request_reset reset_password download_url file';
+  assert.deepEqual(new Set(reachable), new Set([...Object.keys(calls), ...others.split(' ')]));
+}
+
+async function emptyList(page, token) {
+  const url = await call(token, 'download_url', 1);
+  await ask('tidy');
+  await sees(page, '0 of 1 done');
+  assert.equal((await fetch(origin + url)).status, 404);
+  await click(page, 'Remove');
+  await sees(page, '0 of 0 done');
+}
+
+async function resetPassword(page) {
+  const { token } = await call(null, 'sign_in', ADA, 'old password');
+  await page.getByRole('link', { name: 'Forgot your password?' }).click();
+  assert.equal(await call(null, 'request_reset', 'nobody@example.com'), null);
+  await submit(page, 'Send a link', { Email: ADA });
+  await sees(page, 'we have sent it a link');
+  const link = new URL(await ask(`mail to ${ADA}`));
+  await page.goto(`${origin}/${link.hash}`);
+  await submit(page, 'Save password', { Password: 'new password' });
+  await sees(page, '0 of 0 done');
+  assert.equal(page.url(), `${origin}/`);
+  await isRevoked(token);
+  const code = link.hash.split('/').at(-1);
+  assert.equal(await call(null, 'reset_password', ADA, code, 'a third one'), 'FORBIDDEN');
+}
+
+await scenario(async (page) => {
+  const token = await signUp(page);
+  await fillList(page, token);
+  await checkPrivacy();
+  await emptyList(page, token);
+  await click(page, 'Sign out');
+  await isRevoked(token);
+  await resetPassword(page);
+
+  // Signing out on another device ends this page's session too.
+  await call((await call(null, 'sign_in', ADA, 'new password')).token, 'sign_out');
+  await submit(page, 'Sign in', { Email: ADA, Password: 'old password' });
+  await sees(page, 'the address or the password is wrong');
+  await checkLayout(page, 'starter-sign-in');
+  await submit(page, 'Sign in', { Password: 'new password' });
+  await sees(page, '0 of 0 done');
+}).finally(() => input.close());

@@ -1,0 +1,187 @@
+//! `host new --template web` in each language. `tests/dashboard/starter.js` is the shared scenario.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tests::endpoint::Endpoint;
+use tests::resp::{Client, Reply};
+use tests::site::Site;
+use tests::{Node, arg, command, eventually, root, text, tool};
+
+use super::{Dev, client, exclusive_builds, target};
+use crate::dashboard::{scenario_at, succeeds};
+
+/// A new project named `todo`.
+struct Project(TempDir);
+
+impl Project {
+    fn new(flags: &[&str]) -> Project {
+        let folder = tempfile::tempdir().unwrap();
+        succeeds(
+            command()
+                .current_dir(&folder)
+                .args(["new", "todo"])
+                .args(flags),
+        );
+        Project(folder)
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join("todo").join(file)
+    }
+
+    fn edit(&self, file: &str, change: impl FnOnce(String) -> String) {
+        let old = fs::read_to_string(self.path(file)).unwrap();
+        fs::write(self.path(file), change(old)).unwrap();
+    }
+
+    /// Has no time limit, because the command may install or compile dependencies.
+    fn run(&self, command: &mut Command) {
+        command
+            .current_dir(self.path(""))
+            .envs(tests::GUEST_PROFILE);
+        let output = command.env("CARGO_TARGET_DIR", target()).output().unwrap();
+        assert!(output.status.success(), "{command:?}: {}", text(&output));
+    }
+
+    fn shell(&self, line: &str) {
+        self.run(Command::new("sh").args(["-c", line]));
+    }
+
+    /// Deploys with the settings for production that `vnode.toml` suggests.
+    fn deploy(&self, node: &Node, mail: &Endpoint) {
+        self.edit("vnode.toml", |file| {
+            let (base, production) = file.split_at(file.find("# [env.production]").unwrap());
+            format!("{base}{}", production.replace("# ", ""))
+                .replace(
+                    "https://node1.example:7380",
+                    &format!("http://{}", node.http),
+                )
+                .replace("https://mail.example", &mail.url)
+        });
+        self.run(
+            command()
+                .args(["deploy", "--env=production"])
+                .env("MAIL_KEY", "hidden"),
+        );
+    }
+
+    /// Runs the checks on this project, and then with its tools on the default template's sources.
+    fn check_with_default(self, language: &str, checks: &str) {
+        self.shell(checks);
+        let plain = Project::new(&["--lang", language]);
+        for folder in ["src", "tests"] {
+            fs::remove_dir_all(self.path(folder)).unwrap();
+            fs::rename(plain.path(folder), self.path(folder)).unwrap();
+        }
+        self.shell(checks);
+    }
+}
+
+/// Runs the scenario. `mail_to` returns the text of the mail to an address, once that is sent.
+fn browse(url: &str, mut operator: Client, mail_to: impl Fn(&str) -> Option<String>) {
+    let Some(mut scenario) = scenario_at("starter", url) else {
+        return;
+    };
+    scenario.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut browser = scenario.spawn().unwrap();
+    let mut answers = browser.stdin.take().unwrap();
+    for question in BufReader::new(browser.stdout.take().unwrap()).lines() {
+        if let Some(address) = question.unwrap().strip_prefix("mail to ") {
+            let mail = eventually("the mail", || mail_to(address));
+            let link = mail.split(' ').find(|word| word.contains("/#reset/"));
+            writeln!(answers, "{}", link.unwrap()).unwrap();
+        } else {
+            let reply = operator.run("todo.TIDY");
+            assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+            writeln!(answers).unwrap();
+        }
+    }
+    assert!(browser.wait().unwrap().success());
+}
+
+fn deploy_and_browse(project: &Project) {
+    let (node, mail) = (Node::in_memory(), Endpoint::start(|_, _| 200));
+    project.deploy(&node, &mail);
+    let schedules = node.must(&["effects", "schedules", "todo"]);
+    assert!(schedules.contains("0 3 * * *"), "{schedules}");
+    let site = Site::of(&node);
+    browse(&site.url, node.client(), |address| {
+        let request = mail.requests().into_iter().next()?;
+        let body: Value = serde_json::from_str(&request.body).unwrap();
+        assert_eq!(request.authorization, "Bearer hidden");
+        assert_eq!([&body["from"], &body["to"]], ["hello@app.example", address]);
+        assert!(request.body.contains(" https://app.example/#"), "{body}");
+        body["text"].as_str().map(String::from)
+    });
+
+    node.must(&["service", "set", "todo", "--unset", "MAIL_URL"]);
+    for address in ["nobody@example.com", "bob@example.com"] {
+        eventually("resets to be refused without a mail API", || {
+            let answer = site.call("todo/request_reset", &json!([address])).json();
+            (answer["error"]["code"] == "NOMAIL").then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_rust_starter_works_in_a_browser_and_passes_its_checks() {
+    let _builds = exclusive_builds();
+    // The SDK, the lock file and the profile are those of tests/guests, which are compiled already.
+    let project = Project::new(&["--template=web", "--sdk", arg(&root().join("guest-sdk"))]);
+    fs::copy(
+        root().join("tests/guests/Cargo.lock"),
+        project.path("Cargo.lock"),
+    )
+    .unwrap();
+    deploy_and_browse(&project);
+    let checks = "cargo fmt --check && cargo test --release --test vnode \
+                  && cargo clippy --release --all-targets -- -D warnings";
+    project.check_with_default("rust", checks);
+}
+
+#[test]
+fn the_python_starter_works_in_a_browser_and_passes_its_checks() {
+    if tool("python3").is_some() {
+        let project = Project::new(&["--template=web", "--lang=python"]);
+        deploy_and_browse(&project);
+        // tests/check-sdks.sh runs Ruff, and checks the other templates.
+        project.shell(".venv/bin/pytest && .venv/bin/mypy");
+    }
+}
+
+#[test]
+fn the_typescript_starter_works_in_a_browser_and_passes_its_checks() {
+    if tool("npm").is_some() {
+        let project = Project::new(&["--template=web", "--lang=typescript"]);
+        deploy_and_browse(&project);
+        project.check_with_default("typescript", "npm test && npm run lint");
+    }
+}
+
+#[test]
+fn host_dev_serves_the_typescript_starter_through_vite_and_prints_its_mail() {
+    if tool("npm").is_none() {
+        return;
+    }
+    let project = Project::new(&["--template=web", "--lang=typescript"]);
+    project.run(command().arg("build"));
+    fs::remove_dir_all(project.path("web/client")).expect("a build writes the client");
+    project.edit("vnode.toml", |file| {
+        file.replace("dev:pages", "dev:pages -- --port 0")
+    });
+    let dev = Dev::start(&[arg(&project.path("")), "--port", "0"]);
+    let operator = client(dev.nodes()[0].1);
+    let printed_after = |start: &str| {
+        let said = dev.said();
+        Some(said.split_once(start)?.1.lines().next()?.trim().to_owned())
+    };
+    let url = eventually("Vite's address", || printed_after("Local:"));
+    browse(url.trim_end_matches('/'), operator, |address| {
+        printed_after(&format!("mail to {address}:"))
+    });
+}
