@@ -173,10 +173,9 @@ fn a_paused_schedule_starts_its_first_missed_occurrence_in_the_cluster_that_rest
         paused["next"].as_str().unwrap().replace(".000", "")
     );
     eventually("the workflow of the missed occurrence", || {
-        let shown = tests::text(&node.cli(&["workflow", "show", "steps", &id]));
-        shown
+        host(node, "workflow list steps")
             .lines()
-            .any(|line| line.starts_with("state") && line.ends_with("completed"))
+            .any(|line| line.contains(&format!("{id}:")) && line.contains("completed"))
             .then_some(())
     });
 }

@@ -3,6 +3,7 @@
 //! and wire formats.
 
 use bincode::{Decode, Encode};
+use vnode_ring::HashId;
 use vnode_ring::strong::{decode, encode};
 use vnode_store::RowKey;
 
@@ -30,8 +31,9 @@ pub struct Declared {
     pub zone: String,
     /// What it runs; `None` while it must wait.
     pub run: Option<Invocation>,
-    /// Whether the run gets a workflow's id as its first argument.
-    pub needs_id: bool,
+    /// Set if the run gets a workflow's id as its first argument. This key keeps users from guessing
+    /// the id, and taking it for a workflow of their own.
+    pub id_key: Option<[u8; 32]>,
 }
 
 /// The stored state of a schedule.
@@ -81,9 +83,11 @@ impl Declared {
 
     fn run_at(&self, at_ms: u64) -> Option<Invocation> {
         let mut run = self.run.clone()?;
-        if self.needs_id {
+        if let Some(key) = &self.id_key {
             let time = jiff::Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
-            run.args.insert(0, format!("{}:{time}", self.name).into());
+            let id = format!("{}:{time}", self.name);
+            let suffix = HashId::EtfSha1.hash(key, id.as_bytes()).to_string();
+            run.args.insert(0, format!("{id}:{suffix:.16}").into());
         }
         Some(run)
     }
@@ -187,7 +191,7 @@ mod tests {
                 command: "R".into(),
                 args: vec!["a".into()],
             }),
-            needs_id: true,
+            id_key: Some([7; 32]),
         };
         let state = State {
             last_ms: Some(7),
@@ -199,7 +203,11 @@ mod tests {
         );
         assert_eq!(
             encode(&EntityRequest::RunSchedules("s".into(), vec![declared])),
-            b"\x07\x01s\x01\x01n\x0b* * * * * *\x03UTC\x01\x01R\x01\x01a\x01"
+            [
+                &b"\x07\x01s\x01\x01n\x0b* * * * * *\x03UTC\x01\x01R\x01\x01a\x01"[..],
+                &[7; 32]
+            ]
+            .concat()
         );
     }
 }

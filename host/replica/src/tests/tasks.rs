@@ -523,7 +523,7 @@ fn minutely(may_run: bool) -> Vec<Declared> {
         cron: "* * * * *".into(),
         zone: "UTC".into(),
         run: may_run.then(|| run("x")),
-        needs_id: true,
+        id_key: Some([7; 32]),
     }]
 }
 
@@ -541,7 +541,9 @@ fn a_schedule_starts_one_run_at_a_time_and_one_for_all_that_it_has_missed() {
     let (replica, at) = (&mut primary(), |minutes: u64| FULL_MS + minutes * MINUTE_MS);
     let id = |minutes| {
         let time = jiff::Timestamp::from_millisecond(at(minutes).try_into().unwrap());
-        format!("n:{}", time.unwrap()).into_bytes()
+        let id = format!("n:{}", time.unwrap());
+        let suffix = vnode_ring::HashId::EtfSha1.hash(&[7; 32], id.as_bytes());
+        format!("{id}:{:.16}", suffix.to_string()).into_bytes()
     };
     assert_eq!(run_schedules(replica, minutely(true), NOW_MS), []);
     let first = run_schedules(replica, minutely(true), at(0));

@@ -5,7 +5,7 @@ mod calls;
 mod concurrent;
 mod guarded;
 mod idempotency;
-pub(super) mod keys;
+pub(crate) mod keys;
 mod query;
 mod step;
 mod stepper;

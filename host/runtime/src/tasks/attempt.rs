@@ -211,7 +211,8 @@ async fn attempt(
         }
         Action::Message { service: to, run } => {
             if let Some(name) = procedure::scheduled(service, &action) {
-                let running = procedure::run_scheduled(runtime, (service, id), (name, &run.args));
+                let running =
+                    procedure::run_scheduled(runtime, (service, &taken.stored), (name, &run.args));
                 return Box::pin(running)
                     .await
                     .map(|()| Some(Settlement::Succeeded));

@@ -16,7 +16,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::tasks::schedules::PROCEDURE;
-use vnode_replica::tasks::{Action, Invocation, Kind, StoredTask, TaskId};
+use vnode_replica::tasks::{Action, Invocation, Kind, StoredTask};
 use vnode_workflow::tasks::{Attempt, key_of};
 use vnode_workflow::{Call, error};
 
@@ -57,9 +57,15 @@ pub(super) fn scheduled<'a>(own: &Service, action: &'a Action) -> Option<&'a str
 /// Makes an attempt to run the procedure of a schedule.
 pub(super) async fn run_scheduled(
     runtime: &Arc<Runtime>,
-    (own, id): (&Service, TaskId),
+    (own, stored): (&Service, &StoredTask),
     (name, args): (&str, &[Vec<u8>]),
 ) -> Result<(), Failed> {
+    // The stored replies, which keep another attempt from repeating writes, may have expired.
+    let age_ms = runtime.clock.now_ms().saturating_sub(stored.task.set_ms);
+    if u128::from(age_ms) > vnode_replica::MEMO_RETENTION.as_millis() {
+        let why = "the run is too old to repeat safely; check its writes before you retry it";
+        return Err(Failed::Rejected(why.into()));
+    }
     let table = runtime.registry.command_table();
     let target = table.find(own.index.into(), name);
     let target = target.filter(|target| table.is_procedure(*target));
@@ -69,7 +75,7 @@ pub(super) async fn run_scheduled(
         input: Input::Args(args.to_vec()),
         caller: None,
         address: None,
-        token: Some(Token::of_run(id.nonce)),
+        token: Some(Token::of_run(stored.version.id.nonce)),
         executor: None,
         liveness: Liveness::None,
         exchange: None,

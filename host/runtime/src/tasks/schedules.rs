@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_access::app::derive;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::entities::EntityRequest;
@@ -22,6 +23,7 @@ use vnode_wasm::Guest;
 
 use super::{entities, is_paused, leads};
 use crate::Runtime;
+use crate::router::procedure::keys::token_key;
 
 /// The longest sleep, in case the wall clock jumps.
 const SLEEP_MAX_MS: u64 = 10_000;
@@ -131,7 +133,14 @@ impl Worker for Scheduler {
         let (mut declared, mut fault) = (Vec::new(), None);
         for schedule in &schedules {
             let target = self.target_now(&view, schedule);
-            declared.push(declare(schedule, target.clone().ok().flatten()));
+            let mut one = declare(schedule, target.clone().ok().flatten());
+            if target == Ok(Some(Target::Workflow)) {
+                match id_key(runtime, service).await {
+                    Ok(key) => one.id_key = Some(key),
+                    Err(failure) => (one.run, fault) = (None, Some(failure.to_string())),
+                }
+            }
+            declared.push(one);
             fault = fault.or(target.err());
         }
         let own = service.placement.service.to_ascii_lowercase();
@@ -183,6 +192,13 @@ impl Scheduler {
     }
 }
 
+async fn id_key(runtime: &Runtime, service: &Service) -> Result<[u8; 32], Failure> {
+    Ok(derive(
+        &token_key(runtime, service).await?.0,
+        [&b"scheduled workflows"[..]],
+    ))
+}
+
 fn declare(schedule: &Schedule, target: Option<Target>) -> Declared {
     let run = |target| Invocation {
         command: match target {
@@ -196,6 +212,6 @@ fn declare(schedule: &Schedule, target: Option<Target>) -> Declared {
         cron: schedule.cron.clone(),
         zone: schedule.zone.clone(),
         run: target.map(run),
-        needs_id: target == Some(Target::Workflow),
+        id_key: None,
     }
 }
