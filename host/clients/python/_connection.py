@@ -13,6 +13,7 @@ import uuid
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from enum import Enum
 from ssl import SSLContext
 from typing import Any, ClassVar, Generic, Literal, Self, TypedDict, TypeVar
 from urllib.parse import urlsplit
@@ -35,6 +36,20 @@ _RESEND_SECONDS = 600.0
 _FIRST_DELAY_SECONDS, _MAX_DELAY_SECONDS = 0.1, 10.0
 _UPLOAD_BYTES_PER_SECOND = 8000
 """The slowest upload for which the heartbeat waits."""
+
+
+class Omitted(Enum):
+    """The default of an optional parameter, for which `None` may be a value."""
+
+    ARGUMENT = 0
+
+
+def given(args: Sequence[str | None]) -> list[str]:
+    """Drops the optional arguments at the end that were left out."""
+    present = [arg for arg in args if arg is not None]
+    if None in args[: len(present)]:
+        raise TypeError("only the last arguments can be left out")
+    return present
 
 
 class CallError(Exception):

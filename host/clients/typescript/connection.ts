@@ -413,6 +413,15 @@ export class Connection {
   }
 }
 
+/** Drops the optional arguments at the end that were left out. */
+export function given(args: readonly (string | undefined)[]): string[] {
+  const present = args.filter((arg) => arg !== undefined);
+  if (args.slice(0, present.length).includes(undefined)) {
+    throw new TypeError("only the last arguments can be left out");
+  }
+  return present;
+}
+
 function queryKey(name: string, args: readonly string[]): string {
   return JSON.stringify([name, ...args]);
 }

@@ -18,6 +18,8 @@ pub(super) struct Call {
     pub(super) name: String,
     pub(super) summary: String,
     pub(super) parameters: Vec<(String, Type)>,
+    /// How many of the parameters cannot be left out.
+    pub(super) required: usize,
     /// Whether further strings may follow.
     pub(super) is_variadic: bool,
     pub(super) reply: Type,
@@ -135,17 +137,29 @@ impl Api {
 }
 
 impl Call {
+    /// The list of arguments, wrapped in the function `given` if some may be left out.
+    pub(super) fn argument_list(&self, args: &[String], given: &str) -> String {
+        match self.required < self.parameters.len() {
+            true => format!("{given}([{}])", args.join(", ")),
+            false => format!("[{}]", args.join(", ")),
+        }
+    }
+
     fn of(operation: &Value) -> Option<Call> {
         const SCHEMA: &str = "content/application~1json/schema/properties";
         let ours = operation.get("x-vnode")?;
         let args = operation.pointer(&format!("/requestBody/{SCHEMA}/args"))?;
         let names = items(ours, "/parameters").iter().map(|name| text(name, ""));
+        let required = args.get("minItems").and_then(Value::as_u64);
         Some(Call {
             name: text(ours, "/name"),
             summary: text(operation, "/summary"),
             parameters: names
                 .zip(items(args, "/prefixItems").iter().map(Type::of))
                 .collect(),
+            required: required
+                .and_then(|count| count.try_into().ok())
+                .unwrap_or(usize::MAX),
             is_variadic: args.get("items").is_some_and(Value::is_object),
             reply: Type::of(operation.pointer(&format!("/responses/200/{SCHEMA}/value"))?),
             retry: text(ours, "/retry"),

@@ -86,6 +86,8 @@ fn package(api: &Api) -> String {
     )
 }
 
+const OMITTED: &str = "_connection.Omitted.ARGUMENT";
+
 impl Writer<'_> {
     fn methods(&mut self, call: &Call, methods: &mut Names) -> String {
         let (mut names, lower) = (
@@ -95,15 +97,19 @@ impl Writer<'_> {
         let (mut parameters, mut args) = (vec!["self".to_owned()], Vec::new());
         for (name, shape) in &call.parameters {
             let name = names.claim(name, Case::Snake);
-            parameters.push(format!(
-                "{name}: {}",
-                self.shape(shape, &format!("{lower} {name}"))
-            ));
-            args.push(match self.api.encoder(shape) {
+            let hint = self.shape(shape, &format!("{lower} {name}"));
+            let encoded = match self.api.encoder(shape) {
                 Some(encode) => format!("_values.{encode}({name})"),
-                None if self.api.is_text(shape) => name,
+                None if self.api.is_text(shape) => name.clone(),
                 None => format!("json.dumps({name})"),
-            });
+            };
+            if args.len() < call.required {
+                parameters.push(format!("{name}: {hint}"));
+                args.push(encoded);
+            } else {
+                parameters.push(format!("{name}: {hint} | _connection.Omitted = {OMITTED}"));
+                args.push(format!("None if {name} is {OMITTED} else {encoded}"));
+            }
         }
         if call.is_variadic {
             parameters.push("*rest: str".into());
@@ -117,7 +123,11 @@ impl Writer<'_> {
             docstring("        ", &call.summary),
             methods.claim(&lower, Case::Snake),
         );
-        let target = format!("{}, [{}]", quoted(&call.name), args.join(", "));
+        let target = format!(
+            "{}, {}",
+            quoted(&call.name),
+            call.argument_list(&args, "_connection.given")
+        );
         let decode = self.api.decoder_argument(&call.reply);
         let called = format!("await self._call({target}, retry={})", quoted(&call.retry));
         let called = match self.api.decoder(&call.reply) {

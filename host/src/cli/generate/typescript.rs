@@ -104,12 +104,17 @@ impl Writer<'_> {
             (Names::without(KEYWORDS), Vec::new(), Vec::new());
         for (name, shape) in &call.parameters {
             let name = names.claim(name, Case::Camel);
-            parameters.push(format!("{name}: {}", self.shape(shape)));
-            args.push(match self.api.encoder(shape) {
+            let encoded = match self.api.encoder(shape) {
                 Some(encode) => format!("_values.{encode}({name})"),
-                None if self.api.is_text(shape) => name,
+                None if self.api.is_text(shape) => name.clone(),
                 None => format!("JSON.stringify({name})"),
-            });
+            };
+            let (mark, arg) = match args.len() < call.required {
+                true => ("", encoded),
+                false => ("?", format!("{name} === undefined ? undefined : {encoded}")),
+            };
+            parameters.push(format!("{name}{mark}: {}", self.shape(shape)));
+            args.push(arg);
         }
         if call.is_variadic {
             parameters.push("...rest: string[]".into());
@@ -117,7 +122,11 @@ impl Writer<'_> {
         }
         let (parameters, reply) = (parameters.join(", "), self.shape(&call.reply));
         let (about, lower) = (comment("  ", &call.summary), call.name.to_ascii_lowercase());
-        let target = format!("{}, [{}]", quoted(&call.name), args.join(", "));
+        let target = format!(
+            "{}, {}",
+            quoted(&call.name),
+            call.argument_list(&args, "vnode.given")
+        );
         let decode = self.api.decoder_argument(&call.reply);
         let mut method = |name: &str, returns: String, body: String| {
             let name = methods.claim(name, Case::Camel);
