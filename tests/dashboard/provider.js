@@ -1,5 +1,6 @@
-// An independent OpenID Connect provider for tests/it/web/sign_in.rs. Its argument is the origin of
-// the service `shop`. It listens on loopback and prints its URL.
+// An independent OpenID Connect provider for tests/it/web/sign_in.rs. Its arguments are the origin
+// of the service `shop`, and the one way in which it takes a client's secret. It listens on
+// loopback and prints its URL.
 //
 // In place of a login page, it signs Ada in at once, or declines if the header `x-decline` is set.
 
@@ -16,9 +17,10 @@ const server = createServer();
 await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
 const url = `http://127.0.0.1:${server.address().port}`;
 
+const [origin, method] = process.argv.slice(2);
 const client = (name, settings) => ({
   client_id: name,
-  redirect_uris: [`${process.argv[2]}/_vnode/sign-in/shop/${name}/callback`],
+  redirect_uris: [`${origin}/_vnode/sign-in/shop/${name}/callback`],
   ...settings,
 });
 const ada = { email: 'ada@example.com', email_verified: true, name: 'Ada', role: 'admin' };
@@ -26,9 +28,10 @@ const { privateKey } = await generateKeyPair('RS256', { extractable: true });
 
 const provider = new Provider(url, {
   clients: [
-    client('work', { client_secret: 'a:b +c%' }),
+    client('work', { client_secret: 'a:b +c%', token_endpoint_auth_method: method }),
     client('open', { token_endpoint_auth_method: 'none' }),
   ],
+  clientAuthMethods: [method, 'none'],
   claims: { email: ['email', 'email_verified'], profile: ['name', 'role'] },
   features: { devInteractions: { enabled: false } },
   findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...ada }) }),

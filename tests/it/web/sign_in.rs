@@ -35,11 +35,16 @@ impl Jar {
     /// Goes to the provider and through its pages. Returns the request that it sends back.
     fn begin(&mut self, site: &Site, provider: &Site, name: &str) -> String {
         let begin = format!("GET /_vnode/sign-in/shop/{name}?return=/cart%3Fa=b");
-        let (mut response, mut theirs) = (self.send(site, &begin), Jar::default());
+        Jar::visit(provider, self.send(site, &begin))
+    }
+
+    /// Follows a redirect to the provider, and that one's redirects.
+    fn visit(provider: &Site, mut response: Response) -> String {
+        let mut theirs = Jar::default();
         loop {
             assert_eq!(response.status, 303, "{response:?}");
             let location = response.header("location");
-            if let Some(path) = location.strip_prefix(&format!("http://{HOST}")) {
+            if let Some((_, path)) = location.split_once(&format!("://{HOST}")) {
                 return format!("GET {path}");
             }
             let path = location.strip_prefix(&provider.url).unwrap_or(location);
@@ -60,7 +65,10 @@ impl Jar {
 
 #[test]
 fn a_browser_signs_in_with_a_provider_through_any_nodes() {
-    let Some(issuer) = Issuer::of("provider.js", &[&format!("http://{HOST}")]) else {
+    let Some(issuer) = Issuer::of(
+        "provider.js",
+        &[&format!("http://{HOST}"), "client_secret_basic"],
+    ) else {
         return;
     };
     let (provider, url) = (&issuer.site, &issuer.site.url);
@@ -131,4 +139,44 @@ fn a_browser_signs_in_with_a_provider_through_any_nodes() {
     eventually("the provider's removal", || {
         (second.get("/_vnode/sign-in/shop/open").status == 404).then_some(())
     });
+}
+
+#[test]
+fn https_gets_secure_cookies_a_secret_may_be_posted_and_a_wrong_nonce_is_refused() {
+    let settings = [&format!("https://{HOST}"), "client_secret_post"];
+    let Some(issuer) = Issuer::of("provider.js", &settings) else {
+        return;
+    };
+    let cluster = Cluster::of(
+        1,
+        &[&in_memory()[..], &["--web-proxies=127.0.0.1/32"]].concat(),
+    );
+    let (node, provider) = (cluster.node(1), &issuer.site);
+    let work = format!(
+        "issuer = '{}', client_id = 'work', secret = 'MAIL_KEY'",
+        provider.url
+    );
+    Project::new("one", &format!("web.providers.work = {{ {work} }}")).deploy(node, &[]);
+    assert!(
+        host_with_input(node, "secret set shop MAIL_KEY", "a:b +c%")
+            .status
+            .success()
+    );
+    let site = Site::of(node)
+        .with("host", HOST)
+        .with("x-forwarded-proto", "https");
+    let mut jar = Jar::default();
+    let callback = jar.begin(&site, provider, "work");
+    assert!(jar.finish(&site, &callback).is_string());
+
+    let mut redirect = jar.send(&site, "GET /_vnode/sign-in/shop/work");
+    for attribute in ["Secure", "HttpOnly"] {
+        assert_has(redirect.header("set-cookie"), attribute);
+    }
+    let altered = redirect.header("location").replace("nonce=", "nonce=x");
+    redirect
+        .headers
+        .insert("location", altered.parse().unwrap());
+    assert_eq!(jar.send(&site, &Jar::visit(provider, redirect)).status, 502);
+    assert_has(&host(node, "logs shop"), "belongs to another sign-in");
 }
