@@ -53,6 +53,11 @@ impl<N: Fn() -> BTreeSet<String>> Worker for Renewer<N> {
         if self.unpublished.is_none() {
             self.unpublished = next_event(customer, (self.names)()).await;
         }
+        // Another claimant may have succeeded meanwhile.
+        let view = customer.runtime.view();
+        let is_replaced = view.claimant() != Some(view.me());
+        self.unpublished
+            .take_if(|event| is_replaced && !matches!(event, AcmeEvent::Issued(..)));
         if let Some(event) = self.unpublished.clone() {
             let published = customer.publish(event).await;
             published.map_err(|error| Stop::in_view(&customer.runtime.view(), error))?;
