@@ -92,6 +92,8 @@ pub struct Guard {
     overran: AtomicBool,
     /// Whether the rollout has reached all partitions, so that the new version's indexes count.
     done: AtomicBool,
+    /// Whether all partitions are assigned the new version, so that clients get its additions.
+    offered: AtomicBool,
     /// Whether the new version lists tables for the host to fill.
     lists_tables: bool,
     seen: Mutex<Seen>,
@@ -118,7 +120,7 @@ impl Guard {
     /// id `rollout`.
     pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
         let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let [from, to] = [old, new].map(|one| (one.guest.descriptor(), one.guest.manifest()));
+        let [from, to] = [old, new].map(|one| (&**one.guest.descriptor(), one.guest.manifest()));
         let additions = Evolution::of(from, to).additions;
         let only_gains_arguments = |(old, new): (&CommandSpec, &CommandSpec)| {
             let arity = old.arity;
@@ -158,6 +160,7 @@ impl Guard {
             additions: Arc::new(additions),
             writes,
             overran: AtomicBool::new(false),
+            offered: AtomicBool::new(false),
             done: AtomicBool::new(false),
             lists_tables: commands.iter().any(|one| one.name == shared::FILL),
             seen: Mutex::new(Seen {
@@ -221,7 +224,11 @@ impl Guard {
         };
         if (additions.old_counts(&spec.name)).is_some_and(|old| !old.contains(&args.len())) {
             Role::New
-        } else if !spec.writes() && args.iter().any(|arg| additions.occur_in(arg.as_ref())) {
+        } else if !spec.writes()
+            && args
+                .iter()
+                .any(|arg| additions.are_passed_to(&spec.name, arg.as_ref()))
+        {
             role.max(Role::Declared)
         } else {
             role
@@ -237,6 +244,17 @@ impl Guard {
     #[doc(hidden)]
     pub fn has_additions(&self) -> bool {
         !self.additions.is_empty()
+    }
+
+    /// Notes that all partitions are assigned the new version.
+    #[doc(hidden)]
+    pub fn note_offered(&self) {
+        self.offered.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there are additions, and all partitions can take the calls that have them.
+    pub(crate) fn serves_additions(&self) -> bool {
+        self.has_additions() && self.offered.load(Ordering::Relaxed)
     }
 
     /// Notes that the rollout has reached all partitions.

@@ -214,9 +214,16 @@ impl<'a> Job<'a> {
         });
         let own = match self.steps {
             Some(_) => guard.role(self.number),
-            None => guard.role_of_call(command(self.number), self.command.args),
+            None => guard.role_of_call(command(self.number), self.for_old(guard).command.args),
         };
         steps.chain([own]).collect()
+    }
+
+    /// The job as the old version of a guarded rollout takes it.
+    pub(crate) fn for_old(&self, guard: &Guard) -> Job<'a> {
+        let mut command = self.command;
+        command.args = guard.additions().without_unused(command.name, command.args);
+        Job { command, ..*self }
     }
 
     /// The job's first key; empty if it has none.

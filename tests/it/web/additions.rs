@@ -55,7 +55,7 @@ fn an_added_field_survives_every_path_that_a_record_takes() {
         &plan,
         "table tasks (index title is added, field owner is added)",
     );
-    assert_has(&plan, "table renamings (newly declared)");
+    assert_has(&plan, "table renamings (added)");
     assert_has(&plan, "argument limit is added");
     assert!(!plan.contains("--force"), "{plan}");
     assert_has(&upgrade(node, "--soak 0s --wait"), "still guarded");
@@ -97,17 +97,8 @@ fn an_added_field_survives_every_path_that_a_record_takes() {
         );
         socket
     });
-    let found = node.json("/v1/services/planner/rollouts/current/differences");
-    let commands = found["commands"].as_array().unwrap();
-    assert!(
-        commands.iter().all(|one| one["example"].is_null()),
-        "{found}"
-    );
     for name in ["PUT", "RENAME", "TASKS", "COPY", "POSTPONE", "WEB.CREATE"] {
-        assert!(
-            commands.iter().any(|one| one["command"] == name),
-            "{name}: {found}"
-        );
+        await_agreement(node, name);
     }
 
     // A rollback keeps the field, except in the records that the old version writes.
@@ -127,6 +118,60 @@ fn an_added_field_survives_every_path_that_a_record_takes() {
     upgrade(node, "--soak 0s --wait");
     let all = json!([first, second, task(3, "third", "")]);
     assert_eq!(call(&site, "tasks", json!(["list:a"])), all);
+}
+
+/// Waits until a command has been compared, and asserts that no command has differed.
+fn await_agreement(node: &Node, name: &str) {
+    eventually(&format!("{name} to be compared"), || {
+        let found = node.json("/v1/services/planner/rollouts/current/differences");
+        let commands = found["commands"].as_array().unwrap();
+        assert!(
+            commands.iter().all(|one| one["example"].is_null()),
+            "{found}"
+        );
+        commands
+            .iter()
+            .any(|one| one["command"] == name)
+            .then_some(())
+    });
+}
+
+#[test]
+fn canaries_compare_without_serving_the_additions() {
+    let (cluster, site) = planner();
+    let node = cluster.node(1);
+    upgrade(node, "--soak 1h");
+    let (old, mut lists) = (json!({"id": 1, "title": "new"}), 0..);
+    eventually("a write on a canary", || {
+        let created = site
+            .send(&format!("POST /lists/{}/1", lists.next()?), "")
+            .json();
+        assert_eq!(created, old);
+        assert_eq!(
+            call(&site, "tasks", json!([format!("list:{}", lists.start - 1)])),
+            json!([old])
+        );
+        let found = node.json("/v1/services/planner/rollouts/current/differences");
+        found.to_string().contains("PUT").then_some(())
+    });
+    await_agreement(node, "TASKS");
+}
+
+#[test]
+fn an_unchanged_record_in_a_shared_index_and_a_null_argument_are_no_difference() {
+    let (cluster, site) = planner();
+    let node = cluster.node(1);
+    call(&site, "put", json!(["list:a", {"id": 2, "title": "two"}]));
+    upgrade(node, "--soak 0s --wait");
+    for _ in 0..2 {
+        call(&site, "rewrite", json!(["list:a"]));
+    }
+    assert_eq!(
+        call(&site, "tasks", json!(["list:a", null]))[0],
+        task(1, "old!!", "")
+    );
+    await_agreement(node, "REWRITE");
+    await_agreement(node, "TASKS");
 }
 
 #[test]

@@ -18,6 +18,10 @@ use crate::resp::wire::ReplyLimits;
 #[derive(Debug, Default)]
 pub struct Additions {
     pub(super) fields: BTreeSet<String>,
+    /// The fields that each call gains in its input.
+    pub(super) inputs: BTreeMap<String, BTreeSet<String>>,
+    /// The names of the fields that both versions have.
+    pub(super) common: BTreeSet<String>,
     /// The fields of the types that the old version does not describe. Any of them may be new.
     pub(super) undescribed: BTreeSet<String>,
     pub(super) tables: BTreeSet<String>,
@@ -35,9 +39,11 @@ impl Additions {
             && self.arguments.is_empty()
     }
 
-    /// Whether a field of this name is added.
-    pub fn has_field(&self, name: &str) -> bool {
-        self.fields.contains(name)
+    /// Whether a field of this name must be new to a call's input: because its signature says so,
+    /// or because the old version has that name nowhere.
+    pub fn is_new_input(&self, call: &str, name: &str) -> bool {
+        self.inputs.get(call).is_some_and(|all| all.contains(name))
+            || self.fields.contains(name) && !self.common.contains(name)
     }
 
     /// Whether only the new version declares this table.
@@ -55,23 +61,24 @@ impl Additions {
         self.requires_new_replies
     }
 
-    /// Whether an argument or a body is JSON with an added field.
+    /// Whether an argument or a body is JSON with a field that is new to this call.
+    pub fn are_passed_to(&self, call: &str, bytes: &[u8]) -> bool {
+        !self.fields.is_empty() && has_key(bytes, |name| self.is_new_input(call, name))
+    }
+
+    /// Whether a value is JSON that may have an added field.
     pub fn occur_in(&self, bytes: &[u8]) -> bool {
-        if self.fields.is_empty() {
-            return false;
-        }
-        let mut unvisited = Vec::from_iter(parse(bytes));
-        while let Some(json) = unvisited.pop() {
-            match json {
-                Json::Object(members) if members.keys().any(|name| self.has_field(name)) => {
-                    return true;
-                }
-                Json::Object(members) => unvisited.extend(members.into_values()),
-                Json::Array(items) => unvisited.extend(items),
-                _ => {}
-            }
-        }
-        false
+        has_key(bytes, |name| self.fields.contains(name))
+    }
+
+    /// The arguments of a call without the added ones at the end that are null. The SDKs pass those
+    /// for a caller that leaves them out.
+    pub fn without_unused<'a, A: AsRef<[u8]>>(&self, call: &str, args: &'a [A]) -> &'a [A] {
+        let split = self
+            .old_counts(call)
+            .and_then(|old| args.split_at_checked(*old.end()));
+        let unused = split.filter(|(_, added)| added.iter().all(|arg| arg.as_ref() == b"null"));
+        unused.map_or(args, |(known, _)| known)
     }
 
     /// Prunes bytes that may be JSON. They equal `old` afterwards, unless something else differs.
@@ -183,6 +190,20 @@ impl Additions {
         }
         Some(pruned)
     }
+}
+
+/// Whether the bytes are JSON with a wanted key at any depth.
+fn has_key(bytes: &[u8], is_wanted: impl Fn(&str) -> bool) -> bool {
+    let mut unvisited = Vec::from_iter(parse(bytes));
+    while let Some(json) = unvisited.pop() {
+        match json {
+            Json::Object(members) if members.keys().any(|name| is_wanted(name)) => return true,
+            Json::Object(members) => unvisited.extend(members.into_values()),
+            Json::Array(items) => unvisited.extend(items),
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Parses a JSON object or array.

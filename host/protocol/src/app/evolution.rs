@@ -67,13 +67,17 @@ fn paired<K: Ord, V>(
 }
 
 fn compare_tables<'a>(comparer: &mut Comparer<'a>, manifests: [&'a Manifest; 2]) {
+    let [had_tables, _] = manifests.map(|one| !one.tables.is_empty());
     for (name, tables) in paired(manifests.map(|one| &one.tables)) {
         comparer.subject = format!("table {name}");
         match tables {
-            [None, _] => {
-                comparer.note("newly declared", None);
+            [None, _] if had_tables => {
+                comparer.note("added", None);
                 comparer.found.additions.tables.insert(name.clone());
+                continue;
             }
+            // Earlier SDKs declare no tables, so the old version may well have this one.
+            [None, _] => comparer.note("newly declared", None),
             [_, None] => comparer.note("no longer declared", Some("its records may go unread")),
             [Some(old), Some(new)] => {
                 let indexes = [old, new].map(|one| one.indexes.iter().map(|name| (name, ())));
@@ -164,7 +168,7 @@ fn compare_requests<'a>(
                 let harm = schema.get("default").is_none();
                 let harm = harm.then_some("requests without it will be refused");
                 comparer.note(&format!("parameter {name} is added"), harm);
-                comparer.found.additions.fields.insert(field.to_owned());
+                comparer.add_field(Flow::Input, field);
             }
             _ => comparer.compare(
                 Flow::Input,

@@ -114,6 +114,7 @@ pub fn header_value(count: u64) -> Option<Vec<u8>> {
 pub struct Update<'a> {
     /// The names of the table and the index.
     pub index: &'a str,
+    key: &'a [u8],
     changes: &'a [u8],
 }
 
@@ -130,13 +131,25 @@ impl<'a> Update<'a> {
             .ok()?
             .strip_prefix(PREFIX)?
             .rsplit_once(':')?;
-        (run.command == SET).then_some(Update { index, changes })
+        (run.command == SET).then_some(Update {
+            index,
+            key,
+            changes,
+        })
+    }
+
+    /// The entity of the index, and the positions that the update sets or removes there.
+    pub fn entries(&self) -> (Vec<u8>, Vec<String>) {
+        (self.key.to_vec(), self.changes().into_keys().collect())
+    }
+
+    fn changes(&self) -> BTreeMap<String, Option<String>> {
+        serde_json::from_slice(self.changes).unwrap_or_default()
     }
 
     /// Whether it does more than remove entries.
     pub fn sets_entries(&self) -> bool {
-        serde_json::from_slice::<BTreeMap<String, Option<String>>>(self.changes)
-            .is_ok_and(|changes| changes.values().any(Option::is_some))
+        self.changes().values().any(Option::is_some)
     }
 }
 

@@ -22,15 +22,12 @@ impl Driver {
 
     fn breach(&self, service: &str, rollout: &Rollout, findings: &Findings) -> Option<String> {
         let limits = &self.runtime.limits;
-        // The old version takes over a command that traps, and drops the added fields.
+        // The old version takes over a command that traps or differs, and drops the added fields.
         let is_strict = (self.guard(service, rollout)).is_some_and(|one| one.has_additions());
+        let tolerated = |per_mille| if is_strict { 0 } else { per_mille };
         let tolerance = Tolerance {
-            traps_per_mille: if is_strict {
-                0
-            } else {
-                limits.gate.traps_per_mille
-            },
-            divergence_per_mille: limits.divergence_per_mille,
+            traps_per_mille: tolerated(limits.gate.traps_per_mille),
+            divergence_per_mille: tolerated(limits.divergence_per_mille),
         };
         let divergence = findings.breach(tolerance);
         divergence.or_else(|| slower(&findings.commands, limits.time_percent))

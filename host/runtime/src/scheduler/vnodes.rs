@@ -111,6 +111,9 @@ pub fn assignment(
         let (old, new) = (version_here(service, &rollout.from)?, &assignment.version);
         let guard = || Guard::new(rollout.id, &old, new, &rollout.terms.expected);
         let guard = service.guard_or(rollout.id, guard);
+        if rollout.moved().len() >= usize::from(map.ring().size().get()) {
+            guard.note_offered();
+        }
         if rollout.stage == vnode_ring::Stage::Done {
             guard.note_done();
         }

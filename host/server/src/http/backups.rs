@@ -23,7 +23,7 @@ use vnode_api::backup::{
 use vnode_handoff::survey::survey;
 use vnode_history::intents::settle;
 use vnode_protocol::descriptor::MergePolicy;
-use vnode_ring::rollout::{Release};
+use vnode_ring::rollout::Release;
 use vnode_ring::service::{Entry, Mode, Settings};
 use vnode_ring::{MemberStatus, Versions, View};
 use vnode_rollout::deploy::DeployError;

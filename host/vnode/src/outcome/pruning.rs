@@ -39,25 +39,54 @@ impl Outcome {
                 pruning::prune_head(additions, key, new, old);
             }
         }
-        // An added shared index must not shift the other effects against their counterparts.
-        let mut counterparts = BTreeMap::<_, VecDeque<_>>::new();
-        let index_of = |one: &Deferred| Update::of(one).map(|update| update.index.to_owned());
-        for old in &old.deferred {
-            counterparts
-                .entry(index_of(old))
-                .or_default()
-                .push_back(old);
-        }
-        for new in &mut self.deferred {
-            if let Some(old) = counterparts
-                .get_mut(&index_of(new))
-                .and_then(VecDeque::pop_front)
-            {
-                prune_effect(additions, new, old);
-            }
-        }
+        self.deferred = align(additions, std::mem::take(&mut self.deferred), &old.deferred);
         *self != whole
     }
+}
+
+/// Prunes each effect against its counterpart, which for an update of a shared index is the one of
+/// the same entries. Writing an unchanged record updates them in only one version if their copy
+/// gains or loses a field, so either version may have further updates, but not both.
+fn align(additions: &Additions, new: Vec<Deferred>, old: &[Deferred]) -> Vec<Deferred> {
+    let mut unpaired = BTreeMap::<_, VecDeque<_>>::new();
+    let entries_of = |one: &Deferred| Update::of(one).map(|update| update.entries());
+    for one in new {
+        unpaired.entry(entries_of(&one)).or_default().push_back(one);
+    }
+    let pairs = Vec::from_iter(old.iter().map(|old| {
+        (
+            unpaired
+                .get_mut(&entries_of(old))
+                .and_then(VecDeque::pop_front),
+            old,
+        )
+    }));
+    let only_new = Vec::from_iter(unpaired.into_values().flatten());
+    let only_old = pairs
+        .iter()
+        .filter(|(new, _)| new.is_none())
+        .map(|(_, old)| *old);
+    let disputed = &indexes_of(only_new.iter()) & &indexes_of(only_old);
+    let is_excused = |one: &Deferred| {
+        Update::of(one).is_some_and(|one| one.sets_entries() && !disputed.contains(one.index))
+    };
+    let aligned = pairs.into_iter().filter_map(|(new, old)| match new {
+        Some(mut new) => {
+            prune_effect(additions, &mut new, old);
+            Some(new)
+        }
+        None => is_excused(old).then(|| old.clone()),
+    });
+    aligned
+        .chain(only_new.iter().filter(|one| !is_excused(one)).cloned())
+        .collect()
+}
+
+fn indexes_of<'a>(effects: impl Iterator<Item = &'a Deferred>) -> BTreeSet<&'a str> {
+    effects
+        .filter_map(Update::of)
+        .map(|one| one.index)
+        .collect()
 }
 
 fn prune_effect(additions: &Additions, new: &mut Deferred, old: &Deferred) {

@@ -24,13 +24,12 @@ use crate::service::Service;
 const DESCRIPTION_CHARS_MAX: usize = 200;
 
 /// Compares the new version's steps with the old version's, which serve.
+#[derive(Clone)]
 pub struct Candidate {
     guard: Arc<Guard>,
     number: u16,
     old: Arc<GuestVersion>,
     new: Arc<GuestVersion>,
-    /// Whether clients get the new version's command table, and so expect its additions.
-    is_offered: bool,
     /// Whether the new version may fail to decode the reply of a partition that has not switched.
     may_lack_fields: bool,
 }
@@ -59,6 +58,9 @@ impl Candidate {
             return None;
         }
         let is_offered = offered.digest() == new.digest();
+        if is_offered {
+            guard.note_offered();
+        }
         let is_unchecked = guard.has_additions() && guard.known(number).0 == Distance::Different;
         let name = &new.command(number)?.name;
         if is_offered && (is_unchecked || pruning::uses(guard.additions(), name, input)) {
@@ -66,7 +68,6 @@ impl Candidate {
         }
         let compares = !rollout.moved().is_empty() && !guard.has_overrun();
         let candidate = Candidate {
-            is_offered,
             may_lack_fields: guard.additions().requires_new_replies() && !guard.is_done(),
             guard,
             number,
@@ -90,7 +91,12 @@ impl Candidate {
 
     /// Whether the new version's step is taken if it agrees in all but the additions.
     pub fn is_preferred(&self) -> bool {
-        self.is_offered && self.guard.has_additions()
+        self.guard.serves_additions()
+    }
+
+    /// Whether these steps differ only as much as two runs of the old version do.
+    pub fn is_noise(&self, old: &Progress, new: &Progress) -> bool {
+        distance(old, new) <= self.guard.known(self.number).0
     }
 
     /// The part of the new version's step that is compared with the old version's.

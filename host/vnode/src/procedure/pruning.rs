@@ -8,15 +8,17 @@ pub(super) fn uses(additions: &Additions, procedure: &str, input: &Input) -> boo
     match input {
         Input::Args(args) => {
             (additions.old_counts(procedure)).is_some_and(|old| !old.contains(&args.len()))
-                || args.iter().any(|arg| additions.occur_in(arg))
+                || args
+                    .iter()
+                    .any(|arg| additions.are_passed_to(procedure, arg))
         }
         Input::Request(request) => {
             let mut parameters = request
                 .query
                 .split('&')
                 .filter_map(|one| one.split_once('='));
-            parameters.any(|(name, _)| additions.has_field(name))
-                || additions.occur_in(&request.body)
+            parameters.any(|(name, _)| additions.is_new_input(procedure, name))
+                || additions.are_passed_to(procedure, &request.body)
         }
     }
 }

@@ -4,9 +4,12 @@
 use std::time::Duration;
 
 use vnode_replica::entities::shared::FILL;
+use vnode_replica::tables::latest;
 use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
-use vnode_wasm::{Budget, CoveragePage, Done, GuestError, Instance, Prepared, VnodeState};
+use vnode_wasm::{
+    Budget, CommandRef, CoveragePage, Done, GuestError, Instance, Prepared, VnodeState,
+};
 
 use super::compare::{Attempt, Verdict, attempt, compare};
 use super::diagnosis::{judge, record};
@@ -51,7 +54,7 @@ pub(super) fn execute(
     // with commands whose results must match. Run such a transaction on the old version, so that no
     // unverified result of the new version is committed, unless that would drop added fields.
     let is_mixed =
-        role == Role::Declared && roles.contains(&Role::Compared) && !guard.has_additions();
+        role == Role::Declared && roles.contains(&Role::Compared) && !guard.serves_additions();
     if !alone && (guard.has_overrun() || is_mixed) {
         return serve_old(runner, guard, job, budget);
     }
@@ -125,6 +128,7 @@ fn serve_old(
     job: &Job<'_>,
     budget: Duration,
 ) -> Result<Done<CoveragePage>, Stopped> {
+    let job = job.for_old(guard);
     let prepared = runner.call(job.number, true, |instance| job.prepare(instance, budget))?;
     if prepared.is_ok() && runner.service().is_strong() {
         refill::request(guard, runner.instance()?.state());
@@ -180,7 +184,7 @@ fn compare_job(
     if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
         // The two versions split results into pages differently, so the new version may not
         // understand the old version's cursor. Only one version runs.
-        return match guard.has_additions() && job.command.scope.writes {
+        return match guard.serves_additions() && job.command.scope.writes {
             true => serve_new(runner, guard, job, false, budget),
             false => serve_old(runner, guard, job, budget),
         };
@@ -210,9 +214,12 @@ fn compare_job(
     {
         return Err(GuestError::Deadline.into());
     }
-    let (prepared, old) = attempt(runner.instance()?, job, budget)?;
+    let (prepared, old) = attempt(runner.instance()?, &job.for_old(guard), budget)?;
     let failed = new.is_err();
     let is_extended = (new.as_mut()).is_ok_and(|new| new.prune(old.outcome.as_ref(), guard));
+    let keeps_additions = guard.serves_additions()
+        || is_extended && touches_additions(runner.instance()?.state(), guard, job);
+    let is_extended = is_extended && keeps_additions;
     let both = (old.outcome.as_ref()).zip(new.as_ref().ok().and_then(|new| new.outcome.as_ref()));
     let skips_indexes = guard.is_done() && both.is_none_or(|(old, new)| old.differs_in_tables(new));
     let agreed = both.filter(|(old, new)| old.distance(new) == Distance::Same);
@@ -222,7 +229,7 @@ fn compare_job(
         return serve_extended(runner, guard, (job, outcome), times(job, &old, new), budget);
     }
     // The old version may drop added fields only if the rollout is going to be rolled back.
-    let mut needs_new = guard.has_additions()
+    let mut needs_new = keeps_additions
         && (agreed.is_none() || is_extended)
         && (job.command.scope.writes || job.steps.is_some());
     match new {
@@ -254,6 +261,20 @@ fn compare_job(
     Ok(done)
 }
 
+/// Whether the job passes an added field, or is about to overwrite one. A command that only the new
+/// version has can store such a field before the rollout has reached all partitions.
+fn touches_additions(state: &mut VnodeState, guard: &Guard, job: &Job<'_>) -> bool {
+    let (additions, CommandRef { name, args, .. }) = (guard.additions(), job.command);
+    args.iter().any(|arg| additions.are_passed_to(name, arg))
+        || state.pending_keys().iter().any(|key| {
+            let hash = state.placement().hash_of(key);
+            let object = state.replica_mut().get(RowKey { hash, key }).ok().flatten();
+            object
+                .and_then(latest)
+                .is_some_and(|(value, _)| additions.occur_in(value))
+        })
+}
+
 /// The run times of the new and the old version, if they have done the same work.
 fn times(job: &Job<'_>, old: &Attempt, new: &Attempt) -> Option<[Duration; 2]> {
     let both = old.outcome.as_ref().zip(new.outcome.as_ref());
@@ -283,6 +304,7 @@ fn compare_attempts(
         Verdict::Differs(mismatch) => {
             let command = (job.number, job.command.name, key);
             let repeat = |instance: &mut Instance, is_new: bool, budget| {
+                let job = if is_new { job } else { &job.for_old(guard) };
                 let (_, mut again) = attempt(instance, job, budget).ok()?;
                 again.prune(is_new.then_some(&mismatch.old), guard);
                 again.outcome

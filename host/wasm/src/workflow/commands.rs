@@ -152,6 +152,12 @@ impl Serving<'_> {
     }
 
     fn start(&mut self, command: &CommandRef<'_>) -> Result<(), Stop> {
+        // An arity with optional arguments has no upper bound.
+        let signature = self.state.guest().manifest().signatures.get(command.name);
+        if signature.is_some_and(|one| command.args.len() > one.parameters.len()) {
+            let why = format!("wrong number of arguments for {}", command.name);
+            return Err(Stop::Refused("ERR", why));
+        }
         let args = Vec::from_iter(command.args.iter().map(|arg| arg.to_vec()));
         let (bytes, max) = (
             args.iter().map(Vec::len).sum(),

@@ -76,6 +76,15 @@ macro_rules! list {
                     Ok(all $(.take($limit.unwrap_or(usize::MAX)))? .collect())
                 }
 
+                /// Write all tasks again, and mark the first
+                #[write(anonymous)]
+                fn rewrite(&self) -> Result<()> {
+                    let tasks = self.table::<Task>()?;
+                    let mut all = tasks.all().rows()?;
+                    all[0].title.push('!');
+                    all.iter().try_for_each(|task| tasks.put(task).map(drop))
+                }
+
                 /// Change a title, and send the task to the list `renamed`
                 #[write(anonymous)]
                 fn rename(&self, id: u64, title: String) -> Result<()> {

@@ -133,7 +133,7 @@ fn a_renamed_index_table_or_route_is_one_removed_and_one_added() {
     );
     assert_eq!(
         plan(&of("t", "x"), &of("u", "x")),
-        "no longer declared!; newly declared"
+        "no longer declared!; added"
     );
     let route = |path: &str, is_anonymous| {
         let (mut declared, path) = (of("t", "x"), Pattern::parse(path).unwrap());
@@ -168,5 +168,26 @@ fn any_field_of_a_type_that_was_not_described_may_be_new() {
     let (old, new) = (call(1, &[], json!({})), call(1, &[], object("a:string")));
     let (Evolution { changes, additions }, mut reply) = (evolve(&old, &new), r#"{"a":1}"#.into());
     additions.prune_text(&mut reply, "{}");
-    assert!(changes.is_empty() && reply == "{}" && !additions.has_field("a"));
+    assert!(changes.is_empty() && reply == "{}" && !additions.is_new_input("FILE", "a"));
+}
+
+#[test]
+fn no_table_counts_as_added_if_the_old_version_declares_none() {
+    let new = table("t", object(""), &[]);
+    let olds = [call(1, &[], json!({})), table("u", object(""), &[])];
+    assert_eq!(
+        olds.map(|old| evolve(&old, &new).additions.has_table("t")),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_name_that_the_old_version_has_elsewhere_is_new_only_to_the_call_that_gains_it() {
+    let of = |input| call(2, &[("filter", object(input))], object("title:string"));
+    let additions = evolve(&of(""), &of("title?:string due?:string")).additions;
+    let uses = [("FILE", "title"), ("OTHER", "title"), ("OTHER", "due")];
+    assert_eq!(
+        uses.map(|(call, name)| additions.is_new_input(call, name)),
+        [true, false, true]
+    );
 }

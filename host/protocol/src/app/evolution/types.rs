@@ -78,6 +78,15 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    pub(super) fn add_field(&mut self, flow: Flow, name: &str) {
+        let additions = &mut self.found.additions;
+        additions.fields.insert(name.to_owned());
+        if flow == Flow::Input {
+            let inputs = additions.inputs.entry(self.subject.clone()).or_default();
+            inputs.insert(name.to_owned());
+        }
+    }
+
     /// Compares the old and the new schema of the value that `path` names.
     pub(super) fn compare(&mut self, flow: Flow, path: &str, roots: [&'a Value; 2]) {
         let mut walk = Walk {
@@ -138,6 +147,9 @@ impl<'a> Comparer<'a> {
             let lacking = match flow {
                 Flow::Input => Some("calls without it will be refused; give it a default"),
                 Flow::Record => Some("records without it become unreadable; give it a default"),
+                Flow::Reply if self.manifests.iter().any(|one| one.has_workflows()) => {
+                    Some("a workflow cannot replay a reply without it; give it a default")
+                }
                 Flow::Reply => None,
             };
             let lacking = lacking.filter(|_| is_required && !was_required);
@@ -148,8 +160,8 @@ impl<'a> Comparer<'a> {
                     self.compare_types(walk, &path, [&ANY, new]);
                 }
                 [None, _] => {
-                    additions.fields.insert(name.clone());
                     additions.requires_new_replies |= is_required && flow == Flow::Reply;
+                    self.add_field(flow, name);
                     let refused =
                         is_closed(old).then_some("the old version refuses unknown fields");
                     self.note(&format!("field {path} is added"), lacking.or(refused));
@@ -163,6 +175,7 @@ impl<'a> Comparer<'a> {
                     self.note(&format!("field {path} is removed"), harm);
                 }
                 [Some(old), Some(new)] => {
+                    additions.common.insert(name.clone());
                     if lacking.is_some() {
                         self.note(&format!("field {path} becomes required"), lacking);
                     }

@@ -21,9 +21,17 @@ impl Procedure<'_> {
         let new = candidate.comparable(whole, step);
         if new != *step {
             if !candidate.record_known(&self.log, step, &new) {
-                let (log, old) = (Arc::clone(&self.log), step.clone());
-                let diagnose = move || candidate.diagnose(&log, &old, &new);
-                drop(stepper.on_own_thread(diagnose).await);
+                let (log, judge) = (Arc::clone(&self.log), candidate.clone());
+                let (old, new) = (step.clone(), new.clone());
+                drop(
+                    stepper
+                        .on_own_thread(move || judge.diagnose(&log, &old, &new))
+                        .await,
+                );
+            }
+            // Nondeterminism ends the comparison, but must not drop the additions.
+            if let Some(whole) = preferred.filter(|_| candidate.is_noise(step, &new)) {
+                (*step, self.serving) = (whole, stepper);
             }
             return;
         }

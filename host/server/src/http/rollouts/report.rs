@@ -22,7 +22,7 @@ use crate::http::cluster::names;
 
 /// Adds the changed tables, types and routes to `changes`. Returns a line for each harmful one.
 pub(super) fn add_evolution(changes: &mut Changes, old: &Guest, new: &Guest) -> Vec<String> {
-    let [old, new] = [old, new].map(|guest| (guest.descriptor(), guest.manifest()));
+    let [old, new] = [old, new].map(|guest| (&**guest.descriptor(), guest.manifest()));
     let mut harms = Vec::new();
     for Change {
         subject,
