@@ -310,7 +310,7 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     #[cfg(not(feature = "app"))]
-    fn workflow_args(_: &str) -> Option<usize> {
+    fn workflow_args(_: &str) -> Option<std::ops::RangeInclusive<usize>> {
         None
     }
 
