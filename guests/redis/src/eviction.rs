@@ -3,6 +3,7 @@
 //! Like Redis, it approximates each policy by sampling. Reads store nothing, so the times and
 //! counts of accesses are a cache in the instance's memory, and start empty after a restart.
 
+mod in_use;
 mod usage;
 
 use std::cell::RefCell;
@@ -10,6 +11,7 @@ use std::cell::RefCell;
 use guest_sdk::prelude::*;
 use guest_sdk::server::{self, Event};
 
+use self::in_use::InUse;
 use self::usage::Usage;
 pub(crate) use self::usage::Use;
 use crate::notify::{self, Class};
@@ -97,6 +99,9 @@ struct Candidate {
 #[derive(Default)]
 struct Evictor {
     usage: Usage,
+    in_use: InUse,
+    /// Whether the last sampling has passed over a key because it is in use.
+    has_spared: bool,
     /// Where the sampling of each database continues.
     cursors: [Option<Vec<u8>>; DATABASES as usize],
     /// The next victims, the first one last.
@@ -104,6 +109,11 @@ struct Evictor {
     /// The stored bytes when keys were last evicted, and the size of those keys. Commands that
     /// share a commit all see the same stored bytes, and must not each evict the whole excess.
     credit: (u64, u64),
+    /// The number and size of the keys that the running command has evicted.
+    uncommitted: (usize, u64),
+    /// The stored bytes and the time at which the rest was left to the timer. The later commands
+    /// of that transaction are admitted like the first.
+    postponed_at: Option<(u64, u64)>,
 }
 
 thread_local! {
@@ -115,25 +125,47 @@ pub(crate) fn forget() {
     EVICTOR.take();
 }
 
-/// Runs before each command: makes room for it, and records that it uses its keys.
-#[inline]
-pub(crate) fn prepare(command: &Command) -> Result<()> {
-    prepare_in_script(command, true)
+/// Whether Redis refuses the command when it is out of memory.
+pub(crate) fn grows(command: &Command) -> bool {
+    match command.name() {
+        "FUNCTION" => command.is(1, "LOAD") || command.is(1, "RESTORE"),
+        "XGROUP" => command.is(1, "CREATE") || command.is(1, "CREATECONSUMER"),
+        name => GROWING.contains(&name),
+    }
 }
 
-/// Like [`prepare`]. A script that has begun to write is neither refused nor loses a key.
+pub(crate) fn out_of_memory() -> Error {
+    Error::new("OOM", "command not allowed when used memory > 'maxmemory'.")
+}
+
+/// Makes room for a command of the host, and runs it.
 #[inline]
-pub(crate) fn prepare_in_script(command: &Command, checks_room: bool) -> Result<()> {
+pub(crate) fn around(command: &Command, run: impl FnOnce() -> Result<Reply>) -> Result<Reply> {
+    if settings::current().maxmemory == 0 {
+        record_use(command)?;
+        return run();
+    }
+    let has_room = if grows(command) {
+        make_room(command)
+    } else {
+        Ok(true)
+    };
+    let result = has_room.and_then(|has_room| match has_room {
+        true => record_use(command).and_then(|()| run()),
+        false => Err(out_of_memory()),
+    });
+    EVICTOR.with_borrow_mut(|evictor| evictor.settle(result.is_ok()))?;
+    result
+}
+
+/// Records that a command uses its keys.
+#[inline]
+pub(crate) fn record_use(command: &Command) -> Result<()> {
     let settings = settings::current();
-    if settings.maxmemory > 0
-        && checks_room
-        && GROWING.contains(&command.name())
-        && !make_room(command)?
-    {
-        return Err(Error::new(
-            "OOM",
-            "command not allowed when used memory > 'maxmemory'.",
-        ));
+    if settings.maxmemory > 0 && settings.policy.order.is_some() {
+        EVICTOR.with_borrow_mut(|evictor| {
+            table::keys(command).for_each(|key| evictor.in_use.add(key, command.context().now_ms));
+        });
     }
     if matches!(settings.policy.order, Some(Order::Lru | Order::Lfu))
         && !OBSERVING.contains(&command.name())
@@ -153,16 +185,26 @@ pub(crate) fn use_of(command: &Command, key: &[u8]) -> Result<Use> {
     Ok(EVICTOR.with_borrow(|evictor| evictor.usage.of((database, key), command.context().now_ms)))
 }
 
+/// `EVICT`. It runs between the transactions of clients, so no key is in use.
+pub(crate) fn catch_up(command: &Command) -> Result<bool> {
+    EVICTOR.with_borrow_mut(|evictor| (evictor.in_use, evictor.postponed_at) = Default::default());
+    make_room(command)
+}
+
 /// Evicts keys while the range is over its limit. Returns false if none can be evicted.
 pub(crate) fn make_room(command: &Command) -> Result<bool> {
-    let (settings, stored) = (settings::current(), server::stored_bytes()?);
+    let settings = settings::current();
+    if settings.maxmemory == 0 {
+        return Ok(true);
+    }
+    let stored = server::stored_bytes()?;
     let limit = settings.maxmemory
         / if server::is_single()? {
             1
         } else {
             settings.ranges.into()
         };
-    if settings.maxmemory == 0 || stored <= limit {
+    if stored <= limit {
         return Ok(true);
     }
     let Some(order) = settings.policy.order else {
@@ -182,6 +224,10 @@ impl Evictor {
         order: Order,
         (stored, limit): (u64, u64),
     ) -> Result<bool> {
+        let now_ms = command.context().now_ms;
+        if self.postponed_at == Some((stored, now_ms)) {
+            return Ok(true);
+        }
         if self.credit.0 != stored {
             self.credit = (stored, 0);
         }
@@ -190,19 +236,31 @@ impl Evictor {
                 return Ok(true);
             }
             let Some(victim) = self.next_victim(command, order)? else {
-                // An error would undo the evictions, so the next command gets it.
-                return Ok(evicted > 0);
+                if evicted == 0 && !self.has_spared {
+                    return Ok(false);
+                }
+                // An error would undo the evictions, so only the commands after the timer get it.
+                break;
             };
-            self.credit.1 += storage::erase(command, &victim)?;
-            server::count(Event::Evicted)?;
+            let bytes = storage::erase(command, &victim)?;
+            self.credit.1 += bytes;
+            self.uncommitted = (evicted + 1, self.uncommitted.1 + bytes);
             notify::event(Class::Evicted, "evicted", &victim)?;
         }
-        effects::set_timer(
-            "evict",
-            command.context().now_ms,
-            nested::timer_call(command, "EVICT"),
-        )?;
+        effects::set_timer("evict", now_ms, nested::timer_call(command, "EVICT"))?;
+        self.postponed_at = Some((stored, now_ms));
         Ok(true)
+    }
+
+    /// Counts the evictions of a command that has succeeded. A failure has undone them.
+    fn settle(&mut self, has_succeeded: bool) -> Result<()> {
+        let (keys, bytes) = std::mem::take(&mut self.uncommitted);
+        if has_succeeded {
+            return (0..keys).try_for_each(|_| server::count(Event::Evicted));
+        }
+        self.credit.1 = self.credit.1.saturating_sub(bytes);
+        self.postponed_at = None;
+        Ok(())
     }
 
     /// Chooses a key, and selects its database.
@@ -222,6 +280,7 @@ impl Evictor {
             server::select(database)?;
             // The key may have been used or deleted since it was sampled.
             if self.worth(command, order, (database, &key))?.is_some_and(|now| now <= worth)
+                && !self.in_use.has(&key, command.context().now_ms)
                 && store::get(&key)?.is_some()
             {
                 return Ok(Some(key));
@@ -231,6 +290,7 @@ impl Evictor {
 
     /// Fills the pool from the next keys of each database.
     fn sample(&mut self, command: &Command, order: Order) -> Result<()> {
+        self.has_spared = false;
         for (database, slot) in (0..DATABASES).zip(0..) {
             server::select(database)?;
             if store::count()? == 0 {
@@ -242,7 +302,9 @@ impl Evictor {
                 let page = store::scan(cursor.as_deref(), ROWS_PER_PAGE, Projection::Keys)?;
                 for row in page.rows {
                     let worth = self.worth(command, order, (database, &row.key))?;
-                    if let Some(worth) = worth {
+                    if self.in_use.has(&row.key, command.context().now_ms) {
+                        self.has_spared |= worth.is_some();
+                    } else if let Some(worth) = worth {
                         self.pool.push(Candidate {
                             worth,
                             database,

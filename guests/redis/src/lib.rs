@@ -72,8 +72,7 @@ impl Vnode for Redis {
         let Some(definition) = table::get(command.index()) else {
             return command.unknown();
         };
-        eviction::prepare(command)?;
-        definition.run(command)
+        eviction::around(command, || definition.run(command))
     }
 
     fn coverage(&mut self, command: &Command, cursor: Option<&[u8]>) -> Result<Page> {

@@ -53,7 +53,7 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
         return number.to_string().to_ascii_lowercase();
     }
     // Integers are by far the most common, and the general case is slow.
-    if number.fract() == 0.0 && number != 0.0 && number.abs() < 1e14 {
+    if number.fract() == 0.0 && number != 0.0 && number.abs() < 1e14 && digits >= 14 {
         return truncated(number).to_string();
     }
     let trimmed = |text: &str| match text.contains('.') {

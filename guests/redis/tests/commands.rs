@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use guest_sdk::testing::{TestVnode, sorted};
+use guest_sdk::testing::{TestVnode, set_config, sorted};
 use guest_sdk::{Reply, Vnode};
 use redis_guest::Redis;
 
@@ -319,4 +319,168 @@ fn the_collector_frees_no_string_that_a_script_uses_again() {
             "round {round}"
         );
     }
+}
+
+fn eval(redis: &mut TestVnode<Redis>, script: &str) -> Reply {
+    redis.call(["EVAL", script, "0"]).unwrap_or_else(Reply::Error)
+}
+
+#[test]
+fn cjson_options_act_as_in_redis_and_end_with_their_script() {
+    let mut redis = TestVnode::new().single();
+    let lines = Vec::from_iter(include_str!("recorded/cjson.txt").lines().skip(1));
+    for library in ["cjson", "cjson.new()"] {
+        for [script, expected] in lines.as_chunks().0 {
+            match eval(&mut redis, &format!("local j = {library} {script}")) {
+                Reply::Error(error) => {
+                    let start = format!("ERR user_script:1: {expected} script: ");
+                    assert!(error.to_string().starts_with(&start), "{script}: {error}");
+                }
+                reply => assert_eq!(shown(&reply), *expected, "{script}"),
+            }
+        }
+    }
+    let huge = "cjson.encode_sparse_array(false, 0) return cjson.encode{[1e9] = 1}";
+    assert_eq!(shown(&eval(&mut redis, huge)), "ERR");
+}
+
+/// The recorded payloads, each with commands and their replies.
+fn dumps() -> impl Iterator<Item = (Vec<u8>, Vec<(&'static str, &'static str)>)> {
+    include_str!("recorded/dumps.txt").split("\n\n").skip(1).map(|case| {
+        let hex = String::from_iter(case.lines().filter(|line| !line.contains(' ')));
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        let checks = case.lines().filter_map(|line| line.split_once(" => "));
+        (
+            (0..hex.len()).step_by(2).map(byte).collect(),
+            checks.collect(),
+        )
+    })
+}
+
+fn restore(redis: &mut TestVnode<Redis>, payload: &[u8]) -> bool {
+    redis.call([&b"RESTORE"[..], b"k", b"9000", payload, b"REPLACE"]).is_ok()
+}
+
+#[test]
+fn restore_reads_every_type_of_valkey_9() {
+    let mut redis = TestVnode::new().single();
+    for (payload, checks) in dumps() {
+        assert!(restore(&mut redis, &payload), "{checks:?}");
+        assert_eq!(run(&mut redis, "TTL k"), "9");
+        for (command, expected) in checks {
+            assert_eq!(run(&mut redis, command), expected, "{command}");
+        }
+    }
+    let (expiring_hash, _) = dumps().find(|(payload, _)| payload[0] == 22).unwrap();
+    redis.set_now(4_102_444_800_000);
+    assert!(restore(&mut redis, &expiring_hash));
+    assert_eq!(run(&mut redis, "HGETALL k"), "b 2");
+}
+
+#[test]
+fn restore_refuses_truncated_payloads_and_unknown_versions() {
+    let mut redis = TestVnode::new().single();
+    let crc = crc::Crc::<u64>::new(&crc::CRC_64_REDIS);
+    let mut accepts = |body: &[u8], version: u8| {
+        let mut payload = [body, &[version, 0]].concat();
+        payload.extend(crc.checksum(&payload).to_le_bytes());
+        restore(&mut redis, &payload)
+    };
+    for (payload, _) in dumps() {
+        let body = &payload[..payload.len() - 10];
+        assert!(!(0..body.len()).any(|len| accepts(&body[..len], 80)));
+        assert!(!accepts(body, 79) && !accepts(body, 81));
+        assert_eq!(accepts(body, 12), body[0] != 22);
+    }
+}
+
+fn limit(redis: &mut TestVnode<Redis>, maxmemory: &str, policy: &str) {
+    set_config("maxmemory", maxmemory);
+    set_config("maxmemory-policy", policy);
+    set_config("notify-keyspace-events", "Ee");
+    redis.restart();
+}
+
+#[test]
+fn a_full_server_refuses_scripts_and_functions_by_their_flags_and_first_write() {
+    let mut redis = TestVnode::new().single();
+    let library = "#!lua name=l\nlocal function one() return 1 end
+        redis.register_function('plain', one)
+        redis.register_function{function_name='reads', callback=one, flags={'no-writes'}}";
+    redis.call(["FUNCTION", "LOAD", library]).unwrap();
+    run(&mut redis, "XADD s 1 a b");
+    limit(&mut redis, "1", "noeviction");
+    for (start, expected) in [
+        ("", "OOM"),
+        ("redis.call('get', 'none')", "OOM"),
+        ("redis.call('publish', 'c', 1)", "OOM"),
+        ("redis.pcall('set', 'x', 1)", "OOM"),
+        ("redis.call('del', 'none')", "OK"),
+        ("redis.pcall('lpop', 's')", "OK"),
+        ("#!lua\nredis.call('del', 's')", "OOM"),
+        ("#!lua flags=allow-oom\n", "OK"),
+    ] {
+        let reply = eval(
+            &mut redis,
+            &format!("{start} return redis.call('set', 'x', 1)"),
+        );
+        assert_eq!(shown(&reply), expected, "{start}");
+    }
+    for (command, expected) in [
+        ("FCALL plain 0", "OOM"),
+        ("FCALL reads 0", "1"),
+        ("FUNCTION LOAD x", "OOM"),
+        ("FUNCTION RESTORE x", "OOM"),
+        ("FUNCTION DELETE l", "OK"),
+        ("XGROUP CREATE s g 0", "OOM"),
+        ("XGROUP CREATECONSUMER s g c", "OOM"),
+        ("XGROUP DESTROY s g", "0"),
+    ] {
+        assert_eq!(run(&mut redis, command), expected, "{command}");
+    }
+}
+
+/// A server that is over its limit by the key `big`.
+fn overfull() -> TestVnode<Redis> {
+    let mut redis = TestVnode::new().single();
+    limit(&mut redis, "5000", "volatile-random");
+    run(&mut redis, &format!("SET big {} EX 100", "v".repeat(6000)));
+    redis.advance(Duration::from_millis(1));
+    redis
+}
+
+fn assert_evicted(redis: &mut TestVnode<Redis>) {
+    assert_eq!(
+        redis.take_published(),
+        [("__keyevent@0__:evicted".into(), "big".into())]
+    );
+    assert_eq!(run(redis, "EXISTS big"), "0");
+}
+
+#[test]
+fn keys_are_evicted_before_a_script_starts() {
+    for header in ["", "#!lua\n", "#!lua flags=allow-oom\n"] {
+        let mut redis = overfull();
+        let script = format!("{header}return redis.call('exists', 'big')");
+        assert_eq!(shown(&eval(&mut redis, &script)), "0");
+        assert_evicted(&mut redis);
+    }
+}
+
+#[test]
+fn a_key_that_a_transaction_may_have_used_is_evicted_after_it() {
+    let mut redis = overfull();
+    assert_eq!(
+        run(&mut redis, "STRLEN big; SET a 1; SET b 1; EXISTS big a b"),
+        "3"
+    );
+    redis.advance(Duration::from_millis(1));
+    assert_evicted(&mut redis);
+}
+
+#[test]
+fn an_eviction_that_a_failed_command_has_undone_is_repeated() {
+    let mut redis = overfull();
+    assert_eq!(run(&mut redis, "SET a 1 NONSENSE; SET a 1"), "OK");
+    assert_evicted(&mut redis);
 }

@@ -175,10 +175,11 @@ impl Connections {
         let entry = self.live.vacant_entry();
         // Slab keys are reused, so the id also includes a count of opened connections.
         let id = (u64::from(self.opened) << 32) | entry.key() as u64;
+        let errors = Arc::clone(&self.runtime.observations.refusals.errors);
         let connection = Rc::new(Connection {
             id,
             writer,
-            state: RefCell::new(State::new(session, self.stopped)),
+            state: RefCell::new(State::new(session, errors, self.stopped)),
             progress: Signal::default(),
             waits: Cell::new(false),
             dispatching: Cell::new(false),

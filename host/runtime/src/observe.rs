@@ -2,6 +2,7 @@
 //! counters.
 
 pub mod counters;
+pub(crate) mod errors;
 pub mod hot_keys;
 #[doc(hidden)]
 pub mod overloads;

@@ -197,6 +197,63 @@ fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
 }
 
 #[test]
+fn lowering_maxmemory_evicts_and_announces_without_a_write() {
+    let cluster = single(1);
+    let (client, listener) = (&mut cluster.node(1).client(), &mut cluster.node(1).client());
+    run(listener, "SUBSCRIBE __keyevent@0__:evicted");
+    run(client, "SET k v; CONFIG SET notify-keyspace-events Ee");
+    run(
+        client,
+        "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1",
+    );
+    assert_eq!(
+        shown(listener.reply()),
+        "[message __keyevent@0__:evicted k]"
+    );
+}
+
+#[test]
+fn maxmemory_evicts_no_key_that_the_running_transaction_has_used() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    run(
+        client,
+        "CONFIG SET maxmemory-policy allkeys-random maxmemory 5000",
+    );
+    run(client, &format!("SET big {}", "v".repeat(6000)));
+    assert_eq!(
+        run(
+            client,
+            "MULTI; EXISTS big; SET a 1; SET b 1; EXISTS big a b; EXEC"
+        ),
+        "[1 OK OK 3]"
+    );
+    eventually("the eviction", || {
+        (run(client, "EXISTS big") == "0").then_some(())
+    });
+}
+
+#[test]
+fn errorstats_counts_error_replies_by_a_limited_number_of_codes() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    run(client, "SET k v; NONSENSE; CONFIG RESETSTAT");
+    run(client, "LPOP k; BLPOP k 0; MULTI; LPOP k; GET k; EXEC");
+    run(client, "NONSENSE; MULTI; GET; EXEC");
+    assert_eq!(
+        client.run("INFO errorstats").text(),
+        "# Errorstats\r\nerrorstat_ERR:count=2\r\nerrorstat_EXECABORT:count=1\r\n\
+         errorstat_WRONGTYPE:count=3\r\n"
+    );
+    for nth in 0..130 {
+        client.call(&["EVAL", "return {err = ARGV[1]}", "0", &format!("E{nth} x")]);
+    }
+    let info = client.run("INFO").text();
+    assert_eq!(info.matches("errorstat_").count(), 128);
+    assert!(info.contains("total_error_replies:136\r"), "{info}");
+}
+
+#[test]
 fn keyspace_notifications_and_sharded_messages_reach_another_node() {
     let cluster = single(2);
     let (writer, listener) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use guest_sdk::prelude::*;
 
 use super::zset::{Scored, SortedSet};
-use super::{generic, list, set};
+use super::{generic, list, set, stream};
 use crate::notify::{self, Class};
 use crate::number;
 use crate::options::Options;
-use crate::rdb::{self, Value};
+use crate::rdb::{self, Field, Restored, Value};
 use crate::storage::{Collection, Direction, Entry, Head, Text, Type};
 
 pub(super) fn dump(command: &Command) -> Result<Reply> {
@@ -60,25 +60,64 @@ pub(super) fn restore(command: &Command) -> Result<Reply> {
     }
     let ttl_ms = u64::try_from(command.int(2)?).map_err(|_| "Invalid TTL value, must be >= 0")?;
     let deadline = (ttl_ms > 0).then_some(ttl_ms + if is_absolute { 0 } else { now_ms });
-    let value = Some(rdb::restore(command.bytes(3)?)?).filter(is_valid).ok_or(rdb::BAD_DATA)?;
-    if deadline.is_some_and(|deadline| deadline <= now_ms) {
+    let mut value = Some(rdb::restore(command.bytes(3)?)?).filter(is_valid).ok_or(rdb::BAD_DATA)?;
+    let is_past = |deadline: Option<u64>| deadline.is_some_and(|deadline| deadline <= now_ms);
+    if let Restored::ExpiringHash(fields) = &mut value {
+        fields.retain(|field| !is_past(field.deadline));
+    }
+    if is_past(deadline) || matches!(&value, Restored::ExpiringHash(fields) if fields.is_empty()) {
         return generic::delete(command, key).map(|_| Reply::ok());
     }
-    store_value(command, key, value, deadline)?;
+    match value {
+        Restored::Plain(value) => store_value(command, key, value, deadline),
+        Restored::ExpiringHash(fields) => {
+            store_fields(empty(command, key, Type::Hash, deadline)?, &fields)
+        }
+        Restored::Stream(dumped) => {
+            stream::restore(empty(command, key, Type::Stream, deadline)?, dumped)
+        }
+    }?;
     notify::event(Class::Generic, "restore", key).map(|()| Reply::ok())
 }
 
-/// Whether a collection has members, and each only once.
-fn is_valid(value: &Value) -> bool {
-    let members: Vec<_> = match value {
-        Value::String(_) => return true,
-        Value::List(items) => return !items.is_empty(),
-        Value::Set(members) => members.iter().collect(),
-        Value::Hash(pairs) => pairs.iter().map(|(field, _)| field).collect(),
-        Value::SortedSet(pairs) if pairs.iter().any(|(_, score)| score.is_nan()) => return false,
-        Value::SortedSet(pairs) => pairs.iter().map(|(member, _)| member).collect(),
-    };
-    !members.is_empty() && BTreeSet::from_iter(&members).len() == members.len()
+/// Whether there are members, and each only once.
+fn are_distinct<'a>(members: impl ExactSizeIterator<Item = &'a Vec<u8>>) -> bool {
+    let len = members.len();
+    len > 0 && BTreeSet::from_iter(members).len() == len
+}
+
+fn is_valid(value: &Restored) -> bool {
+    match value {
+        Restored::Plain(Value::String(_)) | Restored::Stream(_) => true,
+        Restored::Plain(Value::List(items)) => !items.is_empty(),
+        Restored::Plain(Value::Set(members)) => are_distinct(members.iter()),
+        Restored::Plain(Value::Hash(pairs)) => are_distinct(pairs.iter().map(|(field, _)| field)),
+        Restored::Plain(Value::SortedSet(pairs)) => {
+            pairs.iter().all(|(_, score)| !score.is_nan())
+                && are_distinct(pairs.iter().map(|(member, _)| member))
+        }
+        Restored::ExpiringHash(fields) => are_distinct(fields.iter().map(|field| &field.name)),
+    }
+}
+
+fn empty<'a>(
+    command: &'a Command,
+    key: &'a [u8],
+    kind: Type,
+    deadline: Option<u64>,
+) -> Result<Collection<'a>> {
+    let mut collection = Collection::replace(command, key, kind)?;
+    collection.deadline = deadline;
+    Ok(collection)
+}
+
+fn store_fields(mut hash: Collection, fields: &[Field]) -> Result<()> {
+    hash.members()
+        .fill(fields.iter().map(|Field { name, value, .. }| Entry { key: name, value }))?;
+    for field in fields {
+        hash.set_field_deadline(&field.name, field.deadline)?;
+    }
+    hash.save_as(&[])
 }
 
 fn store_value(command: &Command, key: &[u8], value: Value, deadline: Option<u64>) -> Result<()> {
@@ -89,8 +128,7 @@ fn store_value(command: &Command, key: &[u8], value: Value, deadline: Option<u64
         Value::Hash(_) => Type::Hash,
         Value::SortedSet(_) => Type::SortedSet,
     };
-    let mut collection = Collection::replace(command, key, kind)?;
-    collection.deadline = deadline;
+    let mut collection = empty(command, key, kind, deadline)?;
     match value {
         Value::String(_) => {}
         Value::List(items) => {

@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         "USAGE key [SAMPLES count]; STATS; DOCTOR; PURGE",
         "Estimate the stored bytes of a key, or of all keys",
     ),
-    write("EVICT", 2, |c| eviction::make_room(c).map(flag)).doc(
+    write("EVICT", 2, |c| eviction::catch_up(c).map(flag)).doc(
         "key",
         "Evict keys to get below maxmemory; called internally by a timer",
     ),

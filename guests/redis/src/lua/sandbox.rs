@@ -77,7 +77,7 @@ impl Sandbox {
             sandbox.library(name, functions)?;
         }
         let cjson = sandbox.library("cjson", json::FUNCTIONS)?;
-        sandbox.lua.set_field(cjson, "null", json::NULL)?;
+        json::add_constants(&mut sandbox.lua, cjson)?;
         let redis = sandbox.library("redis", api::FUNCTIONS)?;
         api::add_constants(&mut sandbox.lua, redis)?;
         sandbox.seal()?;
@@ -160,6 +160,7 @@ impl Sandbox {
         let (start, saved) = (lua.top, (lua.ci, lua.base, lua.n_ccalls, lua.call_depth));
         call.iter().for_each(|value| lua.push(*value));
         lua.error_object = None;
+        json::reset_options();
         let result = match lua.gc_check().and_then(|()| lua.call_function(start, 1)) {
             Ok(()) => Ok(lua.stack_get(start)),
             Err(error) => {

@@ -23,8 +23,9 @@ pub(super) struct Session {
     context: Context<'static>,
     guard: KeyGuard,
     is_read_only: bool,
-    /// The value of [`storage::writes`] up to which `maxmemory` refuses commands.
-    checks_room_at: Option<u32>,
+    /// Whether `maxmemory` refuses commands. It ends with the first one that may write, so that no
+    /// script stops halfway.
+    is_full: bool,
     /// The protocol in which the script sees replies.
     pub(super) protocol: Protocol,
     /// The error of a command that failed after it had begun to write. It undoes the whole script.
@@ -42,16 +43,19 @@ impl Session {
         if is_read_only && flags.is_some_and(|flags| !flags.is_read_only()) {
             return Err("Can not execute a script with write flag using *_ro command.".into());
         }
-        let (
-            flags,
-            Context {
-                now_ms,
-                seed,
-                request_id,
-                partition,
-                ..
-            },
-        ) = (flags.unwrap_or_default(), *command.context());
+        let (has_flags, flags) = (flags.is_some(), flags.unwrap_or_default());
+        let is_read_only = is_read_only || flags.is_read_only();
+        let is_full = !is_read_only && !eviction::make_room(command)? && !flags.ignores_maxmemory();
+        if is_full && has_flags {
+            return Err(eviction::out_of_memory());
+        }
+        let Context {
+            now_ms,
+            seed,
+            request_id,
+            partition,
+            ..
+        } = *command.context();
         Ok(Self {
             context: Context {
                 now_ms,
@@ -62,8 +66,8 @@ impl Session {
                 replica: Replica::Primary,
             },
             guard: KeyGuard::new(command)?,
-            is_read_only: is_read_only || flags.is_read_only(),
-            checks_room_at: (!flags.ignores_maxmemory()).then(storage::writes),
+            is_read_only,
+            is_full,
             protocol: Protocol::Resp2,
             fatal: None,
         })
@@ -128,7 +132,11 @@ impl Session {
         self.context.seed = self.context.seed.wrapping_add(1);
         let command = Command::new((index, &definition.spec), words, self.context);
         self.check(&command, definition)?;
-        eviction::prepare_in_script(&command, self.checks_room_at == Some(storage::writes()))?;
+        if self.is_full && eviction::grows(&command) {
+            return Err(eviction::out_of_memory());
+        }
+        self.is_full &= !definition.spec.writes();
+        eviction::record_use(&command)?;
         let writes = storage::writes();
         let result = definition.run(&command);
         if storage::writes() != writes {

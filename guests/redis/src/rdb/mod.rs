@@ -1,8 +1,10 @@
 //! The payloads of DUMP: a value in Redis's RDB format, then a version and a checksum.
 //!
-//! It writes the plain encodings, which every Redis since 4.0 reads, and reads those of Redis 7.
+//! It writes the plain encodings, which every Redis since 4.0 reads, and reads those of Redis 7
+//! and Valkey 9.
 
 mod read;
+pub(crate) mod stream;
 
 use crc::{CRC_64_REDIS, Crc};
 use guest_sdk::prelude::*;
@@ -16,6 +18,8 @@ const CHECKSUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 const VERSION: u16 = 10;
 /// The version of Redis 7.4.
 const VERSION_MAX: u16 = 12;
+/// The version of Valkey 9. Its kinds above 21 are not those of Redis.
+const VERSION_VALKEY: u16 = 80;
 
 /// The first byte of a payload.
 mod kind {
@@ -28,7 +32,10 @@ mod kind {
     pub(super) const PACKED_HASH: u8 = 16;
     pub(super) const PACKED_SORTED_SET: u8 = 17;
     pub(super) const PACKED_LIST: u8 = 18;
+    pub(super) const STREAM: u8 = 19;
     pub(super) const PACKED_SET: u8 = 20;
+    pub(super) const STREAM_WITH_ACTIVITY: u8 = 21;
+    pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
     pub(super) const LIBRARY: u8 = 0xf5;
 }
 
@@ -38,6 +45,19 @@ pub(crate) enum Value {
     Set(Vec<Vec<u8>>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     SortedSet(Vec<(Vec<u8>, f64)>),
+}
+
+/// What a payload may hold. DUMP writes only the first.
+pub(crate) enum Restored {
+    Plain(Value),
+    ExpiringHash(Vec<Field>),
+    Stream(stream::Stream),
+}
+
+pub(crate) struct Field {
+    pub(crate) name: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    pub(crate) deadline: Option<u64>,
 }
 
 fn put_len(out: &mut Vec<u8>, len: usize) {
@@ -66,16 +86,16 @@ fn seal(mut payload: Vec<u8>) -> Vec<u8> {
     payload
 }
 
-fn unseal(payload: &[u8]) -> Result<Input<'_>> {
+/// Returns a payload's content and version.
+fn unseal(payload: &[u8]) -> Result<(Input<'_>, u16)> {
     let checked = payload
         .split_last_chunk()
         .filter(|(rest, sum)| CHECKSUM.checksum(rest).to_le_bytes() == **sum);
     let body = checked
         .and_then(|(rest, _)| rest.split_last_chunk())
-        .filter(|(_, version)| u16::from_le_bytes(**version) <= VERSION_MAX);
-    Ok(Input::new(
-        body.ok_or("DUMP payload version or checksum are wrong")?.0,
-    ))
+        .map(|(body, version)| (Input::new(body), u16::from_le_bytes(*version)))
+        .filter(|(_, version)| matches!(*version, 0..=VERSION_MAX | VERSION_VALKEY));
+    Ok(body.ok_or("DUMP payload version or checksum are wrong")?)
 }
 
 pub(crate) fn dump(value: &Value) -> Vec<u8> {
@@ -100,9 +120,18 @@ pub(crate) fn dump(value: &Value) -> Vec<u8> {
     })
 }
 
-pub(crate) fn restore(payload: &[u8]) -> Result<Value> {
-    let mut input = unseal(payload)?;
-    Ok(input.value().filter(|_| input.is_empty()).ok_or(BAD_DATA)?)
+pub(crate) fn restore(payload: &[u8]) -> Result<Restored> {
+    let (mut input, version) = unseal(payload)?;
+    let restored = match input.byte().ok_or(BAD_DATA)? {
+        kind::VALKEY_EXPIRING_HASH if version == VERSION_VALKEY => {
+            input.counted(Input::field).map(Restored::ExpiringHash)
+        }
+        kind @ (kind::STREAM | kind::STREAM_WITH_ACTIVITY) => {
+            input.stream(kind).map(Restored::Stream)
+        }
+        kind => input.value(kind).map(Restored::Plain),
+    };
+    Ok(restored.filter(|_| input.is_empty()).ok_or(BAD_DATA)?)
 }
 
 pub(crate) fn dump_libraries(sources: &[Bytes]) -> Vec<u8> {
@@ -115,7 +144,7 @@ pub(crate) fn dump_libraries(sources: &[Bytes]) -> Vec<u8> {
 }
 
 pub(crate) fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>> {
-    let (mut input, mut sources) = (unseal(payload)?, Vec::new());
+    let (mut input, mut sources) = (unseal(payload)?.0, Vec::new());
     while !input.is_empty() {
         let source =
             input.byte().filter(|kind| *kind == kind::LIBRARY).and_then(|_| input.string());

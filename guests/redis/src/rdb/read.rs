@@ -1,6 +1,6 @@
 //! Decodes a value of the RDB format. A method returns `None` if the input is not valid.
 
-use super::{Value, kind};
+use super::{Field, Value, kind};
 use crate::number;
 
 /// The limit on the bytes that the strings of one payload may decompress to.
@@ -45,15 +45,26 @@ impl<'a> Input<'a> {
         self.rest.split_off(..len)
     }
 
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
     }
 
+    /// Accounts for bytes that the payload holds in a shorter form, before they are allocated.
+    pub(super) fn expand(&mut self, bytes: usize) -> Option<()> {
+        self.expanded_bytes = self.expanded_bytes.checked_add(bytes)?;
+        (self.expanded_bytes <= EXPANDED_BYTES_MAX).then_some(())
+    }
+
     fn len(&mut self) -> Option<usize> {
+        self.number()?.try_into().ok()
+    }
+
+    pub(super) fn number(&mut self) -> Option<u64> {
         match self.byte()? {
             len @ ..0x40 => Some(len.into()),
             high @ ..0x80 => Some(u16::from_be_bytes([high & 0x3f, self.byte()?]).into()),
-            0x80 => u32::from_be_bytes(self.array()?).try_into().ok(),
+            0x80 => Some(u32::from_be_bytes(self.array()?).into()),
+            0x81 => self.array().map(u64::from_be_bytes),
             _ => None,
         }
     }
@@ -68,10 +79,7 @@ impl<'a> Input<'a> {
             form @ ..COMPRESSED => decimal(self.take(1 << (form - INTEGER))?),
             COMPRESSED => {
                 let (compressed_len, len) = (self.len()?, self.len()?);
-                self.expanded_bytes = self
-                    .expanded_bytes
-                    .checked_add(len)
-                    .filter(|sum| *sum <= EXPANDED_BYTES_MAX)?;
+                self.expand(len)?;
                 lzf::decompress(self.take(compressed_len)?, len)
                     .ok()
                     .filter(|bytes| bytes.len() == len)
@@ -80,12 +88,26 @@ impl<'a> Input<'a> {
         }
     }
 
-    fn counted<T>(&mut self, read: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    pub(super) fn counted<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Option<Vec<T>> {
         (0..self.len()?).map(|_| read(self)).collect()
     }
 
-    pub(super) fn value(&mut self) -> Option<Value> {
-        Some(match self.byte()? {
+    pub(super) fn field(&mut self) -> Option<Field> {
+        Some(Field {
+            name: self.string()?,
+            value: self.string()?,
+            deadline: match i64::from_le_bytes(self.array()?) {
+                -1 => None,
+                deadline => Some(deadline.try_into().ok()?),
+            },
+        })
+    }
+
+    pub(super) fn value(&mut self, kind: u8) -> Option<Value> {
+        Some(match kind {
             kind::STRING => Value::String(self.string()?),
             kind::LIST => Value::List(self.counted(Self::string)?),
             kind::SET => Value::Set(self.counted(Self::string)?),
@@ -121,7 +143,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads a string that holds a listpack, and returns its items.
-    fn listpack(&mut self) -> Option<Vec<Vec<u8>>> {
+    pub(super) fn listpack(&mut self) -> Option<Vec<Vec<u8>>> {
         const HEADER_BYTES: usize = 6;
         let (packed, mut items) = (self.string()?, Vec::new());
         let mut input = Input::new(packed.get(HEADER_BYTES..)?.strip_suffix(&[0xff])?);

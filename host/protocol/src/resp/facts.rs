@@ -189,6 +189,16 @@ pub struct ServiceKeys {
     pub uncounted_ranges: u64,
 }
 
+/// The error replies to a node's RESP clients since its last `CONFIG RESETSTAT`.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ErrorStats {
+    /// All errors, including those whose code is not listed.
+    pub total: u64,
+    /// The errors by their first word.
+    pub by_code: BTreeMap<String, u64>,
+}
+
 /// The cluster's statistics of the guests that stand in for a data server.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Protocol;
 use super::catalog::Target;
-use super::facts::{Details, ServerStats};
+use super::facts::{Details, ErrorStats, ServerStats};
 
 /// The connection state that [`super::builtin::dispatch`] needs.
 #[derive(Clone, Debug)]
@@ -42,6 +42,9 @@ pub struct Session {
     /// The statistics of the server guests, which the node supplies before an `INFO` runs.
     #[doc(hidden)]
     pub server_stats: Option<Box<ServerStats>>,
+    /// The node's error replies; supplied like `server_stats`.
+    #[doc(hidden)]
+    pub error_stats: Option<Box<ErrorStats>>,
     /// What the last built-in needs from the node. Its reply applies only if no node takes this.
     #[doc(hidden)]
     pub request: Option<Box<NodeRequest>>,
@@ -167,6 +170,7 @@ impl Session {
             database: 0,
             other_databases: BTreeMap::new(),
             server_stats: None,
+            error_stats: None,
             request: None,
             replies: Replies::All,
             info_details: None,

@@ -34,7 +34,9 @@ impl Task {
         if needs_server_stats(words) {
             self.settled().await;
             let stats = self.meanwhile(keyspace::stats::gather(runtime)).await;
-            self.connection.state.borrow_mut().session.server_stats = Some(Box::new(stats));
+            let session = &mut self.connection.state.borrow_mut().session;
+            session.server_stats = Some(Box::new(stats));
+            session.error_stats = Some(Box::new(runtime.observations.refusals.errors.stats()));
         }
         let details = Details {
             keyspace,

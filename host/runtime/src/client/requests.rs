@@ -1,6 +1,9 @@
 //! The built-in commands that only the node can execute: `CONFIG SET`, `CONFIG RESETSTAT`,
 //! `CLIENT UNBLOCK` and `PUBSUB`.
 
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode_protocol::resp::Protocol;
 use vnode_protocol::resp::session::NodeRequest;
@@ -11,9 +14,15 @@ use crate::executor::query_executors;
 use crate::keyspace::stats;
 use crate::node_info::NodeInfo;
 use crate::pubsub::census;
+use crate::router::call::Invocation;
+use crate::router::options::WithOptions;
 use crate::router::reply::Reply;
 
-pub(super) async fn serve(runtime: &Runtime, info: &dyn NodeInfo, request: NodeRequest) -> Reply {
+pub(super) async fn serve(
+    runtime: &Arc<Runtime>,
+    info: &dyn NodeInfo,
+    request: NodeRequest,
+) -> Reply {
     let value = match request {
         NodeRequest::Configure(changes) => match configure(runtime, info, changes).await {
             Ok(()) => Value::simple("OK"),
@@ -22,6 +31,7 @@ pub(super) async fn serve(runtime: &Runtime, info: &dyn NodeInfo, request: NodeR
         NodeRequest::ResetStats => {
             let counters = info.counters(&runtime.registry.command_table());
             stats::reset(runtime, counters).await;
+            runtime.observations.refusals.errors.reset();
             Value::simple("OK")
         }
         NodeRequest::Unblock(id, how) => {
@@ -42,7 +52,7 @@ pub(super) async fn serve(runtime: &Runtime, info: &dyn NodeInfo, request: NodeR
 /// Changes the configuration of the service whose settings `CONFIG` shows. Applications do so
 /// at each start, so values that are already set do not restart its instances.
 async fn configure(
-    runtime: &Runtime,
+    runtime: &Arc<Runtime>,
     info: &dyn NodeInfo,
     changes: Vec<(String, String)>,
 ) -> Result<(), String> {
@@ -57,5 +67,18 @@ async fn configure(
     if changes.iter().all(is_set) {
         return Ok(());
     }
-    info.configure(service.name(), changes).await
+    let limits_memory = changes
+        .iter()
+        .any(|(name, _)| name.starts_with("maxmemory"));
+    info.configure(service.name(), changes).await?;
+    let evict = runtime
+        .registry
+        .command_table()
+        .find(service.index.into(), "EVICT");
+    if let Some(evict) = evict.filter(|_| limits_memory) {
+        // A guest cannot write while it reads its settings. If this fails, the next write evicts.
+        let words = CommandArgs::copy(["EVICT", ""].map(str::as_bytes));
+        Box::pin(Invocation::of(WithOptions::plain(evict, words)).run(runtime)).await;
+    }
+    Ok(())
 }

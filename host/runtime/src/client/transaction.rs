@@ -248,6 +248,7 @@ impl Task {
                 let mut replies = replies.into_iter();
                 write::array(&mut out, queue.commands.len());
                 for (target, words) in &queue.commands {
+                    let start = out.len();
                     match target {
                         Target::Builtin(_) => self.run_builtin(words, &table, &mut out),
                         Target::Guest(target) => {
@@ -260,6 +261,8 @@ impl Task {
                             );
                         }
                     }
+                    let errors = &self.runtime.observations.refusals.errors;
+                    errors.count(out.get(start..).unwrap_or_default());
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use vnode::service::Ended;
@@ -18,6 +19,7 @@ use crate::connection::key_order::KeyOrder;
 use crate::connection::login::Login;
 use crate::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
 use crate::connection::timings::Timings;
+use crate::observe::errors::ErrorReplies;
 use crate::outbox::{HOLD, Outbox};
 use crate::replication::wait::WriteSet;
 use crate::router::reply::Reply;
@@ -83,6 +85,7 @@ pub(crate) struct State {
     pub(crate) writes: WriteSet,
     pub(crate) pipeline: Pipeline,
     pub(crate) timings: Timings,
+    errors: Arc<ErrorReplies>,
     pub(crate) out: Outbox,
     pub(crate) slots: VecDeque<Slot>,
     /// The sequence number of the first reply in `slots`.
@@ -111,7 +114,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(session: Session, closing: bool) -> State {
+    pub(crate) fn new(session: Session, errors: Arc<ErrorReplies>, closing: bool) -> State {
         State {
             session,
             login: Login::default(),
@@ -119,6 +122,7 @@ impl State {
             writes: WriteSet::default(),
             pipeline: Pipeline::default(),
             timings: Timings::default(),
+            errors,
             out: Outbox::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -226,11 +230,15 @@ impl State {
     /// Writes one reply to the output buffer, or queues it if the replies to earlier commands are
     /// still pending.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.slots.is_empty() {
-            write(self.out.tail());
-        } else {
-            let start = self.early.len();
-            write(&mut self.early);
+        let is_next = self.slots.is_empty();
+        let out = match is_next {
+            true => self.out.tail(),
+            false => &mut self.early,
+        };
+        let start = out.len();
+        write(out);
+        self.errors.count(out.get(start..).unwrap_or_default());
+        if !is_next {
             self.enqueue(Content::Small(start..self.early.len()));
         }
     }
@@ -278,6 +286,7 @@ impl State {
             self.pipeline.write_answered(reply);
         }
         let ended = outcome_of(reply);
+        self.errors.count(reply);
         let reply = if command.silent { b"" } else { reply };
         // The reply size estimate rises at once and decays slowly, since overestimating is safer.
         self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
@@ -332,7 +341,7 @@ mod tests {
     /// Creates a connection state with one pending batch of `n` commands for each `n` in `batches`.
     fn with_batches(batches: &[u32]) -> State {
         let session = Session::new(1, String::new(), String::new(), 0);
-        let mut state = State::new(session, false);
+        let mut state = State::new(session, Arc::default(), false);
         for commands in batches {
             for _ in 0..*commands {
                 state.expect_reply(Pending {

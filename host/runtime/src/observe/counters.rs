@@ -1,9 +1,11 @@
 //! Data plane counters that are used only for metrics and health reports.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use vnode_ring::Role;
 
+use super::errors::ErrorReplies;
 use super::overloads::{Cause, Overloads};
 
 /// Counts requests that were malformed, or failed for lack of mailbox space or replicas.
@@ -13,6 +15,7 @@ pub struct Refusals {
     no_replicas: AtomicU64,
     protocol_errors: AtomicU64,
     overloads: Overloads,
+    pub(crate) errors: Arc<ErrorReplies>,
 }
 
 impl Refusals {

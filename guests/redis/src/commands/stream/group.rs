@@ -187,8 +187,12 @@ impl Group<'_, '_> {
             Some(_) => {}
             None => self.stream.note("xgroup-createconsumer"),
         }
+        self.set_seen(consumer, now_ms)
+    }
+
+    pub(super) fn set_seen(&mut self, consumer: &[u8], seen_ms: u64) -> Result<()> {
         let mut value = Vec::new();
-        put_number(&mut value, now_ms);
+        put_number(&mut value, seen_ms);
         self.stream.index().set(&key(CONSUMER, &[self.name], consumer), &value).map(drop)
     }
 

@@ -36,7 +36,10 @@ pub(super) fn entry_reply(entry: Entry) -> Reply {
 
 impl<'a> Stream<'a> {
     pub(super) fn open(command: &'a Command, key: &'a [u8]) -> Result<Self> {
-        let mut collection = Collection::open(command, key, Type::Stream)?;
+        Self::of(Collection::open(command, key, Type::Stream)?)
+    }
+
+    pub(super) fn of(mut collection: Collection<'a>) -> Result<Self> {
         let decode = |stored: Entry| {
             let reader = &mut Reader(stored.value);
             Some(Counters {

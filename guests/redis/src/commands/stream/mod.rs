@@ -8,12 +8,14 @@ mod id;
 mod info;
 mod log;
 mod read;
+mod restore;
 
 use guest_sdk::Details;
 use guest_sdk::prelude::*;
 
 use self::id::Id;
 use self::log::{Counters, Stream};
+pub(super) use self::restore::restore;
 use crate::number;
 use crate::options::Options;
 use crate::storage::Direction::{self, Backward, Forward};

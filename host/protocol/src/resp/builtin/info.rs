@@ -5,7 +5,8 @@ use std::fmt::Display;
 use super::{After, Call};
 use crate::resp::codec::Words;
 use crate::resp::facts::{
-    CommandCounters, Counters, Details, Facts, KeyspaceDetails, ServerStats, ServiceKeys,
+    CommandCounters, Counters, Details, ErrorStats, Facts, KeyspaceDetails, ServerStats,
+    ServiceKeys,
 };
 
 /// The Redis version whose commands and replies this module follows. Clients use it to detect
@@ -20,6 +21,7 @@ struct Gathered<'a> {
     counters: Counters,
     details: Details,
     server: ServerStats,
+    errors: Option<Box<ErrorStats>>,
 }
 
 const SECTIONS: &[(&str, Section)] = &[
@@ -30,6 +32,7 @@ const SECTIONS: &[(&str, Section)] = &[
     ("Stats", stats),
     ("Replication", replication),
     ("Commandstats", commandstats),
+    ("Errorstats", errorstats),
     ("Cluster", cluster_section),
     ("Guests", guests),
     ("Keyspace", keyspace),
@@ -52,10 +55,10 @@ pub fn info_needs(words: Words<'_>) -> InfoNeeds {
     }
 }
 
-/// Whether an INFO request shows any of the [`ServerStats`].
+/// Whether an INFO request shows any of the [`ServerStats`] or [`ErrorStats`].
 #[doc(hidden)]
 pub fn needs_server_stats(words: Words<'_>) -> bool {
-    ["Memory", "Stats", "Commandstats", "Keyspace"]
+    ["Memory", "Stats", "Commandstats", "Errorstats", "Keyspace"]
         .iter()
         .any(|name| shows(words, name))
 }
@@ -87,6 +90,7 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
             counters: (call.facts.counters)(),
             details,
             server,
+            errors: call.session.error_stats.take(),
         };
         for (name, section) in sections {
             if !text.is_empty() {
@@ -226,7 +230,10 @@ fn stats(text: &mut String, of: &Gathered<'_>) {
     field(text, "total_net_output_bytes", output);
     let rejected = since_reset(|all| all.connections_rejected_total);
     field(text, "rejected_connections", rejected);
-    let errors = since_reset(|all| all.errors_total);
+    let errors = match &of.errors {
+        Some(errors) => errors.total,
+        None => since_reset(|all| all.errors_total),
+    };
     field(text, "total_error_replies", errors);
     field(text, "expired_keys", of.server.expired);
     field(text, "evicted_keys", of.server.evicted);
@@ -255,6 +262,12 @@ fn commandstats(text: &mut String, of: &Gathered<'_>) {
              rejected_calls={rejected},failed_calls={failed}"
         );
         field(text, format!("cmdstat_{name}"), value);
+    }
+}
+
+fn errorstats(text: &mut String, of: &Gathered<'_>) {
+    for (code, count) in of.errors.iter().flat_map(|errors| &errors.by_code) {
+        field(text, format!("errorstat_{code}"), format!("count={count}"));
     }
 }
 
