@@ -60,7 +60,7 @@ impl Pebble {
         assert!(tests::run(&["tls", "dev", arg(&tls)]).status.success());
         let config = json!({"pebble": {
             "listenAddress": local(0), "managementListenAddress": local(1),
-            "certificate": tls.join("node.pem"), "privateKey": tls.join("node-key.pem"),
+            "certificate": tls.join("tls.crt"), "privateKey": tls.join("tls.key"),
             "tlsPort": web_port, "certificateValidityPeriod": validity_seconds,
         }});
         let file = folder.path().join("pebble.json");

@@ -34,12 +34,9 @@ fn upgrade(node: &Node, flags: &str) -> String {
     )
 }
 
-/// The old version, with one task. Timings do not decide its rollouts.
+/// The old version, with one task. Its guards never lift.
 fn planner() -> (Cluster, Site) {
-    let flags = [
-        "--rollout-commands-min=1000000",
-        "--rollout-time-percent=100000",
-    ];
+    let flags = ["--rollout-commands-min=1000000"];
     let cluster = cluster_of(1, "planner", &[&in_memory()[..], &flags].concat());
     let site = Site::of(cluster.node(1));
     call(&site, "put", json!(["list:a", {"id": 1, "title": "old"}]));
