@@ -168,6 +168,7 @@ fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
         run(client, "MULTI; DEL a0; RPUSH moved a0; EXEC"),
         "EXECABORT"
     );
+    assert_eq!(run(client, "MSET x 1 y 2"), "OOM");
     assert_eq!(run(client, "DEL a0"), "1");
 
     assert_eq!(

@@ -267,6 +267,10 @@ impl Running<'_> {
                 calls,
             )));
         }
+        // The client has sent no transaction, so it gets only the reason.
+        if let Some(why) = reply.strip_prefix(b"-EXECABORT Transaction discarded because of: ") {
+            return Ok(Reply::Whole([b"-", why].concat()));
+        }
         // A single vnode's reply has a lower size limit than a combined reply, so retry an
         // oversized read key by key.
         match !self.spec.writes() && reply.starts_with(b"-TOOBIG") {
