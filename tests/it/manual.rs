@@ -3,6 +3,7 @@
 //! The `console` blocks of a page run in one shell, in order. Each command must succeed and print
 //! the lines shown below it; see [`transcript`] for the notation.
 
+mod edit;
 mod links;
 mod shell;
 mod transcript;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use tests::{arg, host, root, tool};
 
 use shell::Shell;
+use transcript::Step;
 
 /// The repository root. Cargo runs tests in their package's folder, one level below it.
 fn repository() -> PathBuf {
@@ -31,28 +33,24 @@ fn shell_in(folder: &Path) -> Shell {
     Shell::start(folder)
 }
 
-/// Copies the Rust source shown on a manual page into the guest project in the shell's current
-/// folder.
-///
-/// The project reuses the target folder, profile and lock file of tests/guests, so that its
-/// dependencies need not be compiled again.
-fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
+/// Makes the Rust project in the shell's current folder reuse the target folder, profile and lock
+/// file of tests/guests, so that its dependencies need not be compiled again.
+fn share_dependencies(shell: &mut Shell, target: &Path) {
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
     for (name, value) in tests::GUEST_PROFILE {
         shell.run(&format!("export {name}={value}"));
     }
-    let project = PathBuf::from(shell.run("pwd").trim_end());
     let lock = repository().join("tests/guests/Cargo.lock");
-    fs::copy(lock, project.join("Cargo.lock")).expect("the lock file can be copied");
-    let (_, block) = markdown
-        .split_once("```rust,ignore\n")
-        .expect("the page shows a guest");
-    let (source, _) = block.split_once("```").expect("the code block ends");
-    fs::write(project.join("src/lib.rs"), source).expect("the source can be written");
+    fs::copy(lock, shell.folder().join("Cargo.lock")).expect("the lock file can be copied");
 }
 
-/// Runs `setup` and then the commands shown on the manual's `pages`, all in one shell.
+/// Follows `pages` as a reader who writes guests in Rust.
 fn paste(setup: &[&str], pages: &[&str]) {
+    paste_in("Rust", setup, pages);
+}
+
+/// Runs `setup` and then the steps that `pages` have for `language`, all in one shell.
+fn paste_in(language: &str, setup: &[&str], pages: &[&str]) {
     if tool("redis-cli").is_none() || tool("curl").is_none() {
         return;
     }
@@ -66,13 +64,21 @@ fn paste(setup: &[&str], pages: &[&str]) {
     let built = format!("'{}'/wasm32-wasip2", arg(&target));
     for page in pages {
         let markdown = fs::read_to_string(repository().join(page)).expect("the page is readable");
-        let steps = transcript::steps(&markdown);
+        let steps = transcript::steps(&markdown, language);
         assert!(!steps.is_empty(), "{page} has no commands");
-        for mut step in steps {
-            step.command = step.command.replace("target/wasm32-wasip2", &built);
-            shell.check(&step);
-            if step.command.starts_with("host new ") {
-                fill_project(&mut shell, &markdown, &target);
+        for step in steps {
+            match step {
+                Step::Edit(edit) => edit.apply(&shell.folder()),
+                Step::Run { command, shown } => {
+                    // `host dev` ignores VNODE_PORT, so its default port must be spelled out.
+                    let command = command
+                        .replace("host dev", "host dev --port 7379")
+                        .replace("target/wasm32-wasip2", &built);
+                    shell.check(&command, &shown);
+                    if language == "Rust" && command.starts_with("host new ") {
+                        share_dependencies(&mut shell, &target);
+                    }
+                }
             }
         }
     }
@@ -80,6 +86,18 @@ fn paste(setup: &[&str], pages: &[&str]) {
 
 /// Puts `host` on the path, as installing it does.
 const INSTALL: &str = "export PATH=$PWD/target/release:$PATH";
+
+/// The setup for pages that assume a running node.
+const RUNNING_NODE: [&str; 3] = [
+    INSTALL,
+    "host --vnode kv --ring-size 8 > node.log 2>&1 &",
+    "host cluster wait --for ready --timeout 3m",
+];
+
+const APPLICATION_TUTORIAL: [&str; 2] = [
+    "host/docs/tutorial/application.md",
+    "host/docs/tutorial/deploy.md",
+];
 
 #[test]
 fn commands_in_the_readme_work_when_pasted_into_a_shell() {
@@ -95,25 +113,45 @@ fn commands_in_the_readme_work_when_pasted_into_a_shell() {
 fn the_commands_in_the_single_node_tutorials_work_when_pasted_into_a_shell() {
     let pages = [
         "host/docs/tutorial/first-node.md",
-        "host/docs/tutorial/first-guest.md",
         "host/docs/tutorial/live-upgrade.md",
     ];
     paste(&[INSTALL], &pages);
 }
 
 #[test]
-fn the_commands_in_the_live_page_tutorial_work_when_pasted() {
-    paste(&[INSTALL], &["host/docs/tutorial/live-page.md"]);
+fn the_application_tutorial_works_in_rust() {
+    paste_in("Rust", &[INSTALL], &APPLICATION_TUTORIAL);
 }
 
 #[test]
-fn the_commands_in_the_workflow_guide_work_when_pasted() {
-    paste(&[INSTALL], &["host/docs/guides/workflows.md"]);
+fn the_application_tutorial_works_in_typescript() {
+    paste_in("TypeScript", &[INSTALL], &APPLICATION_TUTORIAL);
 }
 
 #[test]
-fn the_commands_in_the_history_guide_repair_the_data_of_a_bad_deploy() {
-    paste(&[INSTALL], &["host/docs/guides/history.md"]);
+fn the_application_tutorial_works_in_python() {
+    paste_in("Python", &[INSTALL], &APPLICATION_TUTORIAL);
+}
+
+#[test]
+fn the_shop_of_the_guides_serves_runs_a_workflow_and_is_repaired_from_its_history() {
+    let pages = [
+        "host/docs/guides/web-apps.md",
+        "host/docs/guides/workflows.md",
+        "host/docs/guides/history.md",
+    ];
+    paste(&RUNNING_NODE, &pages);
+}
+
+#[test]
+fn the_low_level_guest_of_the_guide_builds() {
+    paste(&[INSTALL], &["host/docs/guides/guests.md"]);
+}
+
+#[test]
+fn the_recipes_work_on_a_node_and_in_the_test_kit() {
+    let pages = ["host/docs/guides/recipes.md", "tests/it/manual/recipes.md"];
+    paste_in("TypeScript", &RUNNING_NODE, &pages);
 }
 
 #[test]
@@ -122,23 +160,8 @@ fn the_commands_in_the_cluster_tutorial_work_when_pasted_into_a_shell() {
 }
 
 #[test]
-fn the_shell_commands_in_the_strong_service_tutorial_work() {
-    paste(&[INSTALL], &["host/docs/tutorial/strong-service.md"]);
-}
-
-#[test]
-fn commands_in_the_web_application_guide_work_when_pasted() {
-    paste(&[INSTALL], &["host/docs/guides/web-apps.md"]);
-}
-
-#[test]
 fn commands_on_the_access_control_manual_page_work_when_pasted() {
-    let setup = [
-        INSTALL,
-        "host --vnode kv --ring-size 8 > node.log 2>&1 &",
-        "host cluster wait --for ready --timeout 3m",
-    ];
-    paste(&setup, &["host/docs/guides/access.md"]);
+    paste(&RUNNING_NODE, &["host/docs/guides/access.md"]);
 }
 
 #[test]

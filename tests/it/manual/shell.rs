@@ -5,14 +5,14 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 use tempfile::NamedTempFile;
 use tests::{PATIENCE, Starter, arg};
 
-use super::transcript::{self, Step};
+use super::transcript;
 
 /// The ports that the manual uses. Each node has four consecutive ports, and each node's first
 /// port is ten above the previous node's.
@@ -88,15 +88,19 @@ impl Shell {
         lines.filter(|line| !is_report(line)).collect()
     }
 
+    /// The shell's current folder.
+    pub(super) fn folder(&mut self) -> PathBuf {
+        PathBuf::from(self.run("pwd").trim_end())
+    }
+
     /// Runs one command from a page of the manual, and compares its output with the output that the
     /// page shows.
-    pub(super) fn check(&mut self, step: &Step) {
-        let printed = self.run(&step.command);
-        let shown = self.with_real_ports(&step.shown);
+    pub(super) fn check(&mut self, command: &str, shown: &str) {
+        let printed = self.run(command);
+        let shown = self.with_real_ports(shown);
         assert!(
             transcript::matches(&shown, &printed),
-            "$ {}\n--- the page shows\n{shown}--- the command printed\n{printed}",
-            step.command
+            "$ {command}\n--- the page shows\n{shown}\n--- the command printed\n{printed}"
         );
     }
 

@@ -1,35 +1,55 @@
-//! The commands in a page's `console` blocks, and the output that the page shows for them.
+//! What a page tells its reader to do, and the output that it shows.
 //!
-//! A line that starts with `$ ` is a command; the lines below it are its whole output. `…` stands
-//! for any text within a line, or for any number of lines if it stands alone. Runs of spaces count
-//! as one, and empty lines are ignored. A command that shows no output may print anything.
+//! In a `console` block, a line that starts with `$ ` is a command; the lines below it are its
+//! whole output. `…` stands for any text within a line, or for any number of lines if it stands
+//! alone. Runs of spaces count as one, and empty lines are ignored. A command that shows no output
+//! may print anything.
+//!
+//! A block whose language is followed by `write=PATH`, `append=PATH` or `patch=PATH` edits a file.
+//! A `<details>` element is only for readers of the language that its summary names.
+
+use super::edit::Edit;
 
 const WILDCARD: char = '…';
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Step {
-    pub(super) command: String,
-    pub(super) shown: String,
+pub(super) enum Step {
+    Run { command: String, shown: String },
+    Edit(Edit),
 }
 
-pub(super) fn steps(markdown: &str) -> Vec<Step> {
-    let mut steps: Vec<Step> = Vec::new();
-    let mut in_console = false;
-    for line in markdown.lines() {
-        if let Some(language) = line.strip_prefix("```") {
-            in_console = language == "console";
-        } else if in_console && let Some(command) = line.strip_prefix("$ ") {
-            steps.push(Step {
-                command: command.to_owned(),
-                shown: String::new(),
-            });
-        } else if in_console {
-            let step = steps.last_mut().expect("a block starts with a command");
-            step.shown.push_str(line);
-            step.shown.push('\n');
+/// The steps of a reader who writes guests in `language`.
+pub(super) fn steps(markdown: &str, language: &str) -> Vec<Step> {
+    let mut steps = Vec::new();
+    let mut lines = markdown.lines();
+    while let Some(line) = lines.next() {
+        if line.starts_with("<details") && !line.contains(&format!("<summary>{language}<")) {
+            let end = lines.find(|line| *line == "</details>");
+            assert!(end.is_some(), "{line} is not closed");
+        } else if let Some(info) = line.strip_prefix("```") {
+            let block = lines.by_ref().take_while(|line| *line != "```");
+            let text: String = block.flat_map(|line| [line, "\n"]).collect();
+            if info == "console" {
+                steps.extend(commands(&text));
+            } else if let Some((_, attribute)) = info.split_once(' ') {
+                steps.push(Step::Edit(Edit::new(attribute, text)));
+            }
         }
     }
     steps
+}
+
+fn commands(block: &str) -> impl Iterator<Item = Step> {
+    let block = block
+        .strip_prefix("$ ")
+        .expect("a block starts with a command");
+    block.split("\n$ ").map(|entry| {
+        let (command, shown) = entry.split_once('\n').unwrap_or((entry, ""));
+        Step::Run {
+            command: command.to_owned(),
+            shown: shown.to_owned(),
+        }
+    })
 }
 
 /// Whether a command's actual output, `printed`, matches the output `shown` in the manual.
@@ -71,11 +91,22 @@ fn glob<T>(
 #[test]
 fn commands_are_extracted_only_from_console_code_blocks() {
     let page = "$ prose\n```sh\n$ skipped\n```\n```console\n$ one\n$ two\na\nb\n```\nprose\n";
-    let step = |command: &str, shown: &str| Step {
+    let step = |command: &str, shown: &str| Step::Run {
         command: command.to_owned(),
         shown: shown.to_owned(),
     };
-    assert_eq!(steps(page), [step("one", ""), step("two", "a\nb\n")]);
+    assert_eq!(
+        steps(page, "Rust"),
+        [step("one", ""), step("two", "a\nb\n")]
+    );
+}
+
+#[test]
+fn a_reader_skips_the_details_of_other_languages() {
+    let page = "<details><summary>Python</summary>\n```python write=a.py\npass\n```\n</details>\n";
+    let edit = Edit::new("write=a.py", "pass\n".to_owned());
+    assert_eq!(steps(page, "Python"), [Step::Edit(edit)]);
+    assert_eq!(steps(page, "Rust"), []);
 }
 
 #[test]
