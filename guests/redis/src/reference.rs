@@ -18,22 +18,43 @@ const INTRODUCTION: &str = "\
 These commands reply as in Redis 7.0, in RESP2 and RESP3. The
 [guest's README](../../../guests/redis/README.md#differences-from-redis) lists the differences.
 Transactions, publish/subscribe and connection commands belong to the host and are not listed here.
+
+Commands with the same arguments share a line. `COMMAND DOCS name` describes each.
 ";
 
-fn row(command: &Definition) -> String {
+/// A command's arguments, and its summary unless it does what Redis documents.
+fn usage(command: &Definition) -> String {
     let spec = command.spec;
-    let syntax = match spec.syntax {
+    let mut usage = match spec.syntax {
         "" => String::new(),
-        syntax => format!("`{}`", syntax.replace('|', "\\|")),
+        syntax => format!(" `{syntax}`"),
     };
-    format!("| `{}` | {syntax} | {} |\n", spec.name, spec.summary)
+    if spec.summary == "Not supported" || spec.summary.contains("called internally") {
+        usage += &format!(": {}", spec.summary);
+    }
+    usage
+}
+
+/// Pairs each distinct usage with the names of its commands, in the order of their definitions.
+fn names_by_usage(commands: &[Definition]) -> Vec<(String, Vec<&'static str>)> {
+    let mut lines: Vec<(String, Vec<&'static str>)> = Vec::new();
+    for command in commands {
+        let usage = usage(command);
+        match lines.iter_mut().find(|(other, _)| *other == usage) {
+            Some((_, names)) => names.push(command.spec.name),
+            None => lines.push((usage, vec![command.spec.name])),
+        }
+    }
+    lines
 }
 
 fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for (title, commands) in GROUPS {
-        page += &format!("\n## {title}\n\n| Command | Arguments | Summary |\n|---|---|---|\n");
-        page.extend(commands.iter().map(row));
+        page += &format!("\n## {title}\n\n");
+        for (usage, names) in names_by_usage(commands) {
+            page += &format!("- **{}**{usage}\n", names.join(", "));
+        }
     }
     page
 }

@@ -1,6 +1,7 @@
 //! Generates the manual's reference pages for commands and settings, and checks that they are up to
 //! date.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -22,7 +23,10 @@ codes.
 
 A command that acts on a service takes its name as the first argument; `--as` names a new service.
 `--dry-run` shows a change without making it. Every command that asks for `--yes` also has
-`--dry-run`, which wins if both are given. Every command accepts these options:
+`--dry-run`, which wins if both are given.
+
+`<ARGUMENT>` is required and `[ARGUMENT]` is optional. Where subcommands share an argument, the
+first describes it and the others only name it. Every command accepts these options:
 ";
 
 const SETTINGS_INTRODUCTION: &str = "\
@@ -34,17 +38,27 @@ Each setting is a flag, a key in the file, and a variable: `--sync-interval` is 
 `VNODE_SYNC_INTERVAL`. [Configuration](configuration.md) explains the sources and the values.
 ";
 
-/// Escapes text for a Markdown table cell. Inside code spans, only `|` needs escaping.
-fn cell(text: &str) -> String {
+/// The help of `<SERVICE>`, which the introduction gives once for all commands.
+const SERVICE_HELP: &str = "Name of the service";
+
+/// The latest description of each argument in a section of the page.
+type Described = BTreeMap<String, String>;
+
+/// Escapes text outside its code spans, as one line of Markdown.
+fn markdown(text: &str) -> String {
     let escape = |(index, part): (usize, &str)| match index % 2 {
         0 => part.replace('<', "&lt;").replace('*', "\\*"),
         _ => part.to_owned(),
     };
     let parts: Vec<_> = text.split('`').enumerate().map(escape).collect();
-    parts.join("`").replace('|', "\\|").replace('\n', " ")
+    parts.join("`").replace('\n', " ")
 }
 
-fn argument_row(arg: &Arg) -> String {
+fn cell(text: &str) -> String {
+    markdown(text).replace('|', "\\|")
+}
+
+fn argument_help(arg: &Arg) -> String {
     let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     if arg.get_action().takes_values() {
         let values = arg.get_possible_values();
@@ -59,20 +73,20 @@ fn argument_row(arg: &Arg) -> String {
     if let Some(variable) = arg.get_env() {
         help += &format!(" [env: {}]", variable.display());
     }
-    format!("| {} | {} |\n", cell(&format!("`{arg}`")), cell(&help))
+    markdown(&help)
 }
 
-/// Formats the arguments as a Markdown table. Returns an empty string if there are none to list.
-fn argument_table<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
-    let is_setting = |arg: &Arg| {
+fn argument_item(arg: &Arg) -> String {
+    format!("- `{arg}`: {}\n", argument_help(arg))
+}
+
+/// The visible arguments, without the settings, which have their own page.
+fn arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|arg| {
         let variable = arg.get_env().unwrap_or_default();
-        SETTINGS.iter().any(|setting| variable == setting.env)
-    };
-    let is_listed = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help" && !is_setting(arg);
-    match args.filter(is_listed).map(argument_row).collect::<String>() {
-        rows if rows.is_empty() => rows,
-        rows => format!("\n| Argument | Meaning |\n|---|---|\n{rows}"),
-    }
+        let is_setting = SETTINGS.iter().any(|setting| variable == setting.env);
+        !arg.is_hide_set() && arg.get_id() != "help" && !is_setting
+    })
 }
 
 fn subcommands(command: &clap::Command) -> impl Iterator<Item = &clap::Command> {
@@ -80,24 +94,53 @@ fn subcommands(command: &clap::Command) -> impl Iterator<Item = &clap::Command> 
     all.filter(|one| !one.is_hide_set() && one.get_name() != "help")
 }
 
-/// Appends a section for each subcommand of the command at `path`.
-fn describe_subcommands(command: &clap::Command, path: &str, page: &mut String) {
-    let heading = if path == "host" { "##" } else { "###" };
-    for command in subcommands(command) {
-        let path = format!("{path} {}", command.get_name());
-        let about = command.get_about().expect(&path).to_string();
-        *page += &format!("\n{heading} {path}\n\n{}.\n", cell(&about));
-        *page += &argument_table(command.get_arguments().filter(|arg| !arg.is_global_set()));
-        describe_subcommands(command, &path, page);
+/// Describes a command and its subcommands. An argument that the section has already described in
+/// the same words is only named.
+fn describe(command: &clap::Command, parent: &str, described: &mut Described) -> String {
+    let path = format!("{parent} {}", command.get_name());
+    let mut usage = path.clone();
+    let mut repeated = Vec::new();
+    let mut items = String::new();
+    for arg in arguments(command).filter(|arg| !arg.is_global_set()) {
+        if arg.is_positional() {
+            usage += &format!(" {arg}");
+        }
+        let help = argument_help(arg);
+        let previous = described.insert(arg.to_string(), help.clone());
+        if previous.as_ref() == Some(&help) {
+            repeated.extend(arg.get_long().map(|name| format!("`--{name}`")));
+        } else if !arg.is_positional() || help != SERVICE_HELP {
+            items += &argument_item(arg);
+        }
     }
+
+    let about = markdown(&command.get_about().expect(&path).to_string());
+    let repeats_heading = parent == "host" && usage == path;
+    let mut text = if repeats_heading {
+        format!("\n{about}.\n")
+    } else {
+        format!("\n**`{usage}`**: {about}.\n")
+    };
+    if !repeated.is_empty() {
+        text += &format!("Also takes {}.\n", repeated.join(", "));
+    }
+    if !items.is_empty() {
+        text += &format!("\n{items}");
+    }
+    text.extend(subcommands(command).map(|child| describe(child, &path, described)));
+    text
 }
 
 fn commands_page() -> String {
-    let mut command = CommandLine::command();
-    command.build();
-    let mut page = COMMANDS_INTRODUCTION.to_owned();
-    page += &argument_table(command.get_arguments().filter(|arg| arg.is_global_set()));
-    describe_subcommands(&command, "host", &mut page);
+    let mut root = CommandLine::command();
+    root.build();
+    let mut page = format!("{COMMANDS_INTRODUCTION}\n");
+    let global = arguments(&root).filter(|arg| arg.is_global_set());
+    page.extend(global.map(argument_item));
+    for command in subcommands(&root) {
+        page += &format!("\n## host {}\n", command.get_name());
+        page += &describe(command, "host", &mut Described::new());
+    }
     page
 }
 
