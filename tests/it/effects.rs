@@ -98,6 +98,7 @@ fn a_command_that_requests_an_invalid_side_effect_is_refused_with_the_reason() {
         ("TIMER k t 0 9 NOTE k x", "at least 10 ms"),
         ("CRON k t 0_24_*_*_* UTC NOTE k x", "not a valid cron"),
         ("CRON k t 0_7_*_*_* CEST NOTE k x", "not a time zone"),
+        ("CRON k t 0_7_*_*_* CEST NOTE k x", "INVALID "),
         ("TELL k kv FLUSHALL", "receiver's key"),
         ("HOOK k http://127.0.0.1:1/", "--allow-http"),
         ("SAY k c m 1025", "over the limit of 1024"),

@@ -22,7 +22,7 @@ impl Calendar {
 
     #[cfg(feature = "cron")]
     pub(crate) fn next_ms(&self, after_ms: u64) -> Result<u64> {
-        cron::next_ms(&self.0, &self.1, after_ms).map_err(crate::Error::err)
+        cron::next_ms(&self.0, &self.1, after_ms).map_err(crate::Error::invalid)
     }
 
     #[cfg(not(feature = "cron"))]

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from zoneinfo import ZoneInfo
 
-from .._values import Error
+from .._values import Invalid
 
 _DAY = 86_400
 
@@ -22,7 +22,7 @@ def next_ms(expression: str, zone: str, after_ms: int) -> int:
     try:
         rules = ZoneInfo(zone)
     except (KeyError, OSError, ValueError) as error:
-        raise Error(f"{zone!r} is not a time zone") from error
+        raise Invalid(f"{zone!r} is not a time zone") from error
 
     def offset_at(second: int) -> int:
         offset = datetime.fromtimestamp(second, rules).utcoffset() or timedelta()
@@ -37,7 +37,7 @@ def next_ms(expression: str, zone: str, after_ms: int) -> int:
         return 1000 * _search(after_ms // 1000, fields[-4] == "*", next_local, offset_at)
     except (library.CronSimError, StopIteration, ValueError) as error:
         why = str(error) or "it never occurs"
-        raise Error(f"{expression!r} is not a valid cron expression: {why}") from error
+        raise Invalid(f"{expression!r} is not a valid cron expression: {why}") from error
 
 
 def _in_dialect(expression: str) -> list[str]:

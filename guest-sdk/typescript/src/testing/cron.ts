@@ -14,7 +14,7 @@ const database = () => (require('moment-timezone') as typeof Moment).tz;
 /** The first occurrence after a time. */
 export function nextOccurrence(expression: string, zone: string, afterMs: number): number {
   const rules = database().zone(zone);
-  if (!rules) throw new CommandError(`"${zone}" is not a time zone`);
+  if (!rules) throw new CommandError(`"${zone}" is not a time zone`, 'INVALID');
   const offsetAt = (second: number) => Math.round(-60 * rules.utcOffset(second * 1000));
   try {
     const fields = expression.trim().split(/\s+/);
@@ -31,7 +31,7 @@ export function nextOccurrence(expression: string, zone: string, afterMs: number
     return 1000 * search(Math.floor(afterMs / 1000), fields.at(-4) === '*', nextLocal, offsetAt);
   } catch (error) {
     const why = (error as Error).message;
-    throw new CommandError(`"${expression}" is not a valid cron expression: ${why}`);
+    throw new CommandError(`"${expression}" is not a valid cron expression: ${why}`, 'INVALID');
   }
 }
 

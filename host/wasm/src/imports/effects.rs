@@ -1,5 +1,6 @@
 //! The host's implementation of the WIT interfaces `effects` and `outbound`.
 
+use vnode_replica::tasks::calendar::Calendar;
 use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
 
 use super::contract::effects as wit;
@@ -50,6 +51,13 @@ impl wit::Host for HostCall<'_> {
         every_ms: Option<u64>,
         run: wit::Invocation,
     ) -> Answer<()> {
+        // An end user may have chosen the expression or the zone, so this is no internal error.
+        if let Some(calendar) = Calendar::of(&name, every_ms)
+            && let Err(message) = calendar.next_ms(self.0.scope().now_ms)
+        {
+            let (code, message) = ("INVALID".into(), crate::one_line(&message));
+            return Ok(Err(Error { code, message }));
+        }
         self.answer(|state| {
             state
                 .effects()
