@@ -22,6 +22,7 @@ use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::table::size;
 use super::{rollout, web};
+use crate::text::one_line;
 
 /// The output of `--format json`.
 #[derive(Serialize)]
@@ -88,10 +89,17 @@ pub(super) fn deploy(session: &mut Session<'_>, args: &DeployProject) -> anyhow:
     finish(session, &client, report)
 }
 
-/// The first change that needs `--force`, unless that is given.
-fn unforced<'a>(deploy: &'a ProjectDeploy, terms: &Terms) -> Option<&'a String> {
+/// The changes that need `--force`, unless that is given.
+fn unforced(deploy: &ProjectDeploy, terms: &Terms) -> Option<String> {
     let plan = deploy.plan.as_ref().filter(|_| !terms.force)?;
-    plan.changes.needs_force.first()
+    match plan.changes.needs_force.as_slice() {
+        [] => None,
+        [only] => Some(only.clone()),
+        all @ [first, ..] => Some(format!(
+            "{} changes need --force, such as: {first}",
+            all.len()
+        )),
+    }
 }
 
 /// Waits for the rollout, if there is one, and prints the outcome.
@@ -179,6 +187,7 @@ fn setting_text(SettingChange { setting, from, to }: &SettingChange) -> String {
         (Some(Unit::Bytes), Ok(bytes)) => format!(" {}", size(bytes)),
         (_, Ok(_)) => format!(" {value}"),
         _ if value.is_empty() => String::new(),
+        _ if value.starts_with('{') => format!(" {}", one_line(value)),
         _ => format!(" {value:?}"),
     };
     match (from.as_deref().map(show), to.as_deref().map(show)) {

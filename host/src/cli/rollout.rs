@@ -268,7 +268,8 @@ pub(super) fn follow(
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout was rolled back: {why}");
                 bail!(Failure::new(what).next(
-                    "all partitions run the old version; `GET /v1/events` has the rollout's history"
+                    "all partitions run the old version; if a command is meant to differ, name it \
+                     in --expect-divergence"
                 ));
             }
             _ => {}
@@ -429,10 +430,12 @@ pub(super) fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     list("canaries", &canaries);
     let soak = humantime::format_duration(Duration::from_millis(plan.soak_milliseconds));
     let back = match plan.way_back {
-        true => "roll back without data loss at any time before the rollout is finalized",
+        true => "possible at any time before the rollout is finalized",
         false => "none: the old version cannot read the values that the new version writes",
     };
-    text.push_str(&format!("soak       {soak} per stage\nrollback   {back}\n"));
+    text.push_str(&format!(
+        "soak       {soak} per stage, or twice that with little traffic\nrollback   {back}\n"
+    ));
     if plan.guarded {
         text.push_str(
             "guard      both versions run every command, and must agree in all but declared changes\n",

@@ -23,7 +23,7 @@ pub(super) fn text(writes: &Writes, restored: bool) -> String {
         }
         false => {
             "written by the new version; run `host guest rollback --restore` to restore their \
-             previous values"
+             previous values, which signs out any end users"
         }
     };
     let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, kept);
@@ -60,7 +60,9 @@ fn keys(keys: &[Key], what: &str) -> String {
     }
     if lines.len() > SHOWN_MAX {
         let more = lines.len() - SHOWN_MAX;
-        text.push_str(&format!("  and {more} more; --format json lists all\n"));
+        text.push_str(&format!(
+            "  and {more} more lines; --format json lists all\n"
+        ));
     }
     text
 }

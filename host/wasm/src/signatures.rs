@@ -47,5 +47,9 @@ pub(crate) fn declare(description: Description, manifest: &mut Manifest) -> Resu
             manifest.signatures.insert(one.name, signature);
         }
     }
+    // This one belongs to the SDK, and not to the application.
+    manifest
+        .tables
+        .remove(vnode_replica::entities::shared::TABLE);
     Ok(())
 }

@@ -135,7 +135,7 @@ fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
         "clerk 1.0.0 -> 2.0.0",
         "added      DOUBLE",
         "canary: 1 partition, wave 25%: 16 partitions",
-        "rollback   roll back without data loss",
+        "rollback   possible at any time",
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }

@@ -48,10 +48,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
     let variant = guest("clerk-migrates");
     let plan = node.must(&["guest", "plan", &variant]);
     assert!(plan.contains("schema     1 -> 2"), "{plan}");
-    assert!(
-        plan.contains("rollback   roll back without data loss"),
-        "{plan}"
-    );
+    assert!(plan.contains("rollback   possible at any time"), "{plan}");
     node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
     done(node);
     await_version(cluster.nodes(), "2.0.0");

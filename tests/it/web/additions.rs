@@ -99,7 +99,8 @@ fn an_added_field_survives_every_path_that_a_record_takes() {
     }
 
     // A rollback keeps the field, except in the records that the old version writes.
-    host(node, "guest rollback planner");
+    let printed = host(node, "guest rollback planner");
+    assert!(!printed.contains("--restore"), "{printed}");
     await_value(
         &site,
         "tasks",

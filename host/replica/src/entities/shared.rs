@@ -26,7 +26,7 @@ pub const FILL: &str = "INDEX.FILL";
 /// `key entity changes`: sets and removes entries of an entity's record.
 const SET: &str = "INDEX.SET";
 /// The table in which the entity of an index has its entries.
-pub(super) const TABLE: &str = "vnode.entries";
+pub const TABLE: &str = "vnode.entries";
 /// Stands for the number of an entity's last update while a fill may still send more.
 const UNKNOWN: u64 = u64::MAX;
 

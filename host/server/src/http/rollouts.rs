@@ -14,6 +14,7 @@ use axum::{Extension, Json};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_api::rollout::{self as api, ControlQuery, RolloutAction, RolloutQuery};
+use vnode_protocol::app::evolution::Evolution;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
@@ -38,6 +39,8 @@ use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
+const ABOUT_ADDITIONS: &str = "clients can use the additions from the last wave on; before that \
+                               and after a rollback, the old version drops added fields as it writes";
 
 pub(super) async fn start_rollout(
     State(node): Node,
@@ -111,7 +114,10 @@ pub(super) async fn review(
             .needs_force
             .extend(workflows::divergences(node, service, guest).await);
     }
-    let mut harms = report::add_evolution(&mut changes, &from.guest, guest);
+    let [old, new] = [&from.guest, guest].map(|one| (&**one.descriptor(), one.manifest()));
+    let evolution = Evolution::of(old, new);
+    let has_additions = !evolution.additions.is_empty();
+    let mut harms = report::add_evolution(&mut changes, evolution);
     if let Breaking::NeedsForce = breaking {
         changes.needs_force.append(&mut harms);
     }
@@ -134,6 +140,8 @@ pub(super) async fn review(
         guest.migrates(),
     );
     plan.warnings.extend(harms);
+    plan.warnings
+        .extend(has_additions.then(|| ABOUT_ADDITIONS.into()));
     let obstacle = node.rollouts().cannot_guard(&from, &to);
     plan.guarded = !query.unguarded && obstacle.is_none();
     let obstacle = obstacle.filter(|_| !query.unguarded);

@@ -163,6 +163,16 @@ fn group_of(placement: &Placement, is_strong: bool, row: RowKey<'_>) -> u64 {
     }
 }
 
+/// Whether a restore could undo a write that the uncommitted ones may depend on.
+pub(crate) fn follows_restorable(guard: &Guard, state: &VnodeState) -> bool {
+    let (placement, log) = (state.placement(), guard.undo());
+    let group = |key: &Vec<u8>| placement.atomic_group(placement.hash_of(key));
+    state
+        .pending_keys()
+        .iter()
+        .any(|key| log.restorable.contains_key(&group(key)))
+}
+
 /// Commits a prepared command and records its writes in the undo log.
 pub(crate) fn commit<T>(
     (guard, is_strong): (&Guard, bool),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vnode_replica::entities::shared::FILL;
+use vnode_replica::entities::shared::{self, FILL};
 use vnode_replica::tables::latest;
 use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
@@ -70,6 +70,10 @@ fn commit_uncompared(
     instance: &mut Instance,
     prepared: Prepared<CoveragePage>,
 ) -> Done<CoveragePage> {
+    // The host fills the indexes again after a rollback, so their upkeep needs no undo record.
+    if shared::is_command(job.command.name) && !undo::follows_restorable(guard, instance.peek()) {
+        return job.commit(instance, prepared);
+    }
     if job.take_changes.is_none() {
         return undo::commit((guard, is_strong), instance, prepared);
     }

@@ -16,19 +16,17 @@ use vnode_ring::service::Guarding;
 use vnode_ring::{Order, Release, Rollout, RolloutOptions, Stage, Versions, View};
 use vnode_rollout::driver::{Gate, nodes};
 use vnode_rollout::undo::Writes;
-use vnode_wasm::Guest;
 
 use crate::http::cluster::names;
 
 /// Adds the changed tables, types and routes to `changes`. Returns a line for each harmful one.
-pub(super) fn add_evolution(changes: &mut Changes, old: &Guest, new: &Guest) -> Vec<String> {
-    let [old, new] = [old, new].map(|guest| (&**guest.descriptor(), guest.manifest()));
+pub(super) fn add_evolution(changes: &mut Changes, evolution: Evolution) -> Vec<String> {
     let mut harms = Vec::new();
     for Change {
         subject,
         what,
         harm,
-    } in Evolution::of(old, new).changes
+    } in evolution.changes
     {
         harms.extend(harm.map(|harm| format!("{subject}: {what}; {harm}")));
         match changes
@@ -78,10 +76,11 @@ pub(super) fn plan(
     if let Some(before) = versions.and_then(Versions::under_way)
         && before.stage == Stage::Done
     {
-        let (from, to) = (&before.from.version, &before.to.version);
+        let name = |one: &Release| format!("{} ({:.12})", one.version, one.digest);
+        let (from, to) = (name(&before.from), name(&before.to));
         warnings.push(format!(
             "this also finalizes the earlier rollout from {from} to {to}; you cannot roll back to \
-             {from} afterwards"
+             {from} afterwards, even if this rollout fails"
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(

@@ -19,8 +19,8 @@ pub struct Session {
     pub token: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Login {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Login {
     /// `None` while the account is locked.
     hash: Option<String>,
 }

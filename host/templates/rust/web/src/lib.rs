@@ -10,6 +10,7 @@ use guest_sdk::app::prelude::*;
 app! {
     pub struct Service as "{{name}}" = App::new()
         .entities(&[accounts::Account::COMMANDS, todos::TodoList::COMMANDS])
+        .indexes(indexes![accounts::Login, todos::Todo])
         .procedures(&[accounts::PROCEDURES, attachments::PROCEDURES, todos::PROCEDURES])
         .routes(routes![PUT "/api/todos/{id}/file" [upload 10_000_000] => attachments::receive]);
 }
