@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use vnode_api::routes;
+use vnode_api::text::count;
 use vnode_api::web::{Revocation, Web, WebService, WebServiceChange};
 use vnode_protocol::app::files;
 
@@ -164,11 +165,11 @@ pub(super) fn settings_text(service: &WebService) -> String {
         .iter()
         .map(|(url, audience)| format!("{url} for {}", audience.replace('\n', " or ")));
     let counts = format!(
-        "{} ({} routes, {} public commands, {} files)",
+        "{} ({}, {}, {})",
         service.mount,
-        service.routes.len(),
-        service.public.len(),
-        service.files
+        count(service.routes.len(), "route"),
+        count(service.public.len(), "public command"),
+        count(service.files, "file")
     );
     let lines = [
         ("mount", vec![counts]),
