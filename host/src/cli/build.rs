@@ -16,12 +16,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 pub(super) use self::purpose::Purpose;
-use super::generate;
 use super::guest::{self, Inspection};
 use super::language::Language;
 use super::output::Session;
-use super::project::{FILE, Project};
-use super::report::{Exit, Failure};
+use super::report::Failure;
 use super::table::size;
 
 const TARGET: &str = "wasm32-wasip2";
@@ -35,19 +33,6 @@ struct Message {
     manifest_path: PathBuf,
     #[serde(default)]
     filenames: Vec<PathBuf>,
-}
-
-/// Builds the project in `dir`, inspects the component, and writes the project's client.
-pub(super) fn build(session: &mut Session<'_>, dir: &Path) -> anyhow::Result<Exit> {
-    let file = component_of(dir, Purpose::Release)?;
-    if dir.join(FILE).is_file() {
-        let project = Project::read(dir, None)?;
-        if dir.join(&project.source) == dir {
-            project.write_client(|| generate::describe(&file, Some(&project.service)))?;
-        }
-    }
-    report(session, &file)?;
-    Ok(Exit::Ok)
 }
 
 /// Builds the project in `dir` and returns the component's path. Compiler output goes to stderr.

@@ -10,10 +10,9 @@ use super::history::{entity, feed, replay, restore};
 use super::output::Session;
 use super::report::Exit;
 use super::{
-    backup, bench, build, call, cluster, dead_letters, deploy, dev, effects, export, file,
-    generate, guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub,
-    secret, services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, web,
-    workflow,
+    backup, bench, call, cluster, dead_letters, deploy, dev, effects, export, file, generate,
+    guest, import, jobs, new, observe, project, quota, recover, ring, rollout, scrub, secret,
+    services, settings, shadow, shell, sql, status, tls, transfers, users, vnode, web, workflow,
 };
 
 pub(super) fn run(
@@ -25,7 +24,7 @@ pub(super) fn run(
         Command::New(args) => new::new(session, args),
         Command::Dev(args) => dev::dev(session, args),
         Command::Deploy(args) => project::deploy(session, args),
-        Command::Build { dir } => build::build(session, dir),
+        Command::Build { dir } => project::build(session, dir),
         Command::Call(args) => call::call(session, args),
         Command::Inspect { file } => guest::inspect(session, file),
         Command::Check { file } => guest::check(session, file),

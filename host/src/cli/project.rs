@@ -1,9 +1,10 @@
-//! `host deploy`: builds a project, and rolls out its code, pages and settings as one version.
+//! `host build`, and `host deploy`, which rolls out code, pages and settings as one version.
 
 mod file;
 mod package;
 pub(super) mod secrets;
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -21,7 +22,7 @@ use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::table::size;
-use super::{rollout, web};
+use super::{build, generate, rollout, web};
 use crate::text::one_line;
 
 /// The output of `--format json`.
@@ -32,6 +33,19 @@ struct Report {
     missing_secrets: Vec<String>,
     #[serde(flatten)]
     deploy: ProjectDeploy,
+}
+
+/// Builds the project in `dir`, inspects the component, and writes the project's client.
+pub(super) fn build(session: &mut Session<'_>, dir: &Path) -> anyhow::Result<Exit> {
+    let file = build::component_of(dir, Purpose::Release)?;
+    if dir.join(FILE).is_file() {
+        let project = Project::read(dir, None)?;
+        if dir.join(&project.source) == dir {
+            project.write_client(|| generate::describe(&file, Some(&project.service)))?;
+        }
+    }
+    build::report(session, &file)?;
+    Ok(Exit::Ok)
 }
 
 pub(super) fn deploy(session: &mut Session<'_>, args: &DeployProject) -> anyhow::Result<Exit> {
