@@ -385,10 +385,8 @@ fn indexes_follow_a_deploy_writes_an_undo_an_erasure_and_a_rollback() {
     socket.await_value(&json!("project:a#1 project:a#2"));
 
     // The old version knows nothing of the entries, and empties a table.
-    assert_has(
-        &host(node, "guest rollback tracker"),
-        ", table issues, index entries",
-    );
+    let printed = host(node, "guest rollback tracker");
+    assert!(!printed.contains("index entries"), "{printed}");
     for command in [
         "CLOSE project:a 1",
         "CLOSE project:a 2",

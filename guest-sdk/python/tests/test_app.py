@@ -210,6 +210,18 @@ def test_a_plain_command_can_be_made_public() -> None:
     assert response.decode() == {"value": "k"}
 
 
+def test_optional_parameters_at_the_end_may_be_left_out() -> None:
+    app = App("optional", version="1")
+
+    @app.procedure
+    async def total(a: int | None, b: int, c: int | None, d: int = 4) -> int:
+        return (a or 0) + b + (c or 0) + d
+
+    assert TestNode(app).call("TOTAL", 1, 2) == 7
+    with pytest.raises(Error, match="wrong number"):
+        TestNode(app).call("TOTAL", 1)
+
+
 def blocking() -> None: ...
 async def untyped(a) -> None: ...  # type: ignore[no-untyped-def]
 async def no_result(): ...  # type: ignore[no-untyped-def]

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any, Literal, TypeAlias, get_args, get_type_hints
 
 from . import _json
-from ._codecs import Codec, Mismatch
+from ._codecs import Codec, Either, Mismatch
 from ._command import summary_of
 from ._hints import codec_of
 from ._runtime import command_name
@@ -79,6 +79,9 @@ class Signature:
         self.result = hinted_codec(function, hints, "return")
         self._binder = inspect.Signature(declared)
         required = sum(one.default is one.empty for one in declared)
+        self._without_default = required
+        while required and _is_optional(self._codecs[required - 1]):
+            required -= 1
         names = [n if at < required else f"[{n}]" for at, (n, _) in enumerate(self.parameters)]
         self.syntax = " ".join(["key"] * is_method + names)
         self.fewest, self.most = is_method + required, is_method + len(declared)
@@ -97,7 +100,8 @@ class Signature:
         return [*map(encode_argument, self._names, self._codecs, args)]
 
     def decode_arguments(self, args: Sequence[bytes]) -> list[Any]:
-        return [*map(decode_argument, self._names, self._codecs, args)]
+        values = [*map(decode_argument, self._names, self._codecs, args)]
+        return values + [None] * (self._without_default - len(values))
 
     def encode_reply(self, value: object, *, is_internal: bool) -> Reply:
         try:
@@ -105,6 +109,10 @@ class Signature:
         except Mismatch as why:
             raise TypeError(f"the result of {self.name} does not have its type: {why}") from None
         return Verbatim(_json.dumps(plain)) if is_internal else _to_reply(plain)
+
+
+def _is_optional(codec: Codec) -> bool:
+    return isinstance(codec, Either) and codec.is_optional
 
 
 def encode_argument(name: str, codec: Codec, value: object) -> bytes:
