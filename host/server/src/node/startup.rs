@@ -3,12 +3,14 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 use vnode_cluster::task::essential;
 use vnode_cluster::tls::Tls;
+use vnode_cluster::{Cluster, FeatureLevel};
 use vnode_config::Config;
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
@@ -71,6 +73,7 @@ impl Startup<'_> {
             // node can join.
             let feature_level = track_feature_level(data_dir, &node.cluster);
             tokio::spawn(essential("feature level", feature_level));
+            await_latest_level(&node.cluster).await;
             let peer = peer.and_then(net::listen);
             membership.take_part(peer.map_err(system("listen for other nodes"))?, node)?;
             let supervisor = &node.health().supervisor;
@@ -121,4 +124,17 @@ impl Startup<'_> {
 /// Whether a start failed only because SIGTERM arrived.
 pub(super) fn was_terminated(error: &NodeError) -> bool {
     matches!(error, NodeError::System { source, .. } if source.kind() == ErrorKind::Interrupted)
+}
+
+/// Waits for a node without peers to raise the feature level. Its first attempt fails if Raft has
+/// not yet reported that its log is applied, and it would refuse requests as if members were old.
+async fn await_latest_level(cluster: &Cluster) {
+    const WITHIN: Duration = Duration::from_secs(2);
+    const POLL: Duration = Duration::from_millis(10);
+    let raised = async {
+        while cluster.is_standalone() && cluster.feature_level() < FeatureLevel::LATEST {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    drop(tokio::time::timeout(WITHIN, raised).await);
 }
