@@ -295,7 +295,7 @@ impl DiskStore {
         visit: &mut Visit<'_>,
     ) -> Result<Page, StoreError> {
         let mut overlay = self.slot.lock();
-        let frozen = overlay.frozen().into_iter();
+        let frozen = overlay.flushing().into_iter();
         let tables = &self.shared.tables;
         let (mut limits, mut has_skipped, mut read) = (scan.limits(), false, Ok(()));
         let (place, mut buffer) = (self.place, Vec::new());
@@ -319,11 +319,11 @@ impl DiskStore {
                         has_skipped = true;
                         return ControlFlow::Continue(());
                     }
-                    Some(stub) => {
+                    Some(stub) => overlay.get(row).flatten().unwrap_or_else(|| {
                         stub.clone_into(&mut buffer);
                         read = resolve(tables, (place, row), &mut buffer);
                         &buffer
-                    }
+                    }),
                 };
                 match read.is_ok() && limits.take(row, object) {
                     true => visit(row, object).map_break(|()| Page::More),
@@ -393,12 +393,8 @@ impl Store for DiskStore {
         in_tables.then_some(&mut self.misses)
     }
 
-    fn expect(&self, hash: u64, ahead: Ahead) {
-        let overlay = self.slot.lock();
-        for rows in std::iter::once(&overlay.active).chain(overlay.frozen()) {
-            rows.expect(hash, ahead);
-        }
-    }
+    /// Does nothing, because a memtable needs a row's key to locate it.
+    fn expect(&self, _: u64, _: Ahead) {}
 
     fn check_room(&self, row: RowKey<'_>, object_bytes: usize) -> Result<(), StoreError> {
         let space = &self.shared.space;
@@ -426,10 +422,13 @@ impl Store for DiskStore {
         let commit = self.shared.journal.append(self.place, batch)?;
         let before = overlay.active.footprint() as u64;
         for change in batch.changes() {
-            let cached = self.cache.remove(change.row);
-            overlay.apply(&change, || match is_bulk(change.row) {
-                true => self.shared.note_bulk(self.place, &change),
-                false => cached,
+            // Only a row that is not in the overlay can be in the cache.
+            overlay.apply(&change, || {
+                let cached = self.cache.remove(change.row);
+                match is_bulk(change.row) {
+                    true => self.shared.note_bulk(self.place, &change),
+                    false => cached,
+                }
             });
         }
         overlay.totals.commit = commit.0;
@@ -464,7 +463,7 @@ impl Store for DiskStore {
 
     fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         let overlay = self.slot.lock();
-        let frozen = overlay.frozen().into_iter();
+        let frozen = overlay.flushing().into_iter();
         let tables = &self.shared.tables;
         let stopped = layers::visit(
             overlay.active.range_back(before),

@@ -14,7 +14,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::catalog::PartitionKey;
 use super::disk::{Shared, Slot};
 use super::journal::patience;
+use super::memtable::Memtable;
 use super::reclaim::Reclaimer;
+use super::tables::Totals;
 use super::{StoreError, purge, recovery};
 
 /// The delay before a failed flush is retried.
@@ -293,7 +295,9 @@ pub(super) fn merge(shared: &Shared) {
     }
 }
 
-fn freeze(shared: &Shared, slot: &Slot) -> Option<(super::tables::Totals, Arc<super::rows::Rows>)> {
+fn freeze(shared: &Shared, slot: &Slot) -> Option<(Totals, Arc<Memtable>)> {
+    let flushed = slot.lock().take_flushed();
+    drop(flushed);
     let mut overlay = slot.lock();
     let before = overlay.active.footprint() as u64;
     let frozen = overlay.freeze();

@@ -9,7 +9,7 @@ use super::{Page, RowKey, StoreError};
 
 /// A row of one storage layer. A row without an object marks a removal, which hides the same row in
 /// older layers.
-type Layered<'a> = (RowKey<'a>, Option<&'a [u8]>);
+pub(super) type Layered<'a> = (RowKey<'a>, Option<&'a [u8]>);
 
 /// Visits the newest version of each row among the active rows, the frozen rows and the tables,
 /// which are all sorted by `order`. Returns the visitor's break value, or `None` once all layers

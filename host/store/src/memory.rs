@@ -35,7 +35,7 @@ impl MemoryStore {
     }
 
     fn object_bytes(&self, row: RowKey<'_>) -> usize {
-        self.rows.get(row).flatten().map_or(0, <[u8]>::len)
+        self.rows.get(row).map_or(0, <[u8]>::len)
     }
 
     /// Whether a write batch adds more bytes than it replaces. Tombstones are not counted, so that
@@ -62,7 +62,7 @@ impl Drop for MemoryStore {
 
 impl Store for MemoryStore {
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
-        Ok(self.rows.get(row).flatten())
+        Ok(self.rows.get(row))
     }
 
     fn expect(&self, hash: u64, ahead: Ahead) {
@@ -82,8 +82,8 @@ impl Store for MemoryStore {
         }
         let before = self.rows.footprint();
         for change in batch.changes() {
-            if change.object.is_some() {
-                self.rows.put(change.row, change.object);
+            if let Some(object) = change.object {
+                self.rows.put(change.row, object);
             } else {
                 self.rows.remove(change.row);
             }

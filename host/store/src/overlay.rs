@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use super::RowKey;
 use super::batch::Change;
-use super::rows::Rows;
+use super::memtable::Memtable;
 use super::tables::Totals;
 
 /// The recent rows of one partition, in two layers: the *active* rows that take new writes, and the
 /// older *frozen* rows of the last flush.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
-    pub(super) active: Rows,
+    pub(super) active: Memtable,
     frozen: Option<Frozen>,
     /// The row count and size of the whole partition, including its rows in the tables.
     pub(super) totals: Totals,
@@ -26,14 +26,14 @@ pub(super) struct Overlay {
 
 #[derive(Debug)]
 struct Frozen {
-    rows: Arc<Rows>,
+    rows: Arc<Memtable>,
     totals: Totals,
     flushed: bool,
 }
 
 impl Frozen {
     /// Handles the first write to a row since these rows were frozen for a flush. Returns the row's
-    /// size as [`Rows::put`] does.
+    /// size as [`Memtable::put`] does.
     ///
     /// The write makes the frozen copy of the row obsolete, so that copy is freed if it has been
     /// flushed to the tables. Otherwise, keys that are overwritten continuously would be in memory
@@ -46,7 +46,7 @@ impl Frozen {
         if self.flushed
             && let Some(rows) = Arc::get_mut(&mut self.rows)
         {
-            rows.remove(row);
+            rows.evict(row);
         }
         Some(size)
     }
@@ -71,8 +71,7 @@ impl Overlay {
 
     /// Whether a change of the row has yet to reach the tables.
     pub(super) fn has_unflushed(&self, row: RowKey<'_>) -> bool {
-        let frozen = self.frozen.as_ref().filter(|frozen| !frozen.flushed);
-        self.active.get(row).is_some() || frozen.is_some_and(|one| one.rows.get(row).is_some())
+        self.active.get(row).is_some() || self.flushing().is_some_and(|one| one.get(row).is_some())
     }
 
     /// Applies a change and updates the partition's totals. If the overlay does not have the row,
@@ -113,15 +112,10 @@ impl Overlay {
 
     /// Freezes the active rows and returns them for flushing. If the previous flush failed, returns
     /// that flush's frozen rows again instead.
-    pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Rows>)> {
+    pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Memtable>)> {
         match &self.frozen {
             Some(frozen) if !frozen.flushed => Some((frozen.totals, Arc::clone(&frozen.rows))),
-            _ if self.active.len() == 0 => {
-                // Nothing was written since the last flush, so the already flushed rows are dropped
-                // to free their memory.
-                self.frozen = None;
-                None
-            }
+            _ if self.active.len() == 0 => None,
             _ => {
                 let rows = Arc::new(std::mem::take(&mut self.active));
                 self.frozen = Some(Frozen {
@@ -142,9 +136,16 @@ impl Overlay {
         }
     }
 
-    /// The rows that were made read-only when the last flush began. Scans must include them.
-    pub(super) fn frozen(&self) -> Option<&Rows> {
-        self.frozen.as_ref().map(|frozen| &*frozen.rows)
+    /// The frozen rows that are not in the tables yet. Scans must include them.
+    pub(super) fn flushing(&self) -> Option<&Memtable> {
+        let frozen = self.frozen.as_ref().filter(|frozen| !frozen.flushed)?;
+        Some(&frozen.rows)
+    }
+
+    /// Takes the frozen rows that are in the tables, so that the caller can free them without
+    /// holding the overlay's lock.
+    pub(super) fn take_flushed(&mut self) -> Option<Arc<Memtable>> {
+        Some(self.frozen.take_if(|frozen| frozen.flushed)?.rows)
     }
 }
 
@@ -178,10 +179,10 @@ mod tests {
         (0..3).for_each(|hash| write(&mut overlay, hash, b"old"));
         drop(overlay.freeze());
         write(&mut overlay, 0, b"newer");
-        assert_eq!(overlay.frozen().unwrap().len(), 3);
+        assert_eq!(overlay.flushing().unwrap().len(), 3);
         overlay.flushed();
         write(&mut overlay, 1, b"newer");
-        assert_eq!(overlay.frozen().unwrap().get(row(1)), None);
+        assert_eq!(overlay.frozen.as_ref().unwrap().rows.get(row(1)), None);
         assert_eq!(overlay.get(row(1)), Some(Some(&b"newer"[..])));
         assert_eq!(overlay.get(row(2)), Some(Some(&b"old"[..])));
         assert_eq!((overlay.totals.live, overlay.totals.bytes), (3, 6 + 6 + 4));

@@ -1,19 +1,17 @@
-//! Rows in memory, ordered by (hash, key): all rows of the `memory` backend, and the unflushed rows
-//! of the `disk` backend.
+//! The rows of the `memory` backend, ordered by (hash, key).
 //!
 //! They form one sorted list, split into chunks of at most [`CHUNK_ROWS`]. A row is its hash and
 //! one allocation with key and object, so a small row has little overhead, and most comparisons
 //! need only the hash.
 
 mod recent;
-mod row;
 
 use std::cmp::Ordering;
 use std::ops::Bound;
 
 use self::recent::Recent;
-use self::row::{Row, sketch};
 use super::prefetch::prefetch;
+use super::row::{Row, sketch};
 use super::sealed::checksum;
 use super::{Ahead, RowKey};
 
@@ -89,11 +87,6 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Number of rows, removed ones included.
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
     /// Bytes of keys and objects.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -104,23 +97,31 @@ impl Rows {
         self.bytes + self.len * 48
     }
 
-    /// The row's object; `Some(None)` if it is marked as removed, `None` if it is absent.
-    pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
+    /// The row's object.
+    pub(super) fn get(&self, row: RowKey<'_>) -> Option<&[u8]> {
         let (chunk, at) = self.find(row);
-        let at = at.ok()?;
-        Some(self.chunks.get(chunk)?.get(at)?.parts().1)
+        self.chunks.get(chunk)?.get(at.ok()?)?.parts().1
     }
 
-    /// Stores a row's object, or marks the row as removed if `object` is `None`. Returns the row's
-    /// previous state: `Some(Some(size))` with the size of its key and object, `Some(None)` if it
-    /// was marked as removed, or `None` if it was absent.
-    pub(super) fn put(&mut self, row: RowKey<'_>, object: Option<&[u8]>) -> Option<Option<usize>> {
-        let (chunk, at) = self.find(row);
-        self.put_at(chunk, at, row, object)
+    /// Stores a row's object.
+    pub(super) fn put(&mut self, row: RowKey<'_>, object: &[u8]) {
+        let (chunk, found @ (Ok(at) | Err(at))) = self.find(row);
+        self.bytes += row.key.len() + object.len();
+        if self.chunks.is_empty() {
+            self.chunks.push(Vec::with_capacity(4));
+            self.firsts.push(row.hash);
+        }
+        let rows = self.chunks.get_mut(chunk);
+        match rows.and_then(|rows| rows.get_mut(found.ok()?)) {
+            Some(old) => {
+                self.bytes -= old.size();
+                old.set(row, Some(object));
+            }
+            None => self.insert((chunk, at), Row::new(row, Some(object))),
+        }
     }
 
-    /// Removes a row without leaving a deletion marker. Returns the combined size of its key and
-    /// object.
+    /// Removes a row. Returns the combined size of its key and object.
     pub(super) fn remove(&mut self, row: RowKey<'_>) -> Option<usize> {
         let (chunk, at) = self.find(row);
         let at = at.ok()?;
@@ -175,7 +176,7 @@ impl Rows {
             .chain(earlier)
             .flat_map(|rows| rows.iter().rev())
             .take_while(move |row| row.hash() == hash)
-            .map(|row| (row.key(), row.parts().1))
+            .map(Row::entry)
     }
 
     /// A chunk's first hash, and an upper bound for its hashes.
@@ -325,35 +326,6 @@ impl Rows {
         (chunk, found.map(|at| from + at).map_err(|at| from + at))
     }
 
-    fn put_at(
-        &mut self,
-        chunk: usize,
-        at: Result<usize, usize>,
-        row: RowKey<'_>,
-        object: Option<&[u8]>,
-    ) -> Option<Option<usize>> {
-        let size = row.key.len() + object.map_or(0, <[u8]>::len);
-        self.bytes += size;
-        if self.chunks.is_empty() {
-            self.chunks.push(Vec::with_capacity(4));
-            self.firsts.push(row.hash);
-        }
-        let rows = self.chunks.get_mut(chunk)?;
-        let at = match at {
-            Ok(at) => {
-                let old = rows.get_mut(at)?;
-                let size = old.size();
-                let known = old.parts().1.is_some().then_some(size);
-                old.set(row, object);
-                self.bytes -= size;
-                return Some(known);
-            }
-            Err(at) => at,
-        };
-        self.insert((chunk, at), Row::new(row, object));
-        None
-    }
-
     fn insert(&mut self, (mut chunk, mut at): (usize, usize), row: Row) {
         let is_append = at == CHUNK_ROWS && chunk + 1 == self.chunks.len();
         if let Some(rows) = self.chunks.get_mut(chunk)
@@ -404,7 +376,7 @@ impl<'a> Iterator for Range<'a> {
             let rows = self.rows.chunks.get(self.chunk)?;
             if let Some(row) = rows.get(self.at) {
                 self.at += 1;
-                return Some((row.key(), row.parts().1));
+                return Some(row.entry());
             }
             self.chunk += 1;
             self.at = 0;
@@ -426,9 +398,9 @@ mod tests {
     fn descending_inserts_after_a_full_chunk_do_not_create_a_chunk_per_row() {
         let mut rows = Rows::default();
         for hash in (0..CHUNK_ROWS as u64).chain((1000..2000).rev()) {
-            rows.put(RowKey { hash, key: b"" }, None);
+            rows.put(RowKey { hash, key: b"" }, b"");
         }
-        assert!(rows.chunks.len() <= rows.len() / (CHUNK_ROWS / 2) + 1);
+        assert!(rows.chunks.len() <= rows.len / (CHUNK_ROWS / 2) + 1);
     }
 
     proptest! {
@@ -460,13 +432,13 @@ mod tests {
             for (hash, prefix, number, what) in steps {
                 let key = format!("{}{{t}}{number}", prefix % prefixes).into_bytes();
                 let row = RowKey { hash, key: &key };
-                let expected = model.get(&(hash, key.clone())).map(|one: &[u8; 1]| Some(&one[..]));
+                let expected = model.get(&(hash, key.clone())).map(|one: &[u8; 1]| &one[..]);
                 prop_assert_eq!(rows.get(row), expected);
                 if what == 0 {
                     rows.remove(row);
                     model.remove(&(hash, key));
                 } else {
-                    rows.put(row, Some(&[what]));
+                    rows.put(row, &[what]);
                     model.insert((hash, key), [what]);
                 }
             }
@@ -482,7 +454,7 @@ mod tests {
         ) {
             let mut rows = Rows::default();
             for hash in hashes {
-                rows.put(RowKey { hash, key: b"" }, None);
+                rows.put(RowKey { hash, key: b"" }, b"");
             }
             for chunk in &rows.chunks {
                 prop_assert!(chunk.capacity() - chunk.len() <= GROWTH_ROWS);
@@ -507,18 +479,17 @@ mod tests {
                     // A prefetch must not affect results, even if the row changes afterwards.
                     5 => rows.expect(hash, Ahead::Far),
                     6 => rows.expect(hash, Ahead::Near),
-                    1 => prop_assert_eq!(rows.put(row, None).is_some(), model.insert((hash, key), None).is_some()),
-                    _ => prop_assert_eq!(
-                        rows.put(row, Some(&object)).is_some(),
-                        model.insert((hash, key), Some(object)).is_some()
-                    ),
+                    _ => {
+                        rows.put(row, &object);
+                        model.insert((hash, key), Some(object));
+                    }
                 }
             }
-            prop_assert_eq!(rows.len(), model.len());
+            prop_assert_eq!(rows.len, model.len());
             let bytes: usize = model.values().map(|object| 2 + object.as_ref().map_or(0, Vec::len)).sum();
             prop_assert_eq!(rows.bytes(), bytes);
             for ((hash, key), object) in &model {
-                prop_assert_eq!(rows.get(RowKey { hash: *hash, key }), Some(object.as_deref()));
+                prop_assert_eq!(rows.get(RowKey { hash: *hash, key }), object.as_deref());
             }
             let start = (from.0, from.1.to_be_bytes());
             let row = RowKey { hash: start.0, key: &start.1 };

@@ -12,12 +12,14 @@ use std::time::{Duration, Instant};
 
 use vnode_cluster::watermark::Watermark;
 
+use parking_lot::MutexGuard;
+
 use super::disk::Shared;
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
 use super::flush::describe;
 use super::journal::{
-    Head, Journal, MARKER_KEY, SEGMENT_BYTES, SEGMENT_HEAD, WRITE_EARLY_BYTES, segment_head,
+    Head, Journal, MARKER_KEY, SEGMENT_BYTES, SEGMENT_HEAD, State, WRITE_EARLY_BYTES, segment_head,
     segment_path,
 };
 use super::sealed::{checksum, sync_directory};
@@ -30,6 +32,9 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// The idle time after which the journal appends a marker record. The marker confirms that all
 /// earlier records are durable.
 const QUIET: Duration = Duration::from_millis(100);
+/// After a requested sync, the sync thread looks for new records by itself after this time. The
+/// next writer then wakes it only to request a sync, and not also to start the sync interval.
+const LINGER: Duration = Duration::from_millis(10);
 /// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
 /// file whose size is unchanged is much faster.
 const ALLOCATE_BYTES: u64 = 256 * 1024;
@@ -55,6 +60,8 @@ pub(super) struct Writer {
     unsynced: bool,
     /// The time by which the pending and unsynced bytes must be on disk.
     deadline: Option<Instant>,
+    /// Whether the last sync was requested, rather than due to the sync interval.
+    was_requested: bool,
     /// Whether the last record is not yet followed by a marker record that confirms its durability.
     unmarked: bool,
 }
@@ -92,6 +99,7 @@ impl Writer {
             target: last,
             unsynced: false,
             deadline: None,
+            was_requested: false,
             unmarked: false,
         })
     }
@@ -145,6 +153,7 @@ impl Writer {
     /// Waits until the journal must be written or synced, and takes its buffer.
     fn wait(&mut self, journal: &Journal) -> SyncSteps {
         let mut state = journal.lock();
+        self.linger(journal, &mut state);
         let (due, seal) = loop {
             let waiting = !state.buffer.is_empty() || !self.pending.is_empty();
             let unsynced = self.unsynced && journal.syncs(&state);
@@ -199,7 +208,20 @@ impl Writer {
         if due {
             self.deadline = None;
         }
+        self.was_requested = state.sync_to > state.durable;
         work
+    }
+
+    /// Waits for up to [`LINGER`] if another request for a sync is likely, and nothing else is due.
+    fn linger(&mut self, journal: &Journal, state: &mut MutexGuard<'_, State>) {
+        let is_idle = state.buffer.is_empty() && self.pending.is_empty() && !self.unsynced;
+        let interval = interval(journal.durability);
+        if self.was_requested && is_idle && !state.seal_wanted && !state.closed && LINGER < interval
+        {
+            let deadline = Instant::now() + interval;
+            journal.wake.wait_for(state, LINGER);
+            self.deadline = (!state.buffer.is_empty()).then_some(deadline);
+        }
     }
 
     fn perform(&mut self, journal: &Journal, work: SyncSteps) -> Result<(), WriteError> {

@@ -11,6 +11,7 @@ mod cancel;
 mod fold;
 mod keys;
 mod remains;
+mod run_filters;
 mod salvage;
 mod sample;
 mod snapshot;
@@ -33,13 +34,15 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::cancel::Cancellation;
 use self::keys::{decode_totals, encode_key, encode_totals, prefix};
+use self::run_filters::RunFilters;
 use self::snapshot::{Snapshot, Span};
 use super::bulk::{BulkFiles, Stub};
 use super::catalog::PartitionKey;
 use super::damage::Alarm;
 use super::engine::DiskSettings;
+use super::filter::KeyFilter;
 use super::holes::Holes;
-use super::rows::Rows;
+use super::memtable::Memtable;
 use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
@@ -105,6 +108,7 @@ struct Open {
     /// Older snapshots that are still being read. They are kept here because dropping the last
     /// reference to a table deletes its file, which is too slow for a reader's thread.
     retired: Mutex<Vec<Arc<Snapshot>>>,
+    filters: Mutex<RunFilters>,
     /// Holds the lock on the directory.
     _database: Database,
     rows: Keyspace,
@@ -140,8 +144,10 @@ impl Open {
                     .index_block_partitioning_policy(PartitioningPolicy::all(true))
                     .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             })?;
+            let filters = RunFilters::default();
             Ok(Self {
-                snapshot: RwLock::new(Arc::new(Snapshot::of(&rows.tree))),
+                snapshot: RwLock::new(Arc::new(Snapshot::of(&rows.tree, &filters))),
+                filters: Mutex::new(filters),
                 retired: Mutex::default(),
                 _database: database,
                 rows,
@@ -159,10 +165,12 @@ impl Open {
         // The lock is held for the whole function, so that an older snapshot cannot replace a newer
         // one.
         let mut retired = self.retired.lock();
-        let current = Arc::new(Snapshot::of(&self.rows.tree));
+        let mut filters = self.filters.lock();
+        filters.forget_merged(&self.rows.tree);
+        let current = Arc::new(Snapshot::of(&self.rows.tree, &filters));
         let replaced = std::mem::replace(&mut *self.snapshot.write(), current);
         retired.push(replaced);
-        drop(retired);
+        drop((filters, retired));
         self.delete_retired();
     }
 
@@ -398,13 +406,14 @@ impl Tables {
     /// On success the whole run is durable and visible; on failure none of it is.
     pub(super) fn ingest<'a>(
         &self,
-        runs: impl Iterator<Item = (PartitionKey, Totals, &'a Rows)> + Clone,
+        runs: impl Iterator<Item = (PartitionKey, Totals, &'a Memtable)> + Clone,
     ) -> Result<(), StoreError> {
         self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
         self.bulk.apply(runs.clone().flat_map(|(place, _, rows)| {
             rows.range(Bound::Unbounded)
                 .map(move |(row, object)| (place, row, object))
         }))?;
+        let filter = KeyFilter::with_capacity(runs.clone().map(|(.., rows)| rows.len()).sum());
         let _adding = self.adding_run.lock();
         let entries = runs.flat_map(|(place, totals, rows)| {
             let totals = (prefix(place).into(), Some(encode_totals(totals).into()));
@@ -419,7 +428,7 @@ impl Tables {
             });
             std::iter::once(totals).chain(rows)
         });
-        self.add_run(entries.map(Ok), RUNS_MAX_FLUSHED)
+        self.add_run(entries.map(Ok), Some(filter), RUNS_MAX_FLUSHED)
     }
 
     /// Adds a sorted run of keys with their values, unless level 0 already has `runs_max` runs. A
@@ -427,6 +436,7 @@ impl Tables {
     fn add_run(
         &self,
         entries: impl Iterator<Item = lsm_tree::Result<(Slice, Option<Slice>)>>,
+        mut filter: Option<KeyFilter>,
         runs_max: usize,
     ) -> Result<(), StoreError> {
         if self.flushed_runs() >= runs_max {
@@ -436,14 +446,22 @@ impl Tables {
             ));
         }
         let written = self.call("write rows to", |open| {
+            let previous = run_filters::last_ingestion(&open.rows.tree);
             let mut ingestion = open.rows.start_ingestion()?;
             for entry in entries {
-                match entry? {
-                    (key, Some(value)) => ingestion.write(key, value)?,
-                    (key, None) => ingestion.write_tombstone(key)?,
+                let (key, value) = entry?;
+                if let Some(filter) = &mut filter {
+                    filter.insert(run_filters::hash_of(&key));
+                }
+                match value {
+                    Some(value) => ingestion.write(key, value)?,
+                    None => ingestion.write_tombstone(key)?,
                 }
             }
             ingestion.finish()?;
+            if let Some(filter) = filter {
+                open.filters.lock().add(&open.rows.tree, previous, filter);
+            }
             self.publish(open);
             Ok(())
         });
@@ -722,7 +740,7 @@ mod tests {
     fn half_removed(path: &Path) -> Tables {
         let tables = Tables::open(path, &DiskSettings::default()).unwrap();
         for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {
-            let mut rows = Rows::default();
+            let mut rows = Memtable::default();
             for hash in 0..count {
                 rows.put(RowKey { hash, key: b"k" }, object);
             }
@@ -775,7 +793,7 @@ mod tests {
 
         // Writes every row again. The new table supersedes both the tombstones and the table that
         // was just rewritten.
-        let mut rows = Rows::default();
+        let mut rows = Memtable::default();
         for hash in 0..ROWS {
             rows.put(RowKey { hash, key: b"k" }, Some(b"new"));
         }
@@ -793,9 +811,36 @@ mod tests {
         }
     }
 
+    #[test]
+    fn point_reads_find_values_and_deletions_in_filtered_runs_and_after_their_merge() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let get = |hash| {
+            tables
+                .get(
+                    (PLACE, RowKey { hash, key: b"k" }),
+                    &mut Vec::new(),
+                    Io::Blocking,
+                )
+                .unwrap()
+        };
+        for nth in 0..2 * u64::from(RUNS_PER_MERGE) {
+            assert!(get(ROWS / 2 + nth).is_some());
+            flush_small_run(&tables, nth).unwrap();
+            let has_filter = tables.call("list", |open| {
+                let newest = open.snapshot().tables().next().unwrap().1.clone();
+                Ok(open.filters.lock().of(&[newest]).is_some())
+            });
+            assert!(has_filter.unwrap());
+            tables.merge().unwrap();
+            assert!((0..=nth).all(|deleted| get(ROWS / 2 + deleted).is_none()));
+            assert_eq!(*get(ROWS - 1).unwrap(), nth.to_le_bytes());
+        }
+    }
+
     /// Flushes a run that deletes row `nth` and overwrites the last row.
     fn flush_small_run(tables: &Tables, nth: u64) -> Result<(), StoreError> {
-        let mut rows = Rows::default();
+        let mut rows = Memtable::default();
         let row = |hash| RowKey { hash, key: b"k" };
         rows.put(row(ROWS / 2 + nth), None);
         rows.put(row(ROWS - 1), Some(&nth.to_le_bytes()));
@@ -877,7 +922,7 @@ mod tests {
             partition,
         };
         let row = RowKey { hash: 1, key: b"k" };
-        let mut rows = Rows::default();
+        let mut rows = Memtable::default();
         rows.put(row, Some(b"v"));
         let run = |partition| (place(partition), Totals::default(), &rows);
         tables.ingest([run(1)].into_iter()).unwrap();

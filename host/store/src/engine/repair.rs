@@ -13,8 +13,8 @@ use crate::catalog::{Catalog, PartitionKey};
 use crate::damage::{Alarm, Damage, Pace, Partitions};
 use crate::holes::Holes;
 use crate::journal::segment_path;
+use crate::memtable::Memtable;
 use crate::recovery::{self, Recovered};
-use crate::rows::Rows;
 use crate::tables::{Io, Tables, Totals, decode_key, read_remains, resolve};
 use crate::{RowKey, StoreError, manifest};
 
@@ -210,7 +210,7 @@ impl Disk {
         if (shared.slots().iter()).any(|(_, slot)| slot.lock().active.len() > 0) {
             return Err(shared.space.refusal());
         }
-        let (commit, no_rows) = (shared.journal.lock().last, Rows::default());
+        let (commit, no_rows) = (shared.journal.lock().last, Memtable::default());
         let (catalog, mut all) = (shared.catalog(), Vec::new());
         for place in catalog.places() {
             let mut totals = match catalog.holes().contains_key(&place) {

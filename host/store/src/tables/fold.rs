@@ -33,7 +33,7 @@ impl Tables {
             let value = (!entry.is_tombstone()).then_some(entry.value);
             Ok((entry.key.user_key, value))
         });
-        self.add_run(entries, manifest::RUNS_PER_LEVEL_MAX)?;
+        self.add_run(entries, None, manifest::RUNS_PER_LEVEL_MAX)?;
         // A snapshot must not outlive the open tables.
         drop((adding, snapshot));
         self.reopen(|| manifest::remove_tables(&directory, &folded))?;

@@ -11,11 +11,12 @@ use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::filter::block::FilterBlock;
-use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::table::{BlockHandle, DataBlock, IndexBlock};
 use lsm_tree::{AbstractTree, AnyTree, BoxedIterator, InternalValue, Result, SeqNo, Slice, Table};
 
 use super::blocks::{Blocks, Io};
+use super::run_filters::{RunFilters, hash_of};
+use crate::filter::KeyFilter;
 
 /// The keys from `start` up to, but not including, `end`.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,15 +36,19 @@ pub(super) struct Snapshot {
     blocks: Blocks,
     /// The sorted runs, newest first. The tables within a run are in key order and do not overlap.
     runs: Vec<Vec<Table>>,
+    /// The filter of each run, if it has one in memory.
+    filters: Vec<Option<Arc<KeyFilter>>>,
 }
 
 impl Snapshot {
-    pub(super) fn of(tree: &AnyTree) -> Snapshot {
+    pub(super) fn of(tree: &AnyTree, filters: &RunFilters) -> Snapshot {
         let version = tree.current_version();
         let runs = version.iter_levels().flat_map(|level| level.iter());
+        let runs = Vec::from_iter(runs.map(|run| run.to_vec()));
         Snapshot {
             blocks: Blocks::of(tree),
-            runs: runs.map(|run| run.to_vec()).collect(),
+            filters: runs.iter().map(|run| filters.of(run)).collect(),
+            runs,
         }
     }
 
@@ -83,9 +88,10 @@ impl Snapshot {
     /// Looks up the newest entry for `key`. Only the newest sorted runs are searched; `runs` is
     /// their number.
     fn newest(&self, runs: usize, key: &[u8], io: Io) -> Result<Option<InternalValue>> {
-        let hash = Bloom::get_hash(key);
-        for run in self.runs.iter().take(runs) {
-            if let Some(table) = tables_from(run, key).first()
+        let hash = hash_of(key);
+        for (run, filter) in self.runs.iter().zip(&self.filters).take(runs) {
+            if filter.as_ref().is_none_or(|one| one.may_contain(hash))
+                && let Some(table) = tables_from(run, key).first()
                 && table.metadata.key_range.contains_key(key)
                 && self.may_contain(table, (key, hash), io)?
                 && let Some(entry) = self.find(table, key, io)?
@@ -348,7 +354,7 @@ mod tests {
         ) {
             let directory = tempfile::tempdir().unwrap();
             let tree = tree(directory.path(), &runs, is_partitioned);
-            let snapshot = Arc::new(Snapshot::of(&tree));
+            let snapshot = Arc::new(Snapshot::of(&tree, &RunFilters::default()));
             for key in (0..210).map(key) {
                 let found = snapshot.get(&key, Io::Blocking).unwrap();
                 prop_assert_eq!(found, tree.get(&key, SeqNo::MAX).unwrap());

@@ -9,7 +9,7 @@ const REMOVED: u16 = 1 << 15;
 /// How many bytes of a key are searched for the end of its tag.
 const TAG_BYTES_MAX: usize = 128;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Row {
     hash: u64,
     sketch: u64,
@@ -59,6 +59,10 @@ impl Row {
             hash: self.hash,
             key: self.parts().0,
         }
+    }
+
+    pub(super) fn entry(&self) -> (RowKey<'_>, Option<&[u8]>) {
+        (self.key(), self.parts().1)
     }
 
     pub(super) fn order(&self, row: RowKey<'_>) -> cmp::Ordering {
