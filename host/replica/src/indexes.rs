@@ -150,6 +150,11 @@ impl Indexes {
         self.watched.add((hash, watcher), self.tasks.agenda());
     }
 
+    /// Whether a commit has to read the rows that it replaces.
+    pub(crate) fn read_replaced_rows(&self) -> bool {
+        !(self.trees.is_empty() && self.tags.is_empty() && self.key_counters.is_empty())
+    }
+
     pub(crate) fn private_deletions(&self) -> u64 {
         self.private_deletions
     }

@@ -230,6 +230,10 @@ impl Tally {
 pub(crate) struct KeyCounters(BTreeMap<PartitionId, Arc<KeyCounter>>);
 
 impl KeyCounters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

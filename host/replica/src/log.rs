@@ -56,6 +56,13 @@ impl StrongLog {
         self.position.is_some()
     }
 
+    /// Whether these entries certainly come right after this replica's last. Across terms,
+    /// consecutive numbers do not show that: the replica's entry may never have been acknowledged.
+    pub(crate) fn is_followed_by(&self, batches: &[strong::Batch]) -> bool {
+        let ends = self.position.zip(batches.first());
+        ends.is_some_and(|(last, first)| last.next(last.term) == first.position)
+    }
+
     pub(crate) fn set_term(&mut self, term: Option<u64>) {
         self.term = term;
     }

@@ -7,6 +7,7 @@ use vnode_ring::strong::{self, Installed, Page, Position, Span};
 use vnode_ring::{Leaves, ObjectRef, Tree};
 use vnode_store::{Batch, Change, Changes, Liveness, RowKey, Scan, StoreError};
 
+use crate::history::keys::is_record_of;
 use crate::log::StrongLog;
 use crate::rows::{Observer, RowStore};
 use crate::trees::Trees;
@@ -40,7 +41,8 @@ pub(crate) fn install(
     page: &Page,
     position: Option<Position>,
 ) -> Installed {
-    let installed = stage(store, batches, page).and_then(|is_whole| {
+    let is_in_step = log.is_followed_by(batches);
+    let installed = stage(store, (batches, is_in_step), page).and_then(|is_whole| {
         log.commit_at(store, observer, position.filter(|_| is_whole))?;
         Ok(if is_whole {
             Installed::Done
@@ -129,9 +131,11 @@ pub(crate) fn whole_range(store: &RowStore) -> Span {
 /// Stages the rows of `batches` and `page` that belong to this replica's range, and the removal of
 /// all other local rows in the page's spans. If there are too many removals for one commit, stages
 /// only some of the removals and returns false.
+///
+/// `is_in_step` means that the replica has the rows that the primary had before `batches`.
 pub(crate) fn stage(
     store: &mut RowStore,
-    batches: &[strong::Batch],
+    (batches, is_in_step): (&[strong::Batch], bool),
     page: &Page,
 ) -> Result<bool, ReplicaError> {
     store.roll_back();
@@ -140,7 +144,10 @@ pub(crate) fn stage(
     let mut extra = Batch::new();
     for span in &page.spans {
         scan_span(store, span, |row, object| {
-            if changed.binary_search_by_key(&row, |one| one.row).is_err() {
+            if changed
+                .binary_search_by_key(&row, |(one, _)| one.row)
+                .is_err()
+            {
                 drop(extra.remove(row, internal::is_live(row.key, object)));
             }
             match extra.len() < REMOVALS_MAX {
@@ -156,44 +163,60 @@ pub(crate) fn stage(
         return Ok(false);
     }
 
-    for Change { row, object, .. } in changed {
+    for (Change { row, object, .. }, is_new) in changed {
         if store.ring_size().range_of(row.hash) == store.partition() {
-            stage_replacement(store, row, object)?;
+            stage_replacement(store, (row, is_new && is_in_step), object)?;
         }
     }
     Ok(true)
 }
 
-/// The last change of each row, in row order. A commit may change each row only once.
+/// Whether a change in the log entry at `position` shows that its row had no value before.
+pub(crate) fn creates_row(position: Position, change: &Change<'_>) -> bool {
+    change.live.after && !change.live.before || is_record_of(change.row, position)
+}
+
+/// The last change of each row, in row order, and whether its first change [created](creates_row)
+/// it. A commit may change each row only once.
 fn last_changes<'a>(
     batches: &'a [strong::Batch],
     page: &'a Page,
-) -> Result<Vec<Change<'a>>, StoreError> {
+) -> Result<Vec<(Change<'a>, bool)>, StoreError> {
     let mut all = Vec::with_capacity(FEW_CHANGES);
-    for rows in batches
+    let entries = batches
         .iter()
-        .map(|batch| &*batch.rows)
-        .chain([page.rows.as_slice()])
-    {
+        .map(|batch| (&*batch.rows, Some(batch.position)));
+    for (rows, position) in entries.chain([(page.rows.as_slice(), None)]) {
         let mut changes = Changes::new(rows);
-        all.extend(changes.by_ref());
+        all.extend(
+            (changes.by_ref()).map(|one| (one, position.is_some_and(|at| creates_row(at, &one)))),
+        );
         if !changes.is_whole() {
             return Err(StoreError::Closed);
         }
     }
-    // The sort is stable, so the latest change of a row comes first and is the one that is kept.
-    all.reverse();
-    all.sort_by_key(|change| change.row);
-    all.dedup_by_key(|change| change.row);
+    // The sort is stable, so the changes of a row stay in their order.
+    all.sort_by_key(|(change, _)| change.row);
+    all.dedup_by(|(later, _), (kept, _)| {
+        let is_same_row = later.row == kept.row;
+        if is_same_row {
+            *kept = *later;
+        }
+        is_same_row
+    });
     Ok(all)
 }
 
 fn stage_replacement(
     store: &mut RowStore,
-    row: RowKey<'_>,
+    (row, is_new): (RowKey<'_>, bool),
     object: Option<&[u8]>,
 ) -> Result<(), StoreError> {
-    let old = store.get(row)?;
+    let old = if is_new && object.is_some() {
+        None
+    } else {
+        store.get(row)?
+    };
     if old == object {
         return Ok(());
     }
@@ -219,7 +242,7 @@ pub(crate) fn stage_migrated(store: &mut RowStore, rows: &[u8]) -> Result<(), Re
             .transpose()?
             .map(|new| new.digest());
         if digest == Some(store.digest(change.row)?) {
-            stage_replacement(store, change.row, change.object)?;
+            stage_replacement(store, (change.row, false), change.object)?;
         }
     }
     Ok(())
@@ -259,6 +282,7 @@ fn has_rows_in_range(store: &mut RowStore) -> Option<bool> {
 }
 
 fn own_leaves<'a>(store: &mut RowStore, trees: &'a mut Trees) -> Option<&'a Leaves> {
+    trees.expire_unless_used(store.backend().stats().bytes);
     for _ in 1..TREE_STEPS {
         trees.leaves(store.partition(), store.backend_mut()).ok()?;
     }

@@ -34,6 +34,10 @@ struct Cached {
 }
 
 impl TagDigests {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

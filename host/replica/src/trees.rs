@@ -13,11 +13,15 @@ use crate::{ReplicaError, cursor, internal};
 /// The number of rows that one scan step adds to an incomplete hash tree.
 const STEP_ROWS: usize = 256;
 const STEP_BYTES: usize = 2 << 20;
+/// An unused tree lasts for at least this many bytes of writes, so that it outlasts a catch-up.
+const UNUSED_BYTES_MIN: u64 = 8 << 20;
 
 /// The trees of the ranges that have been compared with another replica.
 pub(crate) struct Trees {
     ring_size: RingSize,
     by_range: BTreeMap<PartitionId, RangeTree>,
+    /// How many more bytes may be written before the trees are dropped, if they expire.
+    bytes_left: Option<u64>,
 }
 
 impl Trees {
@@ -25,11 +29,23 @@ impl Trees {
         Trees {
             ring_size,
             by_range: BTreeMap::new(),
+            bytes_left: None,
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_range.is_empty()
     }
 
     pub(crate) fn clear(&mut self) {
         self.by_range.clear();
+        self.bytes_left = None;
+    }
+
+    /// Drops the trees once updating them has cost more than a new scan of `stored_bytes`, unless
+    /// this is called again. A strong replica needs its tree only while a copy catches up.
+    pub(crate) fn expire_unless_used(&mut self, stored_bytes: u64) {
+        self.bytes_left = Some(stored_bytes.max(UNUSED_BYTES_MIN));
     }
 
     /// Returns the leaves of a range's hash tree, or `None` if the tree is still being built. A
@@ -88,6 +104,11 @@ impl Trees {
                 let new = change.object.and_then(|new| tree_row(key, new));
                 entry.tree.update(hash, key, old, new);
             }
+        }
+        let written = batch.as_bytes().len() as u64;
+        self.bytes_left = self.bytes_left.map(|left| left.saturating_sub(written));
+        if self.bytes_left == Some(0) {
+            self.clear();
         }
         Ok(())
     }

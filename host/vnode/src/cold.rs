@@ -104,21 +104,25 @@ impl Need<'_> {
 /// the digest of the request's tag.
 fn visit_needs(
     request: &Request,
-    site: Site<'_>,
+    (site, replica): (Site<'_>, &mut Replica),
     actor: Option<u64>,
-    has_legacy_memos: bool,
-    mut visit: impl FnMut(Need<'_>),
+    mut visit: impl FnMut(Need<'_>, &mut Replica),
 ) {
-    if let Some(memos) = Memos::of(request, has_legacy_memos) {
-        memos.iter().for_each(|memo| visit(Need::Row(memo.row())));
+    if let Some(memos) = Memos::of(request, replica.may_have_legacy_memos()) {
+        memos
+            .iter()
+            .for_each(|memo| visit(Need::Row(memo.row()), replica));
     }
-    let mut visit_rows = |rows: &[u8]| Changes::new(rows).for_each(|one| visit(Need::Row(one.row)));
     match Op::of(request) {
-        Op::Write(ReplicaWrite::Merge(rows)) => visit_rows(rows.bytes()),
+        Op::Write(ReplicaWrite::Merge(rows)) => {
+            Changes::new(rows.bytes()).for_each(|one| visit(Need::Row(one.row), replica))
+        }
         Op::Replicate(message) => {
             let body = strong::decode::<strong::Request>(message).map(|one| one.body);
             if let Some(Body::Append { batches, .. }) = body {
-                batches.iter().for_each(|batch| visit_rows(&batch.rows));
+                replica
+                    .rows_read_by(&batches)
+                    .for_each(|row| visit(Need::Row(row), replica));
             }
         }
         Op::Read(ReplicaRead::Fetch(digests))
@@ -126,17 +130,17 @@ fn visit_needs(
             digests
                 .rows()
                 .flatten()
-                .for_each(|(row, _)| visit(Need::Row(row)));
+                .for_each(|(row, _)| visit(Need::Row(row), replica));
             digests
                 .tags()
-                .for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }));
+                .for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }, replica));
         }
         Op::Invoke(_) | Op::Look(_) => {
             site.declared_rows(request)
-                .for_each(|row| visit(Need::Row(row)));
+                .for_each(|row| visit(Need::Row(row), replica));
             if let Some(actor) = actor {
                 let hash = request.hash;
-                visit(Need::TagDigest { hash, actor });
+                visit(Need::TagDigest { hash, actor }, replica);
             }
         }
         Op::Read(_) | Op::Serial(_) | Op::Event(_) => {}
@@ -235,8 +239,7 @@ impl Cold {
         let mut groups: SmallVec<[u64; 8]> = SmallVec::new();
         let mut loads: SmallVec<[(u64, IsDone); 2]> = SmallVec::new();
         let is_loading = !earlier.is_empty() || next.is_some();
-        let has_legacy_memos = replica.may_have_legacy_memos();
-        visit_needs(request, site, actor, has_legacy_memos, |need| {
+        visit_needs(request, (site, replica), actor, |need, replica| {
             groups.push(placement.atomic_group(need.hash()));
             let id = is_loading.then(|| need.id());
             let known = id.and_then(|id| earlier.get(&id).or(self.loads.get(&id)));

@@ -169,6 +169,16 @@ pub(super) fn end_key(era: u64) -> Vec<u8> {
     [PREFIX, &era.to_be_bytes(), &[u8::MAX]].concat()
 }
 
+/// Whether a row is a record that the log entry at this position has added.
+pub(crate) fn is_record_of(row: RowKey<'_>, position: Position) -> bool {
+    let id = || {
+        let era = row.key.strip_prefix(PREFIX)?.first_chunk()?;
+        ChangeId::of_row(row, u64::from_be_bytes(*era))
+    };
+    is_history(row)
+        && id().is_some_and(|id| (id.term, id.number) == (position.term, position.number))
+}
+
 /// Whether a row is a record or a mark, of any era.
 #[inline]
 pub(crate) fn is_history(row: RowKey<'_>) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use vnode_ring::strong::{self, Installed, Page, Position, Rows, Span};
-use vnode_store::StoreError;
+use vnode_store::{Changes, RowKey, StoreError};
 
 use super::Replica;
 use crate::overwrite::{self, REMOVALS_MAX};
@@ -19,6 +19,11 @@ impl Rows for Replica {
         let Replica {
             rows, indexes, log, ..
         } = self;
+        if !page.spans.is_empty() {
+            indexes
+                .trees
+                .expire_unless_used(rows.backend().stats().bytes);
+        }
         overwrite::install(rows, log, indexes, batches, page, position)
     }
 
@@ -48,6 +53,7 @@ impl Replica {
     /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
     pub fn close_log(&mut self) -> Result<(), StoreError> {
         self.log.close(&mut self.rows)?;
+        self.indexes.trees.clear();
         self.commit().map(drop)
     }
 
@@ -82,6 +88,20 @@ impl Replica {
     /// Takes the log entries that commands have committed since the last call.
     pub fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
         self.log.take_written()
+    }
+
+    /// The stored rows that a follower reads when it applies these log entries.
+    #[doc(hidden)]
+    pub fn rows_read_by<'a>(
+        &self,
+        batches: &'a [strong::Batch],
+    ) -> impl Iterator<Item = RowKey<'a>> + use<'a> {
+        let reads_all = self.indexes.read_replaced_rows() || !self.log.is_followed_by(batches);
+        batches.iter().flat_map(move |batch| {
+            Changes::new(&batch.rows)
+                .filter(move |change| reads_all || !overwrite::creates_row(batch.position, change))
+                .map(|change| change.row)
+        })
     }
 
     /// Reads a stored reply.
@@ -124,7 +144,7 @@ impl Replica {
         batches: &[strong::Batch],
         page: &Page,
     ) -> Result<bool, ReplicaError> {
-        overwrite::stage(&mut self.rows, batches, page)
+        overwrite::stage(&mut self.rows, (batches, false), page)
     }
 
     /// Stores values that were migrated to a new schema, skipping rows that have changed since they

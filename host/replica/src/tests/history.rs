@@ -8,7 +8,7 @@ use vnode_ring::Object;
 use vnode_ring::strong::{Installed, Page, Position, Rows};
 use vnode_store::Batch;
 
-use super::strong::primary;
+use super::strong::{primary, replicate};
 use super::{NOW_MS, range, ring, row, write};
 use crate::Replica;
 use crate::history::{BucketSpan, Call, ChangeId, Entry, OlderQuery, Source, Timeline};
@@ -203,4 +203,18 @@ fn a_sweep_deletes_the_rows_of_other_eras_only() {
     while replica.history().sweep(0).unwrap() {}
     assert_eq!(stored_rows(&mut replica), 0);
     assert_eq!(super::values(&mut replica, row(1)), ["new"]);
+}
+
+#[test]
+fn follower_does_not_look_up_a_new_record() {
+    let (mut first, mut follower) = (recording(primary(), ERA), primary());
+    write_at(&mut first, NOW_MS, 1, Some("old"));
+    replicate(&mut first, &mut follower);
+    write_at(&mut first, NOW_MS, 1, Some("new"));
+    assert_eq!(
+        replicate(&mut first, &mut follower),
+        1,
+        "only the changed row"
+    );
+    assert_eq!(follower.store().stats(), first.store().stats());
 }

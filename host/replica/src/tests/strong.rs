@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use proptest::prelude::*;
 use vnode_ring::strong::{Installed, Page, Position, Rows};
 
 use super::{object, replica, row, write};
@@ -42,6 +43,63 @@ fn follower_matches_the_primary_in_rows_and_log_position_after_applying_log_entr
     assert_eq!(object(&mut follower, row(2)), None, "no tombstone is kept");
     assert_eq!(follower.stored_position(CLUSTER).unwrap(), Some(last));
     assert_eq!(follower.stored_position(CLUSTER + 1).unwrap(), Some(None));
+}
+
+proptest! {
+    #[test]
+    fn follower_keeps_the_primarys_rows_and_counts_however_entries_are_grouped(
+        requests in prop::collection::vec(prop::collection::vec((0_u16..4, any::<bool>()), 1..6), 1..9),
+    ) {
+        let (mut first, mut follower) = (primary(), primary());
+        for writes in requests {
+            for (nth, has_value) in writes {
+                write(&mut first, row(nth), has_value.then_some("value"));
+            }
+            replicate(&mut first, &mut follower);
+            prop_assert_eq!(objects(&mut follower), objects(&mut first));
+            prop_assert_eq!(follower.store().stats(), first.store().stats());
+        }
+    }
+}
+
+/// Applies the primary's new log entries. Returns how many rows the follower expects to read.
+pub(super) fn replicate(first: &mut Replica, follower: &mut Replica) -> usize {
+    let batches = Vec::from_iter(first.take_written());
+    let reads = follower.rows_read_by(&batches).count();
+    if let Some(last) = batches.last() {
+        assert_eq!(
+            follower.install(&batches, &Page::default(), Some(last.position)),
+            Installed::Done
+        );
+    }
+    reads
+}
+
+#[test]
+fn copy_with_an_unacknowledged_entry_does_not_trust_that_a_row_is_new() {
+    let (mut first, mut deposed) = (primary(), primary());
+    write(&mut deposed, row(1), Some("never acknowledged"));
+    first.set_term(Some(2));
+    write(&mut first, row(2), Some("missed"));
+    first.take_written().for_each(drop);
+    write(&mut first, row(1), Some("new"));
+    assert_eq!(replicate(&mut first, &mut deposed), 1);
+    assert_eq!(deposed.store().stats().live, 1);
+}
+
+#[test]
+fn follower_reads_new_rows_only_while_it_has_a_hash_tree_and_rebuilds_an_expired_one() {
+    let (mut first, mut follower) = (primary(), primary());
+    let large = "x".repeat(1 << 20);
+    let reads = Vec::from_iter((0..10).map(|nth| {
+        if nth == 1 {
+            follower.summarize().unwrap();
+        }
+        write(&mut first, row(nth), Some(&large));
+        replicate(&mut first, &mut follower)
+    }));
+    assert_eq!(reads, [0, 1, 1, 1, 1, 1, 1, 1, 1, 0]);
+    assert_eq!(follower.summarize().unwrap(), first.summarize().unwrap());
 }
 
 #[test]
