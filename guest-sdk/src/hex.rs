@@ -1,7 +1,9 @@
 //! Bytes as hexadecimal digits.
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digit = |nibble: u8| char::from_digit(nibble.into(), 16).unwrap_or_default();
+    nibbles.map(digit).collect()
 }
 
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
