@@ -1,17 +1,23 @@
-//! Measures a large cluster: the time to form, the idle traffic, and the time to detect changes.
+//! Measures a large cluster with a strong service: the time to form, the idle traffic, and how it
+//! gets through a crash under load.
 //! `make scale` runs 100 nodes, and prints the figures for `host/docs/reference/performance.md`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tests::resp::Reply;
+use tokio::task::JoinSet;
 use turmoil::{Builder, Protocol, Segment, Sim};
 use vnode_cluster::raft::runtime;
 use vnode_config::{GuestSource, ServiceSettings};
 use vnode_ring::View;
 
+use crate::client::Connection;
 use crate::disk::Disk;
 use crate::node::{self, DesiredState, Served, Setup};
 use crate::{board, deploys, world};
@@ -20,7 +26,9 @@ use crate::{board, deploys, world};
 /// one step.
 const TICK: Duration = Duration::from_millis(5);
 const WITHIN: Duration = Duration::from_secs(120);
-const IDLE_FOR: Duration = Duration::from_secs(10);
+const IDLE_FOR: Duration = Duration::from_secs(4);
+/// The number of wallets of each client.
+const WALLETS: usize = 8;
 
 struct Fleet {
     sim: Sim<'static>,
@@ -44,7 +52,7 @@ impl Fleet {
             .tick_duration(TICK)
             .tcp_capacity(1 << 12)
             .build();
-        let (file, directory) = (tests::guest("kv"), world::directory());
+        let (file, directory) = (tests::guest("wallet"), world::directory());
         let source = GuestSource::parse(tests::arg(&file));
         let mut served = Served::of(&[source], ServiceSettings::default());
         served.ring = ring;
@@ -154,6 +162,36 @@ impl Drop for Fleet {
     }
 }
 
+/// Pays into a client's own wallets through `node` until `is_over`, and then once more into each.
+/// Every balance must include all acknowledged deposits. Returns the number of those.
+async fn deposit(node: &str, is_over: Rc<Cell<bool>>) -> u64 {
+    let mut connection = Connection::open(node).await.unwrap();
+    let (mut balances, mut acknowledged) = ([0; WALLETS], 0);
+    loop {
+        let is_last = is_over.get();
+        for (number, balance) in balances.iter_mut().enumerate() {
+            let wallet = format!("{node}-{number}");
+            for attempts in 1.. {
+                match connection.call(&["DEPOSIT", &wallet, "1"]).await {
+                    failed @ (Err(_) | Ok(Reply::Error(_))) => {
+                        assert!(attempts < 10, "{wallet}: {failed:?}");
+                        connection = Connection::open(node).await.unwrap();
+                    }
+                    Ok(reply) => {
+                        let added = reply.int() - *balance;
+                        assert!((1..=attempts).contains(&added), "{wallet} grew by {added}");
+                        (*balance, acknowledged) = (*balance + added, acknowledged + 1);
+                        break;
+                    }
+                }
+            }
+        }
+        if is_last {
+            return acknowledged;
+        }
+    }
+}
+
 fn up(view: &View) -> usize {
     view.nodes()
         .iter()
@@ -183,14 +221,12 @@ fn spread(what: &str, figures: impl Iterator<Item = u64>) -> (u64, u64) {
 }
 
 #[test]
-fn large_cluster_converges_and_idle_traffic_per_node_is_linear_in_the_peer_count() {
+fn large_cluster_converges_has_little_idle_traffic_and_loses_no_write_in_a_crash() {
     let count = crate::number("SCALE_NODES", 12);
     let (nodes, peers) = (count as usize, count - 1);
     let mut fleet = Fleet::new((4 * count as u16).next_power_of_two());
     println!("{nodes} nodes, {} partitions", fleet.served.ring);
-    for number in 1..count {
-        fleet.add(number);
-    }
+    let names = Vec::from_iter((1..count).map(|number| fleet.add(number)));
     let first = nodes - 1;
     fleet.until("all but one start and join", first, |view| {
         view.nodes().len() == first
@@ -218,9 +254,27 @@ fn large_cluster_converges_and_idle_traffic_per_node_is_linear_in_the_peer_count
     // direction.
     assert!(open <= 4 * peers);
 
+    let is_over = Rc::new(Cell::new(false));
+    let stop = Rc::clone(&is_over);
+    fleet.sim.client("clients", async move {
+        let mut clients = JoinSet::new();
+        for node in names {
+            clients.spawn_local(deposit(node, Rc::clone(&is_over)));
+        }
+        spread("deposits of a client", clients.join_all().await.into_iter());
+        Ok(())
+    });
+    let traffic = fleet.traffic(IDLE_FOR / 4);
+    spread(
+        "bytes per second and node under load",
+        traffic.iter().map(|one| one.0),
+    );
+
     drop(fleet.board.lock().unwrap().dies(last));
     fleet.sim.crash(last);
     fleet.until("all see a crash", first, |view| up(view) == first);
     fleet.sim.bounce(last);
     fleet.until("all see the restart", nodes, |view| is_settled(view, nodes));
+    stop.set(true);
+    fleet.sim.run().unwrap();
 }

@@ -90,23 +90,40 @@ pub struct LoadStep {
 /// Returns an SVG of goodput and latency against the offered load.
 #[doc(hidden)]
 pub fn of_offered_load(steps: &[LoadStep]) -> String {
-    let largest = |pick: fn(&LoadStep) -> f64| steps.iter().map(pick).fold(0.0, f64::max);
-    let panel = |name: &str, unit: &str, pick: fn(&LoadStep) -> f64| Panel {
+    let points = Vec::from_iter(
+        steps
+            .iter()
+            .map(|one| [one.offered, one.goodput, one.p99_ms]),
+    );
+    of_rates(
+        "Goodput and latency by offered load",
+        "offered commands per second",
+        &points,
+    )
+}
+
+/// Returns an SVG of goodput and latency. A point is a position on the x axis, the successes per
+/// second there, and their p99 in milliseconds.
+#[doc(hidden)]
+pub fn of_rates(title: &str, x_label: &str, points: &[[f64; 3]]) -> String {
+    type Pick = fn(&[f64; 3]) -> f64;
+    let largest = |pick: Pick| points.iter().map(pick).fold(0.0, f64::max);
+    let panel = |name: &str, unit: &str, pick: Pick| Panel {
         title: String::new(),
-        x: Axis::from_zero("offered commands per second", largest(|step| step.offered)),
+        x: Axis::from_zero(x_label, largest(|[x, ..]| *x)),
         y: Axis::from_zero(unit, largest(pick)),
         series: vec![Series {
             name: name.into(),
             colour: ALL,
-            points: Vec::from_iter(steps.iter().map(|step| (step.offered, Some(pick(step))))),
+            points: Vec::from_iter(points.iter().map(|one| (one[0], Some(pick(one))))),
         }],
         marks: Vec::new(),
     };
     let panels = [
-        panel("goodput", "successes per second", |step| step.goodput),
-        panel("p99", "milliseconds", |step| step.p99_ms),
+        panel("goodput", "successes per second", |[_, rate, _]| *rate),
+        panel("p99", "milliseconds", |[.., p99]| *p99),
     ];
-    picture("Goodput and latency by offered load", "", &panels)
+    picture(title, "", &panels)
 }
 
 /// Plots operations per second. Failures get their own panel, since a few would be invisible on the

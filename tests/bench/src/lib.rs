@@ -51,7 +51,7 @@ pub struct Bench {
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
     /// Length of one measurement
-    #[arg(long, default_value = "2", default_value_if("quick", "true", "0.1"))]
+    #[arg(long, default_value = "10", default_value_if("quick", "true", "0.1"))]
     #[arg(value_parser = seconds)]
     seconds: Duration,
     /// Use tiny sizes, only to check that a scenario works

@@ -11,6 +11,7 @@ mod overload;
 mod platforms;
 mod sql;
 mod streams;
+mod sustained;
 mod throughput;
 mod transfers;
 mod web;
@@ -38,6 +39,8 @@ pub(crate) fn deposit_over_http(nodes: &Nodes) -> Target {
 pub(crate) enum Scenario {
     /// Strong services compared with Valkey and Tarantool
     Durable,
+    /// Throughput and latency of durable writes over ten minutes
+    Sustained,
     /// Causal services with default settings, compared with Valkey
     Defaults,
     /// Performance of deposit commands, compared with workerd, Restate, Valkey and etcd
@@ -93,6 +96,7 @@ impl Scenario {
         row::title(&format!("{self:?}").to_lowercase());
         match self {
             Scenario::Durable => throughput::durable(bench),
+            Scenario::Sustained => sustained::run(bench),
             Scenario::Defaults => throughput::defaults(bench),
             Scenario::Platforms => platforms::run(bench),
             Scenario::Web => web::run(bench),
