@@ -188,15 +188,24 @@ pub(crate) fn with_words<'a>(command: &Command<'a>, words: &'a [&'a [u8]]) -> Re
 
 /// Finds a command and its index by name, ignoring case.
 pub(crate) fn find(name: &[u8]) -> Option<(usize, &'static Definition)> {
-    static BY_NAME: LazyLock<Vec<(&[u8], usize)>> = LazyLock::new(|| {
-        let mut names = Vec::from_iter(SPECS.iter().map(|spec| spec.name.as_bytes()).zip(0..));
-        names.sort_unstable();
-        names
+    static BY_NAME: LazyLock<Vec<(u64, usize, &Definition)>> = LazyLock::new(|| {
+        let all = GROUPS.iter().flat_map(|(_, commands)| *commands).enumerate();
+        let mut all = Vec::from_iter(
+            all.map(|(index, one)| (hash_name(one.spec.name.as_bytes()), index, one)),
+        );
+        all.sort_unstable_by_key(|(hash, ..)| *hash);
+        all
     });
-    let upper = || name.iter().map(u8::to_ascii_uppercase);
-    let at = BY_NAME.binary_search_by(|(known, _)| known.iter().copied().cmp(upper())).ok()?;
-    let (_, index) = *BY_NAME.get(at)?;
-    Some((index, get(index)?))
+    let at = BY_NAME.binary_search_by_key(&hash_name(name), |(hash, ..)| *hash).ok()?;
+    let (_, index, found) = *BY_NAME.get(at)?;
+    found.spec.name.as_bytes().eq_ignore_ascii_case(name).then_some((index, found))
+}
+
+/// A hash that ignores case. No two commands have the same.
+fn hash_name(name: &[u8]) -> u64 {
+    name.iter().fold(0, |hash, byte| {
+        hash.rotate_left(7) ^ u64::from(byte.to_ascii_uppercase())
+    })
 }
 
 const COUNT: usize = {
@@ -231,4 +240,19 @@ pub(crate) const fn get(mut index: usize) -> Option<&'static Definition> {
         groups = later;
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_found_by_its_name_in_any_case() {
+        let index_of = |name: &str| find(name.as_bytes()).map(|(index, _)| index);
+        for (index, CommandSpec { name, .. }) in SPECS.iter().enumerate() {
+            assert_eq!(index_of(name), Some(index));
+            assert_eq!(index_of(&name.to_lowercase()), Some(index));
+            assert_eq!(index_of(&format!("\0{name}")), None);
+        }
+    }
 }

@@ -235,3 +235,14 @@ fn operations_on_large_sets_agree_with_their_definitions() {
         assert_eq!(redis.call(command).unwrap(), expected, "{command}");
     }
 }
+
+#[test]
+fn stream_that_is_named_twice_delivers_each_entry_once() {
+    let mut redis = Vnode::new();
+    run(
+        &mut redis,
+        "XADD s 1 f v; XADD s 2 f v; XGROUP CREATE s g 0",
+    );
+    run(&mut redis, "XREADGROUP GROUP g me COUNT 1 STREAMS s s > >");
+    assert_eq!(redis.call("XACK s g 1 2").unwrap(), 2);
+}

@@ -15,6 +15,11 @@ pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push((number & 0x7f) as u8);
 }
 
+/// How many bytes [`put_number`] writes.
+pub(super) fn number_len(number: u64) -> u64 {
+    u64::from((number | 1).ilog2() / 7 + 1)
+}
+
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -24,7 +29,7 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn number(&mut self) -> Option<u64> {
         let (mut number, mut shift) = (0, 0);
         loop {
@@ -37,14 +42,40 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline]
+    /// Reads a length or a count. Nearly all have one or two bytes, and need no loop.
+    #[inline(always)]
     pub(crate) fn size(&mut self) -> Option<usize> {
-        usize::try_from(self.number()?).ok()
+        let (size, rest) = match *self.0 {
+            [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
+            [low, high @ ..0x80, ref rest @ ..] => {
+                (usize::from(low & 0x7f) | usize::from(high) << 7, rest)
+            }
+            _ => return self.number()?.try_into().ok(),
+        };
+        self.0 = rest;
+        Some(size)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.size()?;
         self.0.split_off(..length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_of_every_length_are_read_back() {
+        for size in (0..32).flat_map(|bits| [(1 << bits) - 1, 1 << bits]) {
+            let mut bytes = Vec::new();
+            put_number(&mut bytes, size as u64);
+            assert_eq!(number_len(size as u64), bytes.len() as u64);
+            assert_eq!(Reader(&bytes).size(), Some(size));
+            bytes.pop();
+            assert_eq!(Reader(&bytes).size(), None);
+        }
     }
 }

@@ -243,7 +243,7 @@ fn copy_below(node: &Node, from: &Pages, to: &mut Pages) -> Result<()> {
     if node.is_leaf() {
         return Ok(());
     }
-    node.links().try_for_each(|(_, link)| {
+    node.links().try_for_each(|link| {
         from.peek(link.page, |child| {
             let mut copy = child.clone();
             copy.is_dirty = true;

@@ -96,7 +96,7 @@ impl<'a> Dict<'a> {
     }
 
     /// Applies `convert` to every entry and collects the results.
-    pub(crate) fn collect<T>(self, mut convert: impl FnMut(Entry) -> T) -> Result<Vec<T>> {
+    pub(crate) fn collect<T>(mut self, mut convert: impl FnMut(Entry) -> T) -> Result<Vec<T>> {
         self.0.collect(0..self.0.len(), Direction::Forward, |entry| {
             convert(unhashed(entry))
         })

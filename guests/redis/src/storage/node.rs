@@ -4,10 +4,14 @@
 //! is the separator between that child and the previous child. Its value holds the child's page
 //! number and the number of entries in the child's subtree. The key of the first link is ignored.
 
-use std::cmp::Ordering;
+mod search;
+
+use std::cell::Cell;
 use std::ops::Range;
 
-use super::codec::{Reader, put_bytes, put_number};
+pub(crate) use self::search::Target;
+use self::search::{Position, compare};
+use super::codec::{Reader, number_len, put_bytes, put_number};
 
 /// The size in bytes above which a tree node is split, if it has enough entries.
 pub(super) const PAGE_BYTES: usize = 1536;
@@ -19,25 +23,6 @@ const TRAILER_BYTES: usize = 5;
 pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
-}
-
-/// How an entry is looked up.
-#[derive(Clone, Copy)]
-pub(crate) enum Target<'a> {
-    /// Looks up an entry by its index in the tree.
-    Rank(usize),
-    /// Looks up an entry by key, in a sorted tree.
-    Key(&'a [u8]),
-    /// Looks up an entry by key, in a tree that is a single unsorted leaf. A new entry is appended.
-    Unsorted(&'a [u8]),
-}
-
-/// The result of looking up an entry in a leaf.
-pub(super) struct Place<'a> {
-    /// The entry's byte range. For a missing entry, an empty range at its insertion point.
-    pub(super) span: Range<usize>,
-    pub(super) rank: usize,
-    pub(super) entry: Option<Entry<'a>>,
 }
 
 /// A branch's reference to a child.
@@ -69,15 +54,16 @@ pub(super) struct Node {
     /// Whether this tree node differs from its stored form.
     pub(super) is_dirty: bool,
     bytes: Vec<u8>,
+    /// Where the last search ended. A command often looks an entry up and then changes it.
+    bookmark: Cell<Position>,
 }
 
 impl Node {
     pub(super) fn new(height: u8) -> Self {
         Self {
             height,
-            count: 0,
             is_dirty: true,
-            bytes: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -94,8 +80,8 @@ impl Node {
         Some(Self {
             height,
             count,
-            is_dirty: false,
             bytes,
+            ..Self::default()
         })
     }
 
@@ -132,66 +118,40 @@ impl Node {
         self.spans().map(|(_, entry)| entry)
     }
 
-    /// Looks for `target` in a leaf.
-    pub(super) fn find(&self, target: Target) -> Place<'_> {
-        if !matches!(target, Target::Rank(rank) if rank >= self.count) {
-            for (rank, (span, entry)) in self.spans().enumerate() {
-                let order = match target {
-                    Target::Rank(wanted) => rank.cmp(&wanted),
-                    Target::Key(key) => compare(entry.key, key),
-                    Target::Unsorted(key) if compare(entry.key, key).is_eq() => Ordering::Equal,
-                    Target::Unsorted(_) => Ordering::Less,
-                };
-                match order {
-                    Ordering::Less => {}
-                    Ordering::Equal => {
-                        return Place {
-                            span,
-                            rank,
-                            entry: Some(entry),
-                        };
-                    }
-                    Ordering::Greater => {
-                        return Place {
-                            span: span.start..span.start,
-                            rank,
-                            entry: None,
-                        };
-                    }
-                }
-            }
-        }
-        Place {
-            span: self.size()..self.size(),
-            rank: self.count,
-            entry: None,
-        }
+    fn entry_at(&self, offset: usize) -> Option<(Range<usize>, Entry<'_>)> {
+        self.spans_in(offset..self.size()).next()
     }
 
-    /// Iterates over a branch's child links, each with its separator key.
-    pub(super) fn links(&self) -> impl Iterator<Item = (&[u8], Link)> {
-        self.spans().scan(0, |before, (span, entry)| {
-            let mut reader = Reader(entry.value);
-            let (count, page) = (reader.size()?, reader.number()?);
-            let ranks = *before..*before + count;
-            *before = ranks.end;
-            Some((entry.key, Link { span, page, ranks }))
-        })
+    /// Iterates over a leaf's entries, starting with the one of this rank.
+    pub(super) fn entries_from(&self, rank: usize) -> impl Iterator<Item = Entry<'_>> {
+        let start = self.find(Target::Rank(rank)).span.start;
+        self.spans_in(start..self.size()).map(|(_, entry)| entry)
     }
 
-    /// The link to the child in which `target` belongs.
-    pub(super) fn link_to(&self, target: Target) -> Option<Link> {
-        let candidates = self.links().take_while(|(separator, link)| match target {
-            Target::Rank(rank) => link.ranks.start <= rank,
-            Target::Key(key) | Target::Unsorted(key) => {
-                link.span.start == 0 || compare(separator, key).is_le()
-            }
-        });
-        candidates.last().map(|(_, link)| link)
+    /// Iterates over a branch's links.
+    pub(super) fn links(&self) -> impl Iterator<Item = Link> {
+        std::iter::successors(self.link_at(0, 0), |link| self.link_after(link))
+    }
+
+    pub(super) fn link_after(&self, link: &Link) -> Option<Link> {
+        self.link_at(link.span.end, link.ranks.end)
+    }
+
+    pub(super) fn link_before(&self, link: &Link) -> Option<Link> {
+        self.link_to(Target::Rank(link.ranks.start.checked_sub(1)?))
+    }
+
+    /// The link that starts at `offset`. The earlier links have `before` leaf entries.
+    pub(super) fn link_at(&self, offset: usize, before: usize) -> Option<Link> {
+        let (span, entry) = self.entry_at(offset)?;
+        let mut reader = Reader(entry.value);
+        let (count, page) = (reader.size()?, reader.number()?);
+        let ranks = before..before + count;
+        Some(Link { span, page, ranks })
     }
 
     pub(super) fn separator(&self, link: &Link) -> &[u8] {
-        self.spans_in(link.span.clone()).next().map_or(&[], |(_, entry)| entry.key)
+        self.entry_at(link.span.start).map_or(&[], |(_, entry)| entry.key)
     }
 
     /// The number of leaf entries that `entry` accounts for: 1 in a leaf, and the size of the
@@ -212,24 +172,42 @@ impl Node {
     }
 
     pub(super) fn push_link(&mut self, separator: &[u8], page: u64, count: usize) {
-        let mut value = Vec::with_capacity(16);
-        put_number(&mut value, count as u64);
-        put_number(&mut value, page);
-        self.push(Entry {
-            key: separator,
-            value: &value,
-        });
+        put_bytes(&mut self.bytes, separator);
+        self.bytes.extend(link_tail(page, count));
+        self.count += count;
     }
 
     /// Replaces the entries in `span` with those of `new`.
     pub(super) fn splice(&mut self, span: Range<usize>, new: &Self) {
         let removed: usize = self.spans_in(span.clone()).map(|(_, old)| self.weight(old)).sum();
-        let mut bytes = Vec::with_capacity(self.size() - span.len() + new.size() + TRAILER_BYTES);
-        bytes.extend_from_slice(self.bytes.get(..span.start).unwrap_or_default());
-        bytes.extend_from_slice(&new.bytes);
-        bytes.extend_from_slice(self.bytes.get(span.end..).unwrap_or_default());
-        self.bytes = bytes;
+        self.overwrite(span, &new.bytes);
         self.count = self.count - removed + new.count;
+    }
+
+    /// Records that the child under `link` has `count` entries.
+    pub(super) fn recount(&mut self, link: &Link, count: usize) {
+        let tail = link_tail(link.page, count);
+        let old = self.entry_at(link.span.start).map_or(0, |(_, old)| old.value.len());
+        self.overwrite(link.span.end - old - 1..link.span.end, &tail);
+        self.count = self.count - link.ranks.len() + count;
+    }
+
+    fn overwrite(&mut self, span: Range<usize>, new: &[u8]) {
+        let (size, end) = (self.size(), span.start + new.len());
+        if end > span.end {
+            self.bytes.reserve_exact(end - span.end + TRAILER_BYTES);
+            self.bytes.resize(size + end - span.end, 0);
+        }
+        if end != span.end {
+            self.bytes.copy_within(span.end..size, end);
+            self.bytes.truncate(size + end - span.end);
+        }
+        if let Some(place) = self.bytes.get_mut(span.start..end) {
+            place.copy_from_slice(new);
+        }
+        if span.start < self.bookmark.get().offset {
+            self.bookmark.take();
+        }
         self.is_dirty = true;
     }
 
@@ -299,6 +277,7 @@ impl Node {
         self.bytes.truncate(kept_span.end);
         self.bytes.shrink_to(kept_span.end + TRAILER_BYTES);
         self.count -= right.count;
+        self.bookmark.take();
         self.is_dirty = true;
         Some((separator, right))
     }
@@ -316,14 +295,13 @@ impl Node {
     }
 }
 
-/// Compares keys bytewise. Most keys differ in their first eight bytes, which compare as one
-/// number.
-#[inline]
-fn compare(a: &[u8], b: &[u8]) -> Ordering {
-    match (a.first_chunk(), b.first_chunk()) {
-        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
-        _ => a.iter().cmp(b),
-    }
+/// What follows the key of a link: one byte for the length of its value, and the value.
+fn link_tail(page: u64, count: usize) -> Vec<u8> {
+    let mut tail = Vec::with_capacity(16);
+    put_number(&mut tail, number_len(count as u64) + number_len(page));
+    put_number(&mut tail, count as u64);
+    put_number(&mut tail, page);
+    tail
 }
 
 /// The shortest prefix of `right` that is greater than `left`.

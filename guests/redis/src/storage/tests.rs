@@ -70,8 +70,8 @@ impl Stored {
             assert_eq!(node.entries().count(), node.count);
             return 0;
         }
-        assert_eq!(node.links().last().unwrap().1.ranks.end, node.count);
-        let pages = node.links().map(|(_, link)| {
+        assert_eq!(node.links().last().unwrap().ranks.end, node.count);
+        let pages = node.links().map(|link| {
             self.pages.peek(link.page, |child| {
                 assert_eq!(
                     (child.height + 1, child.count),

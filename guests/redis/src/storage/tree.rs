@@ -3,8 +3,8 @@
 //!
 //! A list is a tree whose keys are all empty, and which is only addressed by rank.
 
-use std::mem;
 use std::ops::{ControlFlow, Range};
+use std::{iter, mem};
 
 use guest_sdk::Result;
 
@@ -104,11 +104,17 @@ impl<'a> Tree<'a> {
     /// Applies `convert` to the entries whose positions in sort order are in `ranks`, and collects
     /// the results.
     pub(crate) fn collect<T>(
-        &self,
+        &mut self,
         ranks: Range<usize>,
         direction: Direction,
         mut convert: impl FnMut(Entry) -> T,
     ) -> Result<Vec<T>> {
+        // Unlike a walk, a lookup keeps its pages, so a pop reads them only once.
+        if ranks.len() == 1 {
+            let Tree { root, pages } = self;
+            let entry = Tree { root, pages }.get(Target::Rank(ranks.start))?;
+            return Ok(Vec::from_iter(entry.map(convert)));
+        }
         let mut all = Vec::new();
         self.walk(ranks, direction, |entry| {
             all.push(convert(entry));
@@ -186,7 +192,7 @@ impl<'a> Tree<'a> {
             self.add_level();
         }
         while !self.root.is_leaf() {
-            match self.root.link_to(Target::Rank(0)) {
+            match self.root.link_at(0, 0) {
                 None => *self.root = Node::new(0),
                 Some(link) if link.ranks.len() < self.root.count => break,
                 Some(link) if self.pages.get(link.page)?.size() > PAGE_BYTES => break,
@@ -209,7 +215,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Estimates the bytes in the tree's pages by sampling entries in the middle.
-    pub(super) fn page_bytes(&self) -> Result<u64> {
+    pub(super) fn page_bytes(&mut self) -> Result<u64> {
         const SAMPLES: usize = 16;
         if self.is_inline() {
             return Ok(0);
@@ -229,7 +235,7 @@ fn walk(
     visit: &mut dyn FnMut(Entry) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>> {
     if node.is_leaf() {
-        let mut entries = node.entries().skip(ranks.start).take(ranks.len());
+        let mut entries = node.entries_from(ranks.start).take(ranks.len());
         return Ok(match direction {
             Direction::Forward => entries.try_for_each(visit),
             Direction::Backward => {
@@ -237,7 +243,8 @@ fn walk(
             }
         });
     }
-    let links = node.links().map(|(_, link)| link);
+    let first = node.link_to(Target::Rank(ranks.start));
+    let links = iter::successors(first, |link| node.link_after(link));
     let links = links.take_while(|link| link.ranks.start < ranks.end);
     let mut links: Vec<_> = links.filter(|link| !within(link, &ranks).is_empty()).collect();
     if direction == Direction::Backward {
@@ -309,7 +316,7 @@ fn remove_range(pages: &mut Pages, node: &mut Node, mut ranks: Range<usize>) -> 
 /// Frees a page and all pages below it.
 fn free(pages: &mut Pages, page: u64, height: u8) -> Result<()> {
     if height > 0 {
-        for (_, link) in pages.take(page)?.links() {
+        for link in pages.take(page)?.links() {
             free(pages, link.page, height - 1)?;
         }
     }
@@ -329,7 +336,21 @@ fn settle(pages: &mut Pages, parent: &mut Node, link: &Link, child: Node) -> Res
         parent.remove(link.span.clone());
         return Ok(());
     }
+    if child.needs_split() {
+        split(pages, parent, link, child);
+        return Ok(());
+    }
     let is_sparse = child.count < link.ranks.len() && child.size() < SPARSE_BYTES;
+    parent.recount(link, child.count);
+    pages.put(link.page, child);
+    if is_sparse {
+        merge(pages, parent, link.ranks.start)?;
+    }
+    Ok(())
+}
+
+/// Replaces `link` with links to the parts of `child`. The first part keeps the page.
+fn split(pages: &mut Pages, parent: &mut Node, link: &Link, child: Node) {
     let mut links = Node::new(parent.height);
     child.split(parent.separator(link), &mut |separator, part| {
         let (count, mut page) = (part.count, link.page);
@@ -340,17 +361,17 @@ fn settle(pages: &mut Pages, parent: &mut Node, link: &Link, child: Node) -> Res
         links.push_link(separator, page, count);
     });
     parent.splice(link.span.clone(), &links);
-    if is_sparse {
-        merge(pages, parent, link.page)?;
-    }
-    Ok(())
 }
 
-/// Merges the child on `page` with a neighbour, if both fit on one page.
-fn merge(pages: &mut Pages, parent: &mut Node, page: u64) -> Result<()> {
-    let links: Vec<_> = parent.links().map(|(_, link)| link).collect();
-    let pairs = links.iter().zip(links.iter().skip(1));
-    for (left, right) in pairs.filter(|(left, right)| left.page == page || right.page == page) {
+/// Merges the child that holds `rank` with a neighbour, if both fit on one page.
+fn merge(pages: &mut Pages, parent: &mut Node, rank: usize) -> Result<()> {
+    let link = parent.link_to(Target::Rank(rank)).ok_or_else(corrupt)?;
+    let (before, after) = (parent.link_before(&link), parent.link_after(&link));
+    let pairs = [
+        before.as_ref().zip(Some(&link)),
+        Some(&link).zip(after.as_ref()),
+    ];
+    for (left, right) in pairs.into_iter().flatten() {
         // When two branches merge, their separator key moves down from the parent. So include the
         // size of the right node's link, which holds that key.
         let size = pages.get(left.page)?.size() + right.span.len() + pages.get(right.page)?.size();

@@ -27,12 +27,16 @@ struct Request<'a> {
 pub(super) fn run(command: &Command) -> Result<Reply> {
     let request = Request::parse(command)?;
     // Check every stream before the first one changes.
-    let starts =
-        request.keys.iter().zip(request.ids).map(|(key, id)| request.start(command, key, id));
-    let starts = starts.collect::<Result<Vec<_>>>()?;
+    let (mut starts, mut first) = (Vec::new(), None);
+    for (key, id) in request.keys.iter().zip(request.ids) {
+        let mut stream = Stream::open(command, key)?;
+        starts.push(request.start(&mut stream, id)?);
+        first.get_or_insert(stream);
+    }
     let mut found = Vec::new();
     for (key, start) in request.keys.iter().zip(&starts) {
-        let mut stream = Stream::open(command, key)?;
+        // Later streams are opened again, because a key may be named twice.
+        let mut stream = first.take().map_or_else(|| Stream::open(command, key), Ok)?;
         found.extend(request.read(&mut stream, *start)?.map(|read| (*key, read)));
         stream.save()?;
     }
@@ -102,8 +106,8 @@ impl<'a> Request<'a> {
     }
 
     /// The ID after which to read, or `None` for the group's new entries.
-    fn start(&self, command: &Command, key: &[u8], word: &[u8]) -> Result<Option<Id>> {
-        let mut stream = Stream::open(command, key)?;
+    fn start(&self, stream: &mut Stream, word: &[u8]) -> Result<Option<Id>> {
+        let key = stream.key();
         if let Some([group, _]) = self.reader {
             stream
                 .group(group)?
