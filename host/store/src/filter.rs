@@ -27,6 +27,7 @@ impl KeyFilter {
 
     /// Selects a word by the high bits of a hash.
     #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "it is below the length")]
     fn index(&self, hash: u64) -> usize {
         ((u128::from(hash) * self.0.len() as u128) >> 64) as usize
     }
