@@ -233,7 +233,7 @@ fn a_new_rollout_does_not_inherit_the_health_check_state_of_the_previous_rollout
     ];
     let shown = node.must(&[&next[..], &["--format", "json"]].concat());
     let shown: serde_json::Value = serde_json::from_str(&shown).expect("the text is valid JSON");
-    assert_eq!(shown["stage"], "distributing", "{shown}");
+    assert_eq!(shown["to"]["version"], "1.0.0", "{shown}");
     assert_ne!(shown["gate"]["state"], "guarding", "{shown}");
 }
 
