@@ -1,6 +1,6 @@
 //! Measures a large cluster with a strong service: the time to form, the idle traffic, and how it
 //! gets through a crash under load.
-//! `make scale` runs 100 nodes, and prints the figures for `host/docs/reference/performance.md`.
+//! `make scale` runs 32 nodes, and prints the figures for `host/docs/reference/performance.md`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
