@@ -120,7 +120,7 @@ simulate: conformance-guests
 
 # Simulates a cluster of SCALE_NODES, and prints its traffic, connections and times.
 scale: guests
-	@SCALE_NODES=$${SCALE_NODES:-32} $(SIMULATIONS) -- --nocapture scale::
+	@SCALE_NODES=$${SCALE_NODES:-32} $(SIMULATIONS) -- --nocapture scale::strong_service
 
 conformance-guests: guests
 	@echo "== guests in Python, JavaScript and TypeScript"

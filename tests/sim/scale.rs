@@ -1,5 +1,4 @@
-//! Measures a large cluster with a strong service: the time to form, the idle traffic, and how it
-//! gets through a crash under load.
+//! Measures a large cluster: the time to form, the idle traffic, and how it gets through a crash.
 //! `make scale` runs 32 nodes, and prints the figures for `host/docs/reference/performance.md`.
 
 use std::cell::Cell;
@@ -26,7 +25,8 @@ use crate::{board, deploys, world};
 /// one step.
 const TICK: Duration = Duration::from_millis(5);
 const WITHIN: Duration = Duration::from_secs(120);
-const IDLE_FOR: Duration = Duration::from_secs(4);
+const IDLE_FOR: Duration = Duration::from_secs(10);
+const LOADED_FOR: Duration = Duration::from_secs(1);
 /// The number of wallets of each client.
 const WALLETS: usize = 8;
 
@@ -41,7 +41,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    fn new(ring: u16) -> Fleet {
+    fn new(guest: &str, ring: u16) -> Fleet {
         crate::init();
         runtime::seed_this_thread(Some(1));
         let sim = Builder::new()
@@ -52,7 +52,7 @@ impl Fleet {
             .tick_duration(TICK)
             .tcp_capacity(1 << 12)
             .build();
-        let (file, directory) = (tests::guest("wallet"), world::directory());
+        let (file, directory) = (tests::guest(guest), world::directory());
         let source = GuestSource::parse(tests::arg(&file));
         let mut served = Served::of(&[source], ServiceSettings::default());
         served.ring = ring;
@@ -220,11 +220,12 @@ fn spread(what: &str, figures: impl Iterator<Item = u64>) -> (u64, u64) {
     (median, most)
 }
 
-#[test]
-fn large_cluster_converges_has_little_idle_traffic_and_loses_no_write_in_a_crash() {
+/// Forms a cluster, checks its idle traffic, and crashes and restarts one node. `before_crash` gets
+/// the names of the others.
+fn form_and_crash(guest: &str, before_crash: impl FnOnce(&mut Fleet, Vec<&'static str>)) -> Fleet {
     let count = crate::number("SCALE_NODES", 12);
     let (nodes, peers) = (count as usize, count - 1);
-    let mut fleet = Fleet::new((4 * count as u16).next_power_of_two());
+    let mut fleet = Fleet::new(guest, (4 * count as u16).next_power_of_two());
     println!("{nodes} nodes, {} partitions", fleet.served.ring);
     let names = Vec::from_iter((1..count).map(|number| fleet.add(number)));
     let first = nodes - 1;
@@ -254,27 +255,39 @@ fn large_cluster_converges_has_little_idle_traffic_and_loses_no_write_in_a_crash
     // direction.
     assert!(open <= 4 * peers);
 
-    let is_over = Rc::new(Cell::new(false));
-    let stop = Rc::clone(&is_over);
-    fleet.sim.client("clients", async move {
-        let mut clients = JoinSet::new();
-        for node in names {
-            clients.spawn_local(deposit(node, Rc::clone(&is_over)));
-        }
-        spread("deposits of a client", clients.join_all().await.into_iter());
-        Ok(())
-    });
-    let traffic = fleet.traffic(IDLE_FOR / 4);
-    spread(
-        "bytes per second and node under load",
-        traffic.iter().map(|one| one.0),
-    );
-
+    before_crash(&mut fleet, names);
     drop(fleet.board.lock().unwrap().dies(last));
     fleet.sim.crash(last);
     fleet.until("all see a crash", first, |view| up(view) == first);
     fleet.sim.bounce(last);
     fleet.until("all see the restart", nodes, |view| is_settled(view, nodes));
+    fleet
+}
+
+#[test]
+fn large_cluster_converges_and_idle_traffic_per_node_is_linear_in_the_peer_count() {
+    form_and_crash("kv", |_, _| ());
+}
+
+#[test]
+fn strong_service_in_a_large_cluster_loses_no_write_in_a_crash() {
+    let is_over = Rc::new(Cell::new(false));
+    let stop = Rc::clone(&is_over);
+    let mut fleet = form_and_crash("wallet", |fleet, names| {
+        fleet.sim.client("clients", async move {
+            let mut clients = JoinSet::new();
+            for node in names {
+                clients.spawn_local(deposit(node, Rc::clone(&is_over)));
+            }
+            spread("deposits of a client", clients.join_all().await.into_iter());
+            Ok(())
+        });
+        let traffic = fleet.traffic(LOADED_FOR);
+        spread(
+            "bytes per second and node under load",
+            traffic.iter().map(|one| one.0),
+        );
+    });
     stop.set(true);
     fleet.sim.run().unwrap();
 }

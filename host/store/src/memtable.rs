@@ -20,7 +20,7 @@ use super::layers::Layered;
 use super::row::Row;
 use super::sealed::checksum;
 
-/// The most rows that a scan may have to sort. Beyond it, each insert sorts one row.
+/// The most unsorted rows, which bounds the pause of a scan. Beyond it, each insert sorts one row.
 const UNSORTED_MAX: usize = if cfg!(test) { 200 } else { 8192 };
 /// The typical memory of a row besides its key and object.
 const OVERHEAD_BYTES: usize = 72;

@@ -234,6 +234,11 @@ fn a_new_rollout_does_not_inherit_the_health_check_state_of_the_previous_rollout
     let shown = node.must(&[&next[..], &["--format", "json"]].concat());
     let shown: serde_json::Value = serde_json::from_str(&shown).expect("the text is valid JSON");
     assert_eq!(shown["to"]["version"], "1.0.0", "{shown}");
+    // The rollout may reach its canary before the request is answered.
+    assert!(
+        matches!(shown["stage"].as_str(), Some("distributing" | "canary")),
+        "{shown}"
+    );
     assert_ne!(shown["gate"]["state"], "guarding", "{shown}");
 }
 
