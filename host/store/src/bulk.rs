@@ -116,9 +116,12 @@ impl BulkFiles {
         self.bytes.load(Relaxed)
     }
 
-    /// Counts a change, and returns whether a flush is due.
-    pub(crate) fn note_change(&self, bytes: usize) -> bool {
-        self.unflushed.fetch_add(bytes as u64, Relaxed) + bytes as u64 >= FLUSH_BYTES
+    pub(crate) fn note_change(&self, bytes: usize) {
+        self.unflushed.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn is_flush_due(&self) -> bool {
+        self.unflushed.load(Relaxed) >= FLUSH_BYTES
     }
 
     pub(crate) fn note_flush(&self) {

@@ -107,18 +107,22 @@ impl Shared {
             return Err(StoreError::failed(self.tables_path(), why));
         }
         if self.is_full() {
-            self.flush.want();
+            self.flush.suggest();
             return self.flush.wait_for_room(self, bytes);
         }
         Ok(())
     }
 
-    /// Requests a flush if the write buffer or the journal has reached its limit.
-    pub(super) fn consider_flush(&self) {
-        if self.dirty.load(Ordering::Relaxed) > self.settings.write_buffer_bytes
+    /// Whether the write buffer, the journal or the bulk rows have reached their limit.
+    pub(super) fn is_flush_due(&self) -> bool {
+        self.dirty.load(Ordering::Relaxed) > self.settings.write_buffer_bytes
             || self.journal.file_bytes.load(Ordering::Relaxed) > self.settings.journal_bytes
-        {
-            self.flush.want();
+            || self.tables.bulk.is_flush_due()
+    }
+
+    pub(super) fn consider_flush(&self) {
+        if self.is_flush_due() {
+            self.flush.suggest();
         }
     }
 
@@ -127,9 +131,7 @@ impl Shared {
     fn note_bulk(&self, place: PartitionKey, change: &Change<'_>) -> Option<usize> {
         let flushed = flushed_bytes(&self.tables, (place, change.row));
         let bytes = change.object.map(<[u8]>::len).or(flushed);
-        if self.tables.bulk.note_change(bytes.unwrap_or(0)) {
-            self.flush.want();
-        }
+        self.tables.bulk.note_change(bytes.unwrap_or(0));
         flushed
     }
 

@@ -40,6 +40,8 @@ pub(super) struct Flush {
 #[derive(Debug, Default)]
 struct FlushState {
     wanted: bool,
+    /// Whether a writer has found a limit exceeded.
+    is_suggested: bool,
     stop: bool,
     /// The number of attempts to add a sorted run to the tables.
     runs: u64,
@@ -59,6 +61,14 @@ impl Flush {
         let mut state = self.lock();
         if !state.wanted {
             state.wanted = true;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Requests a flush if one is still [due](Shared::is_flush_due) when the flush thread is free.
+    /// Writers also see an exceeded limit during the flush that relieves it.
+    pub(super) fn suggest(&self) {
+        if !std::mem::replace(&mut self.lock().is_suggested, true) {
             self.wake.notify_one();
         }
     }
@@ -133,7 +143,7 @@ pub(super) fn run(shared: &Shared) {
     let mut owed = None;
     let mut failed = false;
     loop {
-        let stop = wait(flush, failed);
+        let stop = wait(shared, failed);
         flush.lock().begun += 1;
         let result = cycle(shared, &mut owed);
         shared.measure_space();
@@ -167,9 +177,13 @@ pub(super) fn describe(error: StoreError) -> String {
 }
 
 /// Waits until a flush is due. Returns true if it is the last one before shutdown.
-fn wait(flush: &Flush, retry: bool) -> bool {
+fn wait(shared: &Shared, retry: bool) -> bool {
+    let flush = &shared.flush;
     let mut state = flush.lock();
     while !state.wanted && !state.stop {
+        if std::mem::take(&mut state.is_suggested) && shared.is_flush_due() {
+            break;
+        }
         if !retry {
             flush.wake.wait(&mut state);
         } else if flush.wake.wait_for(&mut state, RETRY).timed_out() {

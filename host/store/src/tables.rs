@@ -168,6 +168,7 @@ impl Open {
         let mut filters = self.filters.lock();
         filters.forget_merged(&self.rows.tree);
         let current = Arc::new(Snapshot::of(&self.rows.tree, &filters));
+        current.open_new_files(&self.snapshot());
         let replaced = std::mem::replace(&mut *self.snapshot.write(), current);
         retired.push(replaced);
         drop((filters, retired));
@@ -409,7 +410,8 @@ impl Tables {
         runs: impl Iterator<Item = (PartitionKey, Totals, &'a Memtable)> + Clone,
     ) -> Result<(), StoreError> {
         self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
-        self.bulk.apply(runs.clone().flat_map(|(place, _, rows)| {
+        let with_bulk = runs.clone().filter(|(.., rows)| rows.has_bulk());
+        self.bulk.apply(with_bulk.flat_map(|(place, _, rows)| {
             rows.range(Bound::Unbounded)
                 .map(move |(row, object)| (place, row, object))
         }))?;
@@ -742,7 +744,7 @@ mod tests {
         for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {
             let mut rows = Memtable::default();
             for hash in 0..count {
-                rows.put(RowKey { hash, key: b"k" }, object);
+                rows.put((RowKey { hash, key: b"k" }, object), || true);
             }
             tables
                 .ingest([(PLACE, Totals::default(), &rows)].into_iter())
@@ -795,7 +797,7 @@ mod tests {
         // was just rewritten.
         let mut rows = Memtable::default();
         for hash in 0..ROWS {
-            rows.put(RowKey { hash, key: b"k" }, Some(b"new"));
+            rows.put((RowKey { hash, key: b"k" }, Some(b"new")), || true);
         }
         let run = [(PLACE, Totals::default(), &rows)];
         tables.ingest(run.into_iter()).unwrap();
@@ -842,8 +844,8 @@ mod tests {
     fn flush_small_run(tables: &Tables, nth: u64) -> Result<(), StoreError> {
         let mut rows = Memtable::default();
         let row = |hash| RowKey { hash, key: b"k" };
-        rows.put(row(ROWS / 2 + nth), None);
-        rows.put(row(ROWS - 1), Some(&nth.to_le_bytes()));
+        rows.put((row(ROWS / 2 + nth), None), || true);
+        rows.put((row(ROWS - 1), Some(&nth.to_le_bytes())), || true);
         tables.ingest([(PLACE, Totals::default(), &rows)].into_iter())
     }
 
@@ -894,6 +896,20 @@ mod tests {
     }
 
     #[test]
+    fn a_flush_or_compaction_does_not_make_the_next_read_wait_for_the_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let row = RowKey {
+            hash: ROWS - 1,
+            key: b"k",
+        };
+        let read = || tables.get((PLACE, row), &mut Vec::new(), Io::NonBlocking);
+        assert_eq!(*read().unwrap().unwrap(), [7; 1000]);
+        tables.compact_fully().unwrap();
+        assert_eq!(*read().unwrap().unwrap(), [7; 1000]);
+    }
+
+    #[test]
     fn interrupted_compaction_leaves_the_tables_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
@@ -923,7 +939,7 @@ mod tests {
         };
         let row = RowKey { hash: 1, key: b"k" };
         let mut rows = Memtable::default();
-        rows.put(row, Some(b"v"));
+        rows.put((row, Some(b"v")), || true);
         let run = |partition| (place(partition), Totals::default(), &rows);
         tables.ingest([run(1)].into_iter()).unwrap();
         assert_eq!(files(), 1);

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::row::Row;
 use crate::RowKey;
-use crate::row::Row;
 
 /// The list is split into chunks of at most this length, so that an insert moves few entries.
 const CHUNK_ROWS: usize = if cfg!(test) { 8 } else { 128 };
@@ -27,7 +27,7 @@ struct Entry {
 
 impl Entry {
     fn key(self, rows: &[Row]) -> &[u8] {
-        rows.get(self.number).map_or(&[], |row| row.parts().0)
+        rows.get(self.number).map_or(&[], |row| row.key().key)
     }
 
     fn compare(self, rows: &[Row], row: RowKey<'_>) -> Ordering {
@@ -56,7 +56,11 @@ impl Order {
         // Sorting all rows again is quicker than inserting most of them one by one.
         if order.len <= rows.len() / 2 {
             let mut all = Vec::from_iter(entries_from(0));
-            all.sort_unstable_by(|one, other| one.compare_entry(rows, *other));
+            // The rows of one hash often arrive in order, and then take one comparison each.
+            all.sort_unstable_by_key(|entry| (entry.hash, entry.number));
+            for of_hash in all.chunk_by_mut(|one, other| one.hash == other.hash) {
+                of_hash.sort_by_key(|entry| entry.key(rows));
+            }
             order.chunks = all.chunks(CHUNK_ROWS).map(Vec::from).collect();
             order.separators = all.iter().step_by(CHUNK_ROWS).skip(1).copied().collect();
         } else {

@@ -65,7 +65,8 @@ impl Blocks {
         read_block(&file, table, (handle, kind), io)
     }
 
-    fn file(&self, table: &Table, io: Io) -> io::Result<Arc<File>> {
+    /// The table's open file. Opening one may wait for the disk.
+    pub(super) fn file(&self, table: &Table, io: Io) -> io::Result<Arc<File>> {
         let (id, files) = (self.id(table), self.files.as_deref());
         if let Some(file) = files.and_then(|files| files.access_for_table(&id)) {
             return Ok(file);

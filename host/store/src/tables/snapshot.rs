@@ -4,6 +4,7 @@
 //! wait for the disk. The reads here use fjall's parsers and caches, but take no such lock and can
 //! be non-blocking.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lsm_tree::merge::Merger;
@@ -49,6 +50,16 @@ impl Snapshot {
             blocks: Blocks::of(tree),
             filters: runs.iter().map(|run| filters.of(run)).collect(),
             runs,
+        }
+    }
+
+    /// Opens the files of the tables that `previous` lacks. They are in the page cache, but a
+    /// non-blocking read cannot open a file, and its failure restarts a guest.
+    pub(super) fn open_new_files(&self, previous: &Snapshot) {
+        let known = BTreeSet::from_iter(previous.tables().map(|(_, table)| table.id()));
+        for (_, table) in self.tables().filter(|(_, one)| !known.contains(&one.id())) {
+            // After an error, the first read tries again and reports it.
+            drop(self.blocks.file(table, Io::Blocking));
         }
     }
 
@@ -147,7 +158,7 @@ impl Snapshot {
             .seek(key, SeqNo::MAX)
             .then(|| entries.next())
             .flatten();
-        Ok(first.map(|entry| entry.materialize(index.as_slice()).into_inner()))
+        Ok(first.map(|entry| BlockHandle::new(entry.offset, entry.size)))
     }
 
     /// The blocks in an index that may contain keys from `start` to `end`.
@@ -162,10 +173,8 @@ impl Snapshot {
         let (mut entries, mut handles) = (index.iter(), Vec::new());
         if entries.seek(start, SeqNo::MAX) {
             for entry in entries {
-                let entry = entry.materialize(index.as_slice());
-                let is_last = **entry.end_key() >= *end;
-                handles.push(entry.into_inner());
-                if is_last {
+                handles.push(BlockHandle::new(entry.offset, entry.size));
+                if entry.compare_key(end, index.as_slice()).is_ge() {
                     break;
                 }
             }
@@ -225,7 +234,8 @@ impl Snapshot {
                 io,
             });
             let scans: Vec<_> = scans.collect();
-            scans.into_iter().flat_map(TableScan::entries)
+            // Boxed, because a table's iterator is large and each adapter would copy it.
+            scans.into_iter().flat_map(|scan| Box::new(scan.entries()))
         });
         Merger::new(runs.collect())
     }
@@ -277,31 +287,39 @@ impl TableScan {
         self.snapshot.blocks_of(&self.table, index, span, self.io)
     }
 
-    fn block_entries(&self, handle: BlockHandle) -> Result<Vec<InternalValue>> {
+    /// A block's entries in the key range. Each is copied only when the scan reaches it, since a
+    /// short scan takes just one from most runs.
+    fn block_entries(
+        &self,
+        handle: BlockHandle,
+    ) -> Result<impl DoubleEndedIterator<Item = InternalValue> + use<>> {
         let blocks = &self.snapshot.blocks;
         let block = DataBlock::new(blocks.get(&self.table, (handle, BlockType::Data), self.io)?);
         let mut entries = block.iter();
         // The result of `seek` can be ignored: if the key is absent, it stops at the next key.
         entries.seek(&self.span.start);
-        let entries = entries.map(|entry| entry.materialize(block.as_slice()));
-        let mut entries: Vec<_> = entries
-            .skip_while(|entry| entry.key.user_key < self.span.start)
-            .take_while(|entry| entry.key.user_key < self.span.end)
+        let (bytes, seqno) = (block.as_slice().clone(), self.table.global_seqno());
+        let entries: Vec<_> = entries
+            .skip_while(|entry| entry.compare_key(&self.span.start, &bytes).is_lt())
+            .take_while(|entry| entry.compare_key(&self.span.end, &bytes).is_lt())
             .collect();
-        for entry in &mut entries {
-            entry.key.seqno += self.table.global_seqno();
-        }
-        Ok(entries)
+        Ok(entries.into_iter().map(move |entry| {
+            let mut entry = entry.materialize(&bytes);
+            entry.key.seqno += seqno;
+            entry
+        }))
     }
 }
 
 /// Iterates over the items of `list`. If `list` is an error, yields only that error.
-fn each<T>(list: Result<Vec<T>>) -> impl DoubleEndedIterator<Item = Result<T>> {
+fn each<T>(
+    list: Result<impl IntoIterator<Item = T, IntoIter: DoubleEndedIterator>>,
+) -> impl DoubleEndedIterator<Item = Result<T>> {
     let (items, error) = match list {
-        Ok(items) => (items, None),
-        Err(error) => (Vec::new(), Some(Err(error))),
+        Ok(items) => (Some(items), None),
+        Err(error) => (None, Some(Err(error))),
     };
-    items.into_iter().map(Ok).chain(error)
+    items.into_iter().flatten().map(Ok).chain(error)
 }
 
 #[cfg(test)]

@@ -332,3 +332,30 @@ fn store_opens_after_an_interrupted_first_start() {
     put(&mut *engine.open("kv", 0).unwrap(), 1, b"k", b"v");
     engine.close().unwrap();
 }
+
+#[test]
+fn a_full_write_buffer_causes_one_flush_although_writes_continue() {
+    const ROUNDS: u64 = 20;
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), Durability::Never);
+    let mut store = engine.open("kv", 3).unwrap();
+    // Each flush starts a journal segment.
+    let segment = || {
+        let files = fs::read_dir(directory.path().join("journal")).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names
+            .filter_map(|name| name.strip_suffix(".log")?.parse::<u64>().ok())
+            .max()
+            .unwrap()
+    };
+    let first = segment();
+    for round in 1..=ROUNDS {
+        put(&mut *store, round, b"fills the buffer", &vec![7; 17 * 1024]);
+        let before = first + round - 1;
+        eventually("the flush has deleted its segment", || {
+            put(&mut *store, 0, b"small", b"");
+            !journal::segment_path(&directory.path().join("journal"), before).exists()
+        });
+    }
+    assert_eq!(segment(), first + ROUNDS);
+}
