@@ -131,6 +131,11 @@ impl Bench {
         Build::new(self, 0, &self.host)
     }
 
+    /// The length of an observation that is no round of load. `--quick` shortens it.
+    fn wait(&self, seconds: u32) -> Duration {
+        seconds * self.seconds.min(Duration::from_secs(1))
+    }
+
     /// Returns `quick` if `--quick` is set, and otherwise `full`.
     fn size<T>(&self, full: T, quick: T) -> T {
         if self.quick { quick } else { full }

@@ -59,10 +59,10 @@ pub(super) fn live(bench: &Bench) {
                 .map(|node| of_process(node.pid(), "status", "VmRSS"));
             sizes.sum()
         };
-        let (idle, empty) = (nodes.idle_cpu(2 * bench.seconds), resident());
+        let (idle, empty) = (nodes.idle_cpu(bench.wait(2)), resident());
         let sites = sites.iter().cycle().take(count);
         let mut sockets = Vec::from_iter(sites.map(|site| watcher(site, "p")));
-        let watched = nodes.idle_cpu(2 * bench.seconds);
+        let watched = nodes.idle_cpu(bench.wait(2));
         let growth = resident() - empty;
         let runs = || nodes.metric("vnode_live_query_runs_total", "");
         let before = runs();
@@ -125,7 +125,7 @@ pub(super) fn workflows(bench: &Bench) {
 
     let sleeping = |build: Build| {
         let nodes = build.start(1, &["steps"], "");
-        let idle = nodes.idle_cpu(2 * bench.seconds);
+        let idle = nodes.idle_cpu(bench.wait(2));
         let rate = bench.load(16, sleepers).fill(nodes.resp("NAP {key}"));
         await_slowly("all to sleep", || {
             pending(&nodes, "timer") == sleepers as f64
@@ -134,7 +134,7 @@ pub(super) fn workflows(bench: &Bench) {
             ("CPU use without workflows, % of a core", idle),
             (
                 "CPU use with them, % of a core",
-                nodes.idle_cpu(10 * bench.seconds),
+                nodes.idle_cpu(bench.wait(10)),
             ),
             ("resident MiB", nodes.memory("VmRSS")),
             ("starts per second", rate),

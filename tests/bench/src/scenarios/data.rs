@@ -18,7 +18,7 @@ use crate::system::{MIB, of_process, time};
 const ROW_BYTES: f64 = 116.0;
 
 pub(super) fn start(bench: &Bench) {
-    let (guests, rest) = (["kv", "ping", "counter"], bench.seconds / 2);
+    let (guests, rest) = (["kv", "ping", "counter"], bench.wait(1) / 2);
     let start = |build: Build| {
         let mut nodes = build.start(1, &guests, "");
         let cached = nodes.restart("TERM");
@@ -112,7 +112,7 @@ pub(super) fn large(bench: &Bench) {
             load.keys
         );
         let writes = Probe::start(&nodes, Some("SET big:{key} {value}"), &flags);
-        let beside_writes = hot(&nodes).during(|| sleep(9 * bench.seconds));
+        let beside_writes = hot(&nodes).during(|| sleep(bench.wait(9)));
         let writes = writes.during(|| ());
         assert_eq!(
             writes.failed + beside_writes.failed + beside_reads.failed,
@@ -237,10 +237,10 @@ pub(super) fn timers(bench: &Bench) {
     };
     let measure = |build: Build| {
         let mut nodes = build.start(1, &["courier"], "");
-        let idle = nodes.idle_cpu(10 * bench.seconds);
+        let idle = nodes.idle_cpu(bench.wait(10));
         nodes.run((0..tags).map(|tag| format!("MANY idle{tag} 0 1000 {}", now_ms() + 86_400_000)));
         await_pending(&nodes, "timer", tags * 1000);
-        let (pending, resident) = (nodes.idle_cpu(10 * bench.seconds), nodes.memory("VmRSS"));
+        let (pending, resident) = (nodes.idle_cpu(bench.wait(10)), nodes.memory("VmRSS"));
 
         // Each tag gets 100 timers, 1 ms apart. The tags start 100 ms apart, so one timer is due
         // every millisecond.

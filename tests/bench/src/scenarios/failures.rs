@@ -90,7 +90,7 @@ pub(super) fn failover(bench: &Bench) {
         let clients = "--workload mixed --workers 64 --keys 20000 --rate 2000";
         let seen = Probe::start(&nodes[..2], None, clients).during(|| {
             tests::signal("KILL", &nodes[2].pid().to_string());
-            sleep(2 * bench.seconds);
+            sleep(bench.wait(2));
         });
         vec![
             ("failed commands", seen.failed),
@@ -104,12 +104,12 @@ pub(super) fn failover(bench: &Bench) {
             let strong = |build: Build| {
                 let nodes = build.start(3, &["wallet"], "");
                 await_voters(&nodes);
-                let end = Instant::now() + 3 * bench.seconds;
+                let end = Instant::now() + bench.wait(6);
                 let clients = Vec::from_iter((0..24).map(|wallet| {
                     let client = nodes[(victim + 1) % 3].client();
                     std::thread::spawn(move || deposit_until(client, wallet, end))
                 }));
-                sleep(bench.seconds / 2);
+                sleep(bench.wait(1));
                 tests::signal(signal, &nodes[victim].pid().to_string());
                 let results = clients
                     .into_iter()

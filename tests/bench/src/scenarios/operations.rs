@@ -85,7 +85,7 @@ pub(super) fn rollouts(bench: &Bench) {
         vec![
             ("new component, ms", median(new.collect())),
             ("known component, ms", median(known.collect())),
-            ("then idle, % of a core", nodes.idle_cpu(10 * bench.seconds)),
+            ("then idle, % of a core", nodes.idle_cpu(bench.wait(10))),
             ("then idle, resident MiB", nodes.memory("VmRSS")),
         ]
     };
@@ -99,11 +99,11 @@ pub(super) fn rollouts(bench: &Bench) {
         let nodes = build.start(3, &[&versions[0]], "--storage memory");
         load.fill(nodes.resp(SET));
         let clients = || Probe::start(&nodes, None, &format!("--workers 50 --keys {}", load.keys));
-        let (rest, mut times) = (clients().during(|| sleep(5 * bench.seconds)), Vec::new());
+        let (rest, mut times) = (clients().during(|| sleep(bench.wait(5))), Vec::new());
         let meanwhile = clients().during(|| {
             for swap in 1..=bench.size(20, 1) {
                 times.push(upgrade(&nodes, &versions[swap % 2], &[]));
-                sleep(bench.seconds / 4);
+                sleep(bench.wait(1) / 4);
             }
         });
         let pauses = vec![

@@ -17,7 +17,7 @@ const PERCENTS: [u32; 7] = [50, 80, 100, 150, 200, 500, 1000];
 /// Offers a fixed rate for long enough that the queues fill.
 fn offer(bench: &Bench, nodes: &Nodes, per_second: f64) -> Seen {
     let flags = format!("--workers 512 --pipeline 100 --keys 10000 --rate {per_second:.0}");
-    Probe::start(nodes, Some(WORK), &flags).during(|| sleep(6 * bench.seconds))
+    Probe::start(nodes, Some(WORK), &flags).during(|| sleep(bench.wait(6)))
 }
 
 pub(super) fn run(bench: &Bench) {

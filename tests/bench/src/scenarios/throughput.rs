@@ -82,7 +82,12 @@ pub(super) fn defaults(bench: &Bench) {
                 .run();
         }
         if count == 1 {
-            let resident = |pid| vec![("resident MiB", of_process(pid, "status", "VmRSS"))];
+            let resident = |pid| {
+                vec![
+                    ("resident MiB", of_process(pid, "status", "VmRSS")),
+                    ("without mapped files", of_process(pid, "status", "RssAnon")),
+                ]
+            };
             bench
                 .row(&format!("{setup}, memory"), |build| {
                     resident(hosts.of(build)[0].pid())

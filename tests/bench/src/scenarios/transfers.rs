@@ -80,7 +80,7 @@ fn kill_caller(bench: &Bench, build: Build) -> Figures {
             while client.attempt(&words).is_ok() {}
         })
     }));
-    std::thread::sleep(bench.seconds / 2);
+    std::thread::sleep(bench.wait(1) / 2);
     tests::signal("KILL", &nodes[2].pid().to_string());
     let held = time(|| check_total(&nodes, accounts));
     for client in clients {
