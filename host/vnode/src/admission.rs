@@ -10,8 +10,8 @@ use crate::trial::Trial;
 /// The vnode state that determines how its next request is served.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Status {
-    /// Whether the vnode is running on an executor thread, which must neither start a guest nor
-    /// wait for the disk.
+    /// Whether the vnode runs within the limits of an executor thread, which must neither start a
+    /// guest nor take a request that is known to need the disk.
     pub(crate) is_inline: bool,
     pub(crate) guest: Readiness,
     /// Whether commands also run on a second guest version for comparison, in a rollout or a shadow
@@ -21,6 +21,8 @@ pub(crate) struct Status {
     pub(crate) is_strong: bool,
     pub(crate) scans_need_disk: bool,
     pub(crate) typed_needs_disk: bool,
+    /// Whether a command [keeps timing out](crate::runaways). A turn consults no breaker.
+    pub(crate) has_breakers: bool,
 }
 
 /// The properties of a request that determine how the vnode serves it.
@@ -147,7 +149,12 @@ pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
             Readiness::Down if is_inline && !head.is_typed => Next::RefuseDown,
             _ if is_inline && !head.is_typed => Next::Batch,
             _ if head.lacks_tag_read => Next::ReadTag,
-            _ if status.is_compared || head.is_traced || !invocation.is_plain() => Next::Alone,
+            _ if status.is_compared || head.is_traced => Next::Alone,
+            _ if !invocation.is_plain()
+                && (status.has_breakers || invocation.waiter().is_none()) =>
+            {
+                Next::Alone
+            }
             Readiness::Running if is_inline => Next::Turn,
             _ => Next::Alone,
         },
@@ -156,8 +163,12 @@ pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
 
 #[cfg(test)]
 mod tests {
+    use vnode_cluster::features::FeatureLevel;
+    use vnode_replica::Watcher;
+
     use super::Next::*;
     use super::*;
+    use crate::op::Trigger;
 
     #[test]
     fn vnode_decides_how_to_handle_a_request_from_the_request_kind_and_its_own_status() {
@@ -175,6 +186,11 @@ mod tests {
             (Work::Command, "typed strong scan-cold", Turn),
             (Work::Each, "typed", Turn),
             (Work::Once, "typed", Alone),
+            (Work::Command, "typed waiter", Turn),
+            (Work::Command, "typed waiter compared", Alone),
+            (Work::Command, "typed waiter breakers", Alone),
+            (Work::Once, "typed waiter", Alone),
+            (Work::Command, "typed query", Alone),
             (Work::Command, "typed traced", Alone),
             (Work::Command, "typed compared", Alone),
             (Work::Command, "typed down", Alone),
@@ -209,8 +225,17 @@ mod tests {
                 is_strong: has("strong"),
                 scans_need_disk: has("scan-cold"),
                 typed_needs_disk: has("typed-cold"),
+                has_breakers: has("breakers"),
             };
-            let request = Request::sample(work, &["GET", "k"]);
+            let mut request = Request::sample(work, &["GET", "k"]);
+            for (flag, trigger) in [
+                ("waiter", Trigger::Waiter(Watcher::EVERY)),
+                ("query", Trigger::Query(Watcher::EVERY)),
+            ] {
+                if has(flag) {
+                    request.words = trigger.words(FeatureLevel::V4, None, request.words.args());
+                }
+            }
             let head = Head {
                 op: Op::of(&request),
                 is_typed: has("typed"),

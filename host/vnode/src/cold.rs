@@ -41,6 +41,8 @@ pub(crate) struct Cold {
     /// loads are done, even if they failed or the loaded rows have been evicted again.
     loads: BTreeMap<u64, IsDone>,
     typed_on_disk_until: Option<Instant>,
+    /// Whether a turn has left commands to run again since the last interruption.
+    has_unfinished_turn: bool,
 }
 
 /// Disk reads that bring uncached rows into memory.
@@ -275,6 +277,17 @@ impl Cold {
     /// disk. Such commands then run on a disk thread for a while.
     pub(crate) fn note_interruption(&mut self) {
         self.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
+        self.has_unfinished_turn = false;
+    }
+
+    /// Whether typed commands are on a disk thread, and may share commits there.
+    pub(crate) fn allows_turns(&mut self) -> bool {
+        self.typed_needs_disk() && !self.has_unfinished_turn
+    }
+
+    /// Makes the commands on the disk thread run alone, so that slow ones do not all run twice.
+    pub(crate) fn note_unfinished_turn(&mut self) {
+        self.has_unfinished_turn = true;
     }
 }
 

@@ -134,6 +134,15 @@ impl Invocation<'_> {
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self.body, Body::Command) && self.origin.is_none() && !self.has_token
     }
+
+    /// The node of the client, if the command may block it and is otherwise plain.
+    #[inline]
+    pub(crate) fn waiter(&self) -> Option<Watcher> {
+        match self.origin?.decode()? {
+            Trigger::Waiter(watcher) if !self.has_token => Some(watcher),
+            _ => None,
+        }
+    }
 }
 
 /// Why the host starts or reruns a command. The order of the variants is part of the wire format.

@@ -9,7 +9,7 @@ use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
 use vnode_replica::history::Source;
 use vnode_replica::tasks::{Cause, Kind, Receipt, Ticket};
-use vnode_replica::{Replica, ReplicaError};
+use vnode_replica::{Replica, ReplicaError, Watcher};
 use vnode_wasm::{Refusal, VnodeState};
 
 use crate::failure::Failure;
@@ -78,12 +78,11 @@ impl Trigger {
         match self {
             Trigger::Query(_) => return Ok(true),
             Trigger::Waiter(watcher) => {
-                let args = state.effects().take_wait_args();
-                let timeout_ms = state.begin_wait_for(watcher);
-                if let Some(timeout_ms) = timeout_ms {
-                    *reply = Annotated::Waits(timeout_ms, args).encode();
-                }
-                return Ok(timeout_ms.is_none());
+                let Some(waits) = begin_wait(state, watcher) else {
+                    return Ok(true);
+                };
+                *reply = waits;
+                return Ok(false);
             }
             Trigger::Task(task) => state.complete_task(task),
             Trigger::Message(None, None) | Trigger::Withdrawal(_) => {}
@@ -141,6 +140,12 @@ impl Trigger {
         }
         Ok(encode_receipt(&receipt))
     }
+}
+
+/// If the command that has just run must wait: undoes it, and returns the reply that says so.
+pub(crate) fn begin_wait(state: &mut VnodeState, watcher: Watcher) -> Option<Vec<u8>> {
+    let args = state.effects().take_wait_args();
+    Some(Annotated::Waits(state.begin_wait_for(watcher)?, args).encode())
 }
 
 /// Encodes a receipt as a reply. The reply is never a RESP error, because an error would mean that

@@ -306,7 +306,13 @@ fn submit_causal<'a>(
                 order.leave_unstored(&mut request);
                 replies.unstored.push((request, failure));
             }
-            (Err(failure), _) => replies.refuse(*request, &failure),
+            (Err(failure), _) => {
+                replies.refuse(*request, &failure);
+                // The guest's error, such as "already exists", can also reveal what it has read.
+                if failure.is_of_guest() {
+                    replies.rest_on(seen);
+                }
+            }
         }
     }
     match (&mut written, subscribers) {

@@ -1,8 +1,8 @@
-//! A *turn*: consecutive plain commands that run through the typed interface and share one commit.
+//! A *turn*: consecutive commands of clients that use the typed interface and share one commit.
 //!
-//! Each command is still its own transaction. A savepoint undoes a command that is refused or
-//! stopped, and the earlier ones are committed. No command is answered before the commit. If the
-//! commit fails, all of them run again one by one.
+//! Each command is still its own transaction. A savepoint undoes a command that is refused, is
+//! stopped or must wait, and the earlier ones are committed. No command is answered before the
+//! commit. If the commit fails, all of them run again one by one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use crate::commit::{Finished, Outbox};
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
 use crate::job::{Args, Job, command_of};
+use crate::op::Op;
+use crate::origin::begin_wait;
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 use crate::typed::{self, Retry};
@@ -51,14 +53,14 @@ pub(crate) enum Unfinished {
 impl Turn {
     /// Runs `first` and the commands that follow it, then commits their writes together. `next`
     /// pops the first request of the mailbox if that request can share a commit and satisfies the
-    /// given predicate.
+    /// given predicate. Unless `may_block` is set, a read that needs the disk stops its command.
     pub(crate) fn run(
         &mut self,
         runner: &mut GuestRunner,
         first: Box<Request>,
         mut next: impl FnMut(&GuestRunner, &dyn Fn(&Request) -> bool) -> Option<Box<Request>>,
         out: &mut Outbox<'_>,
-        budget: Duration,
+        (budget, may_block): (Duration, bool),
     ) -> Option<Unfinished> {
         let (version, begun) = (Arc::clone(runner.version()), Instant::now());
         let (of_turn, mut head) = (first.commit_key(), Some(first));
@@ -66,7 +68,7 @@ impl Turn {
         let mut stopped = None;
         while let Some(request) = head.take() {
             if let Some(request) = out.in_order(request) {
-                stopped = self.step((runner, &version), request, budget);
+                stopped = self.step((runner, &version), request, (budget, may_block));
             }
             if stopped.is_some()
                 || self.ran.len() >= COMMANDS_MAX
@@ -99,9 +101,9 @@ impl Turn {
         &mut self,
         (runner, version): (&mut GuestRunner, &GuestVersion),
         request: Box<Request>,
-        budget: Duration,
+        (budget, may_block): (Duration, bool),
     ) -> Option<(Box<Request>, Stopped)> {
-        let (start, may_block) = (self.replies.len(), budget >= runner.budget());
+        let start = self.replies.len();
         runner.state()?.begin_in_turn();
         let args: Args<'_> = request.words.args().collect();
         let prepared = match command_of(version, &request, &args) {
@@ -114,7 +116,15 @@ impl Turn {
                 Ok(prepared.map_err(|refusal| Failure::of_refusal(refusal, instance.peek())))
             }),
         };
-        if matches!(prepared, Ok(Ok(())))
+        let has_succeeded = matches!(prepared, Ok(Ok(())));
+        if has_succeeded
+            && let Op::Invoke(invocation) = Op::of(&request)
+            && let Some(watcher) = invocation.waiter()
+            && let Some(reply) = begin_wait(runner.state()?, watcher)
+        {
+            self.replies.truncate(start);
+            self.replies.extend(reply);
+        } else if has_succeeded
             && runner.service().timeline.era() != 0
             && let Some(command) = command_of(version, &request, &args)
             && let Some((_, instance)) = runner.running()
@@ -124,7 +134,7 @@ impl Turn {
         }
         drop(args);
         let state = runner.state()?;
-        if !matches!(prepared, Ok(Ok(()))) {
+        if !has_succeeded {
             state.roll_back_to_savepoint();
             if let Ok(Err(failure)) = &prepared {
                 version.note_refusal(request.command, failure.code());

@@ -1,5 +1,5 @@
 //! Runs commands through the guest's typed interface (one command per call), each with its own
-//! commit. Also runs coverage commands, a page at a time. Plain commands use the faster path in
+//! commit. Also runs coverage commands, a page at a time. Most commands use the faster path in
 //! [`turn`](crate::turn).
 
 use std::sync::Arc;

@@ -313,7 +313,7 @@ impl VnodeState {
         for hash in &self.deferrals.awaitable {
             self.txn.replica.watch_for(*hash, watcher);
         }
-        self.roll_back();
+        self.roll_back_command();
         Some(timeout_ms)
     }
 

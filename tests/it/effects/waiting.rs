@@ -129,3 +129,33 @@ fn a_write_wakes_only_the_oldest_of_many_identical_blocked_commands() {
     let runs = runs() - before;
     assert!(runs < 8 * WORKERS, "{runs}");
 }
+
+#[test]
+fn a_command_that_waits_undoes_its_own_writes_and_no_others_of_its_commit() {
+    for mode in MODES {
+        let cluster = couriers(1, &["--consistency", mode]);
+        let node = cluster.node(1);
+        ok(node, "NOTE {k}first 1");
+        ok(node, "NOTE {k}last 2");
+        assert_eq!(node.client().run("TAKE {k}empty 1"), Reply::Nil);
+        let keys = ["{k}first", "{k}empty", "{k}last"];
+        let mut clients = keys.map(|_| node.client());
+        for client in &mut clients {
+            assert_eq!(client.run("ECHO accepted").text(), "accepted");
+        }
+        // The node finds all commands at once, and so runs them in one turn.
+        tests::signal("STOP", &node.pid().to_string());
+        for (client, key) in clients.iter_mut().zip(keys) {
+            client.send(&line(&format!("TAKE {key} 0 {{k}}runs")));
+        }
+        tests::signal("CONT", &node.pid().to_string());
+
+        let [first, empty, last] = &mut clients;
+        assert_eq!([first.reply().text(), last.reply().text()], ["1;", "2;"]);
+        await_waiters(&cluster, 1);
+        assert_eq!(notes(node, "{k}runs"), "ran;ran;");
+        ok(node, "NOTE {k}empty 3");
+        assert_eq!(empty.reply().text(), "3;");
+        assert_eq!(notes(node, "{k}runs"), "ran;ran;ran;");
+    }
+}

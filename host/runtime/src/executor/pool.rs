@@ -25,6 +25,9 @@ use crate::observe::overloads::Cause;
 use crate::scheduler::blocking_pool::Work;
 use crate::scheduler::inbox::Message;
 
+/// How long a guest call may block an executor. A command that needs more is rerun on the blocking
+/// pool.
+pub(super) const INLINE_BUDGET: Duration = Duration::from_millis(20);
 /// The time limit for one job on the blocking pool. The job then stops, so that its replies are
 /// sent and other jobs can run.
 const LOAN_FOR: Duration = Duration::from_millis(2);
@@ -242,14 +245,17 @@ fn run(loan: PoolJob) {
         Work::Commands(requests) => {
             let begun = Instant::now();
             rest.extend(requests);
-            while vnode.admit(&mut rest, &mut replies)
-                && let Some(request) = rest.pop_front()
-            {
-                if request.is_late(Instant::now()) {
-                    refuse_overdue(&loan.runtime, &vnode, request, (&mut replies, &loan.stats));
-                    continue;
+            while vnode.admit(&mut rest, &mut replies) {
+                if !vnode.run_cold_turn(&mut rest, &mut replies, &loan.stats, INLINE_BUDGET) {
+                    let Some(request) = rest.pop_front() else {
+                        break;
+                    };
+                    if request.is_late(Instant::now()) {
+                        refuse_overdue(&loan.runtime, &vnode, request, (&mut replies, &loan.stats));
+                        continue;
+                    }
+                    vnode.run_one(request, &mut replies, &loan.stats, budget);
                 }
-                vnode.run_one(request, &mut replies, &loan.stats, budget);
                 vnode.wake(&mut rest);
                 if begun.elapsed() > LOAN_FOR {
                     break;

@@ -17,7 +17,7 @@ use vnode::service::quota::CpuTimer;
 use vnode::{Call, Ran, Vnode};
 
 use super::dispatcher::Dispatcher;
-use super::pool::{BlockingPool, PoolJob, refuse_overdue};
+use super::pool::{BlockingPool, INLINE_BUDGET, PoolJob, refuse_overdue};
 use crate::Runtime;
 use crate::scheduler::blocking_pool::Work;
 use crate::scheduler::cell::{CellJob, Requests, VnodeCell};
@@ -25,9 +25,6 @@ use crate::scheduler::row_loads;
 use crate::strong::followers::Answers;
 use crate::strong::notification;
 
-/// How long a guest call may block an executor. A command that needs more is rerun on the blocking
-/// pool.
-const INLINE_BUDGET: Duration = Duration::from_millis(20);
 /// A backlogged vnode ends a pass that has run for this fraction of the command budget, so that it
 /// does not hold back replies, new requests and timeouts. That is 2 ms by default.
 const PASSES_PER_BUDGET: u32 = 100;

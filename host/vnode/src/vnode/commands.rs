@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_replica::Replica;
 use vnode_ring::strong::decode;
 
@@ -19,7 +20,7 @@ use crate::runner::GuestRunner;
 use crate::stats::CommandStats;
 use crate::strong::Event;
 use crate::trial::Trial;
-use crate::turn::Unfinished;
+use crate::turn::{Turn, Unfinished};
 use crate::typed::Retry;
 use crate::{contained, participant, rows, serial};
 
@@ -27,7 +28,7 @@ use crate::{contained, participant, rows, serial};
 pub enum Ran {
     /// No command was left unfinished. More commands may still be queued in the mailbox.
     All,
-    /// These commands were not applied. Each must run alone on the blocking pool.
+    /// These commands were not applied. They must run on the blocking pool.
     Left(Vec<Box<Request>>),
     /// The guest exceeded its time budget on these commands. The caller should run the vnode on the
     /// blocking pool for a while.
@@ -46,6 +47,7 @@ impl Vnode {
             is_strong: false,
             scans_need_disk: self.runner.replica().is_some_and(Replica::has_cold_rows),
             typed_needs_disk: self.cold.typed_needs_disk(),
+            has_breakers: self.runner.version().runaways.has_breakers(),
         }
     }
 
@@ -125,14 +127,14 @@ impl Vnode {
                 return (!call.fill(runner, mailbox, alike, &mut out, budget)).then_some(Ran::All);
             }
             Next::Turn => {
-                let next = |runner: &GuestRunner, fits: &dyn Fn(&Request) -> bool| {
-                    mailbox.pop_front_if(|next| alike(runner, next) && fits(next))
-                };
-                match call.turn().run(runner, request, next, &mut out, budget) {
-                    None => Ran::All,
-                    Some(Unfinished::One(request, retry)) => self.retry(request, retry),
-                    Some(Unfinished::All(requests)) => Ran::Left(requests),
-                }
+                let limits = (budget, budget >= runner.budget());
+                self.run_turn(
+                    call.turn(),
+                    (request, mailbox),
+                    &status,
+                    (replies, stats),
+                    limits,
+                )
             }
             Next::Offload => {
                 Ran::Left(take_alike(request, mailbox, |next| alike(runner, next)).collect())
@@ -153,6 +155,67 @@ impl Vnode {
                 ran
             }
         })
+    }
+
+    /// Runs a turn on the blocking pool, if the next commands are there only because they may need
+    /// the disk. `budget` is that of an executor, and the mailbox must have been
+    /// [admitted](Self::admit). Unfinished commands return to it. Returns whether a turn has run.
+    #[doc(hidden)]
+    pub fn run_cold_turn(
+        &mut self,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> bool {
+        let status = Status {
+            typed_needs_disk: false,
+            ..self.status(true)
+        };
+        // Only a command that runs alone opens or consults a breaker.
+        let needs_breaker = status.has_breakers || budget >= self.runner.budget();
+        if mailbox.len() < 2 || needs_breaker || !self.cold.allows_turns() {
+            return false;
+        }
+        let fits = |first: &mut Box<Request>| {
+            !first.is_late(Instant::now()) && self.next_step(&status, first) == Next::Turn
+        };
+        let Some(first) = mailbox.pop_front_if(fits) else {
+            return false;
+        };
+        self.runner.note_use();
+        self.runner.begin_turn();
+        let (turn, out) = (&mut Turn::default(), (replies, stats));
+        let ran = self.run_turn(turn, (first, mailbox), &status, out, (budget, true));
+        if let Ran::Left(left) | Ran::Overran(left) = ran {
+            self.cold.note_unfinished_turn();
+            left.into_iter()
+                .rev()
+                .for_each(|one| mailbox.push_front(one));
+        }
+        true
+    }
+
+    #[inline]
+    fn run_turn(
+        &mut self,
+        turn: &mut Turn,
+        (first, mailbox): (Box<Request>, &mut VecDeque<Box<Request>>),
+        status: &Status,
+        (replies, stats): (&mut Replies, &[CommandStats]),
+        limits: (Duration, bool),
+    ) -> Ran {
+        let (runner, trial, mut out) = self.parts(replies, stats);
+        let next = |runner: &GuestRunner, fits: &dyn Fn(&Request) -> bool| {
+            mailbox.pop_front_if(|next| {
+                next_step(status, &head_of(runner, trial, next)) == Next::Turn && fits(next)
+            })
+        };
+        match turn.run(runner, first, next, &mut out, limits) {
+            None => Ran::All,
+            Some(Unfinished::One(request, retry)) => self.retry(request, retry),
+            Some(Unfinished::All(requests)) => Ran::Left(requests),
+        }
     }
 
     /// Runs one command through the typed interface. Returns the request for a retry if the guest

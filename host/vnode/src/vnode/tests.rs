@@ -410,3 +410,38 @@ async fn strong_service_logs_a_command_batch_as_one_entry_and_replies_after_the_
     fixture.vnode.retire_copy(&mut fixture.replies);
     assert_eq!(fixture.answers(), ["-TIMEOUT", "-TRYAGAIN"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn commands_on_a_disk_thread_share_commits_until_one_commit_fails() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    let turn = |fixture: &mut Fixture, lines: &[&str]| {
+        let mut mailbox = VecDeque::from_iter(lines.iter().map(|line| fixture.request(line)));
+        let Fixture { vnode, replies, .. } = fixture;
+        let has_run = vnode.run_cold_turn(&mut mailbox, replies, &[], BUDGET / 2);
+        (has_run, Vec::from_iter(mailbox.iter().map(|one| one.id)))
+    };
+    assert_eq!(turn(&mut fixture, &["DEPOSIT a 1"; 2]), (false, vec![1, 2]));
+
+    fixture.vnode.cold.note_interruption();
+    let lines = ["DEPOSIT a 5", "SAVE a 9", "DEPOSIT a 2"];
+    assert_eq!(turn(&mut fixture, &lines), (true, vec![]));
+    assert_eq!(fixture.answers(), [":5", "-INSUFFICIENT", ":7"]);
+    assert_eq!(fixture.commits.load(Ordering::Relaxed), 1);
+
+    let lines = ["DEPOSIT a 1", "DEPOSIT full 1"];
+    assert_eq!(turn(&mut fixture, &lines), (true, vec![6, 7]));
+    fixture.run(&["BALANCE a"]);
+    assert_eq!(fixture.answers(), ["*2:7:0"]);
+    assert_eq!(turn(&mut fixture, &lines), (false, vec![9, 10]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guests_error_waits_for_the_sync_of_the_writes_that_it_has_read() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    fixture.run(&["DEPOSIT a 5", "WITHDRAW a 9"]);
+    fixture.run(&["WITHDRAW a 9", "BALANCE a"]);
+    let (commit, mut awaited) = (fixture.vnode.runner.last_commit(), Vec::new());
+    fixture.replies.drain(|reply, _| awaited.push(reply.after));
+    assert!(commit.is_some());
+    assert_eq!(awaited, [commit; 4]);
+}

@@ -31,6 +31,7 @@ pub(super) struct Uncommitted {
     /// The earliest deadline of a written value.
     deadline_ms: Option<u64>,
     saw_expired: bool,
+    is_turn: bool,
 }
 
 impl Uncommitted {
@@ -56,6 +57,15 @@ impl VnodeState {
         if let Some(effects) = self.txn.uncommitted.effects_at_savepoint.take() {
             self.deferrals.pending.truncate(effects);
             self.txn.writes.roll_back_to_savepoint();
+        }
+    }
+
+    /// Discards the running command's writes and effects, but not those of its turn's earlier
+    /// commands.
+    pub(super) fn roll_back_command(&mut self) {
+        match self.txn.uncommitted.is_turn {
+            true => self.roll_back_to_savepoint(),
+            false => self.roll_back(),
         }
     }
 
@@ -109,6 +119,8 @@ impl VnodeState {
     #[doc(hidden)]
     pub fn begin_in_turn(&mut self) {
         self.txn.uncommitted.earlier_bytes += std::mem::take(&mut self.txn.written_bytes);
+        self.txn.uncommitted.is_turn = true;
+        self.deferrals.wait_ms = None;
         self.set_savepoint();
     }
 

@@ -34,7 +34,7 @@ impl Vnode for Courier {
         write("NOTE").arity(-3).key(1).syntax("key word [word ...]").summary("Append to the notes"),
         write("FRAGILE").arity(3).key(1).syntax("key word").summary("NOTE, unless broken is set"),
         read("NOTES").arity(2).key(1).syntax("key"),
-        write("TAKE").arity(3).key(1).syntax("key timeout").summary("Wait for notes, remove them"),
+        write("TAKE").arity(-3).key(1).syntax("key timeout [log]").summary("Await, remove notes"),
         write("MANY").arity(5).key(1).syntax("key start end due").summary("Timers, 1 ms apart"),
         write("LATE").arity(3).key(1).syntax("key due").summary("NOTE how late it runs"),
         write("AGAIN").arity(3).key(1).syntax("key delay").summary("Set a timer for AGAIN"),
@@ -111,6 +111,9 @@ impl Vnode for Courier {
             }
             "NOTES" => return Ok(store::get(key)?.into()),
             "TAKE" => {
+                if let Ok(runs) = command.bytes(3) {
+                    note(runs, b"ran")?;
+                }
                 let notes = store::get(key)?;
                 if !store::delete(key)? {
                     effects::wait(Duration::from_millis(number(2)?))?;
