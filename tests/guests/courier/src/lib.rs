@@ -111,7 +111,7 @@ impl Vnode for Courier {
             }
             "NOTES" => return Ok(store::get(key)?.into()),
             "TAKE" => {
-                if let Ok(runs) = command.bytes(3) {
+                if let Ok(runs) = command.text(3) {
                     note(runs, b"ran")?;
                 }
                 let notes = store::get(key)?;
