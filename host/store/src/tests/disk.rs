@@ -337,7 +337,13 @@ fn store_opens_after_an_interrupted_first_start() {
 fn a_full_write_buffer_causes_one_flush_although_writes_continue() {
     const ROUNDS: u64 = 20;
     let directory = tempfile::tempdir().unwrap();
-    let engine = open(directory.path(), Durability::Never);
+    // Neither the journal's size nor its garbage causes a flush.
+    let settings = DiskSettings {
+        journal_bytes: 16 << 20,
+        table_bytes: 64 << 20,
+        ..tiny(Durability::Never)
+    };
+    let engine = Engine::disk(directory.path(), settings).unwrap();
     let mut store = engine.open("kv", 3).unwrap();
     // Each flush starts a journal segment.
     let segment = || {
