@@ -96,6 +96,7 @@ impl Store for MemoryStore {
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         let mut limits = scan.limits();
         for (row, object) in self.rows.range(scan.from) {
+            let object = object.unwrap_or_default();
             if row.hash > scan.to_hash {
                 break;
             }
@@ -108,7 +109,7 @@ impl Store for MemoryStore {
 
     fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         let mut rows = self.rows.range_back(before);
-        let visited = rows.try_for_each(|(row, object)| visit(row, object));
+        let visited = rows.try_for_each(|(row, object)| visit(row, object.unwrap_or_default()));
         Ok(Page::after(visited))
     }
 

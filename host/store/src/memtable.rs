@@ -4,7 +4,6 @@
 //! order, so they sort them, and an insert normally just appends.
 
 mod order;
-mod row;
 #[cfg(test)]
 mod tests;
 
@@ -16,15 +15,15 @@ use hashbrown::HashTable;
 use parking_lot::Mutex;
 
 use self::order::Order;
-use self::row::{Arena, Row};
 use super::layers::Layered;
+use super::row::Row;
 use super::sealed::checksum;
 use super::{RowKey, is_bulk};
 
 /// The most unsorted rows, which bounds the pause of a scan. Beyond it, each insert sorts one row.
 const UNSORTED_MAX: usize = if cfg!(test) { 200 } else { 8192 };
 /// The typical memory of a row besides its key and object.
-const OVERHEAD_BYTES: usize = 80;
+const OVERHEAD_BYTES: usize = 72;
 
 #[derive(Debug)]
 pub(super) struct Memtable {
@@ -35,10 +34,7 @@ pub(super) struct Memtable {
     seed: u64,
     /// Shared with iterators, so that the flush holds no lock while it writes the rows.
     order: Mutex<Arc<Order>>,
-    arena: Arena,
     bytes: usize,
-    /// The bytes that rows have left unused in the arena.
-    garbage: usize,
     has_bulk: bool,
 }
 
@@ -68,9 +64,7 @@ impl Default for Memtable {
             index: HashTable::new(),
             seed: RandomState::new().hash_one(()),
             order: Mutex::default(),
-            arena: Arena::default(),
             bytes: 0,
-            garbage: 0,
             has_bulk: false,
         }
     }
@@ -89,7 +83,7 @@ impl Memtable {
 
     /// The approximate memory use of the rows.
     pub(super) fn footprint(&self) -> usize {
-        self.bytes + self.garbage + self.len() * OVERHEAD_BYTES
+        self.bytes + self.len() * OVERHEAD_BYTES
     }
 
     /// Whether any row is a [bulk row](is_bulk).
@@ -100,32 +94,22 @@ impl Memtable {
     /// The row's object; `Some(None)` if it is marked as removed, `None` if it is absent.
     pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
         let number = self.find(row, self.digest(row))?;
-        Some(self.rows.get(number)?.entry().1)
+        Some(self.rows.get(number)?.parts().1)
     }
 
     /// Stores a row's object, or marks the row as removed. Returns what [`get`](Self::get) would
     /// have returned before, with the size of the key and the object in place of the object.
-    ///
-    /// `is_new` hints that no older layer has the row. It only decides how the row is allocated.
-    pub(super) fn put(
-        &mut self,
-        entry @ (row, object): Layered<'_>,
-        is_new: impl FnOnce() -> bool,
-    ) -> Option<Option<usize>> {
+    pub(super) fn put(&mut self, row: RowKey<'_>, object: Option<&[u8]>) -> Option<Option<usize>> {
         let digest = self.digest(row);
         self.bytes += row.key.len() + object.map_or(0, <[u8]>::len);
         let Some(old) = self.find(row, digest).and_then(|at| self.rows.get_mut(at)) else {
             self.has_bulk |= is_bulk(row);
-            let added = match is_new() {
-                true => self.arena.pack(entry),
-                false => Row::new(entry),
-            };
-            self.append(added, digest);
+            self.append(Row::new(row, object), digest);
             return None;
         };
-        let before = old.entry().1.map(|_| old.size());
+        let before = old.parts().1.map(|_| old.size());
         self.bytes -= old.size();
-        self.garbage += old.set(entry);
+        old.set(row, object);
         Some(before)
     }
 

@@ -81,10 +81,7 @@ impl Overlay {
         let after = change
             .object
             .map(|object| change.row.key.len() + object.len());
-        // Private and internal rows never count as live, so the frozen rows are asked too.
-        let is_frozen = |frozen: &Frozen| frozen.rows.get(change.row).is_some();
-        let is_new = || !change.live.before && !self.frozen.as_ref().is_some_and(is_frozen);
-        let before = match self.active.put((change.row, change.object), is_new) {
+        let before = match self.active.put(change.row, change.object) {
             Some(known) => known,
             None => match self
                 .frozen

@@ -1,27 +1,30 @@
-//! One row of the memory backend.
+//! One row in memory.
 
 use std::cmp;
 
 use crate::RowKey;
 
+/// A flag in the key length: the row was removed, so it must hide the same row in older layers.
+const REMOVED: u16 = 1 << 15;
 /// How many bytes of a key are searched for the end of its tag.
 const TAG_BYTES_MAX: usize = 128;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Row {
     hash: u64,
     sketch: u64,
-    /// The encoded row: the key's length as a `u16`, the key and the object.
+    /// The encoded row: the key's length (a u16 that includes the `REMOVED` bit), then the key,
+    /// then the object.
     bytes: Box<[u8]>,
 }
 
 impl Row {
-    #[expect(clippy::cast_possible_truncation, reason = "Batch refuses longer keys")]
-    pub(super) fn new(row: RowKey<'_>, object: &[u8]) -> Self {
-        let mut bytes = Vec::with_capacity(2 + row.key.len() + object.len());
-        bytes.extend_from_slice(&(row.key.len() as u16).to_ne_bytes());
+    pub(super) fn new(row: RowKey<'_>, object: Option<&[u8]>) -> Self {
+        let value = object.unwrap_or_default();
+        let mut bytes = Vec::with_capacity(2 + row.key.len() + value.len());
+        bytes.extend_from_slice(&head(row.key, object).to_ne_bytes());
         bytes.extend_from_slice(row.key);
-        bytes.extend_from_slice(object);
+        bytes.extend_from_slice(value);
         Self {
             hash: row.hash,
             sketch: sketch(row.key),
@@ -40,12 +43,15 @@ impl Row {
 
     /// Returns the row's key and object. The code tolerates malformed bytes, but a row built by
     /// `new` is never malformed.
-    pub(super) fn parts(&self) -> (&[u8], &[u8]) {
+    pub(super) fn parts(&self) -> (&[u8], Option<&[u8]>) {
         let Some((head, rest)) = self.bytes.split_first_chunk() else {
-            return (&[], &[]);
+            return (&[], None);
         };
-        rest.split_at_checked(u16::from_ne_bytes(*head).into())
-            .unwrap_or((rest, &[]))
+        let head = u16::from_ne_bytes(*head);
+        let (key, object) = rest
+            .split_at_checked(usize::from(head & !REMOVED))
+            .unwrap_or((rest, &[]));
+        (key, (head & REMOVED == 0).then_some(object))
     }
 
     pub(super) fn key(&self) -> RowKey<'_> {
@@ -55,7 +61,7 @@ impl Row {
         }
     }
 
-    pub(super) fn entry(&self) -> (RowKey<'_>, &[u8]) {
+    pub(super) fn entry(&self) -> (RowKey<'_>, Option<&[u8]>) {
         (self.key(), self.parts().1)
     }
 
@@ -82,10 +88,16 @@ impl Row {
 
     /// Replaces the row's object. If the length is unchanged, overwrites it in place to avoid an
     /// allocation.
-    pub(super) fn set(&mut self, row: RowKey<'_>, object: &[u8]) {
-        match self.bytes.get_mut(2 + row.key.len()..) {
-            Some(old) if old.len() == object.len() => old.copy_from_slice(object),
-            _ => *self = Self::new(row, object),
+    pub(super) fn set(&mut self, row: RowKey<'_>, object: Option<&[u8]>) {
+        let value = object.unwrap_or_default();
+        if self.bytes.len() != 2 + row.key.len() + value.len() {
+            *self = Self::new(row, object);
+            return;
+        }
+        let (old_head, rest) = self.bytes.split_at_mut(2);
+        old_head.copy_from_slice(&head(row.key, object).to_ne_bytes());
+        if let Some(old) = rest.get_mut(row.key.len()..) {
+            old.copy_from_slice(value);
         }
     }
 }
@@ -114,6 +126,14 @@ pub(super) fn sketch(key: &[u8]) -> u64 {
     }
 }
 
+/// Encodes a key's length with the `REMOVED` flag. Keys are at most `KEY_BYTES_MAX` long, which
+/// leaves the highest bit free.
+#[expect(clippy::cast_possible_truncation, reason = "Batch refuses longer keys")]
+fn head(key: &[u8], object: Option<&[u8]>) -> u16 {
+    let len = key.len() as u16 & !REMOVED;
+    if object.is_some() { len } else { len | REMOVED }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -127,7 +147,7 @@ mod tests {
         ) {
             let [one, other] = ends.map(|end| [b"{tag}", &end[..]].concat());
             let [one, other] = [&one, &other].map(|key| RowKey { hash: 7, key });
-            let order = Row::new(one, b"").likely_order(other, sketch(other.key));
+            let order = Row::new(one, None).likely_order(other, sketch(other.key));
             prop_assert_eq!(order, one.cmp(&other));
         }
     }

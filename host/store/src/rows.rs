@@ -100,7 +100,7 @@ impl Rows {
     /// The row's object.
     pub(super) fn get(&self, row: RowKey<'_>) -> Option<&[u8]> {
         let (chunk, at) = self.find(row);
-        Some(self.chunks.get(chunk)?.get(at.ok()?)?.parts().1)
+        self.chunks.get(chunk)?.get(at.ok()?)?.parts().1
     }
 
     /// Stores a row's object.
@@ -115,9 +115,9 @@ impl Rows {
         match rows.and_then(|rows| rows.get_mut(found.ok()?)) {
             Some(old) => {
                 self.bytes -= old.size();
-                old.set(row, object);
+                old.set(row, Some(object));
             }
-            None => self.insert((chunk, at), Row::new(row, object)),
+            None => self.insert((chunk, at), Row::new(row, Some(object))),
         }
     }
 
@@ -168,7 +168,7 @@ impl Rows {
     pub(super) fn range_back(
         &self,
         before: RowKey<'_>,
-    ) -> impl Iterator<Item = (RowKey<'_>, &[u8])> + use<'_> {
+    ) -> impl Iterator<Item = (RowKey<'_>, Option<&[u8]>)> + use<'_> {
         let (hash, (chunk, Ok(at) | Err(at))) = (before.hash, self.find(before));
         let earlier = self.chunks.iter().take(chunk).rev().map(Vec::as_slice);
         let own = self.chunks.get(chunk).and_then(|rows| rows.get(..at));
@@ -369,7 +369,7 @@ pub(super) struct Range<'a> {
 }
 
 impl<'a> Iterator for Range<'a> {
-    type Item = (RowKey<'a>, &'a [u8]);
+    type Item = (RowKey<'a>, Option<&'a [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -411,7 +411,7 @@ mod tests {
             hash in 0_u64..9,
         ) {
             all.sort_unstable();
-            let row = |hash: &u64| Row::new(RowKey { hash: *hash, key: b"" }, b"");
+            let row = |hash: &u64| Row::new(RowKey { hash: *hash, key: b"" }, None);
             let rows: Vec<_> = all.iter().map(row).collect();
             let first = all.partition_point(|other| *other < hash);
             for near in 0..=CHUNK_ROWS {
@@ -481,15 +481,15 @@ mod tests {
                     6 => rows.expect(hash, Ahead::Near),
                     _ => {
                         rows.put(row, &object);
-                        model.insert((hash, key), object);
+                        model.insert((hash, key), Some(object));
                     }
                 }
             }
             prop_assert_eq!(rows.len, model.len());
-            let bytes: usize = model.values().map(|object| 2 + object.len()).sum();
+            let bytes: usize = model.values().map(|object| 2 + object.as_ref().map_or(0, Vec::len)).sum();
             prop_assert_eq!(rows.bytes(), bytes);
             for ((hash, key), object) in &model {
-                prop_assert_eq!(rows.get(RowKey { hash: *hash, key }), Some(&**object));
+                prop_assert_eq!(rows.get(RowKey { hash: *hash, key }), object.as_deref());
             }
             let start = (from.0, from.1.to_be_bytes());
             let row = RowKey { hash: start.0, key: &start.1 };
@@ -501,7 +501,7 @@ mod tests {
                 let seen: Vec<_> = rows.range(bound).map(|(row, object)| (row.hash, row.key.to_vec(), object)).collect();
                 let want: Vec<_> = model
                     .range((model_bound, Bound::Unbounded))
-                    .map(|((hash, key), object)| (*hash, key.to_vec(), object.as_slice()))
+                    .map(|((hash, key), object)| (*hash, key.to_vec(), object.as_deref()))
                     .collect();
                 prop_assert_eq!(seen, want);
             }

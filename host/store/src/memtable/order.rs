@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::row::Row;
 use crate::RowKey;
+use crate::row::Row;
 
 /// The list is split into chunks of at most this length, so that an insert moves few entries.
 const CHUNK_ROWS: usize = if cfg!(test) { 8 } else { 128 };
@@ -27,7 +27,7 @@ struct Entry {
 
 impl Entry {
     fn key(self, rows: &[Row]) -> &[u8] {
-        rows.get(self.number).map_or(&[], |row| row.key().key)
+        rows.get(self.number).map_or(&[], |row| row.parts().0)
     }
 
     fn compare(self, rows: &[Row], row: RowKey<'_>) -> Ordering {

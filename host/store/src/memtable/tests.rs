@@ -37,7 +37,7 @@ proptest! {
             let old = model.insert(row, object);
             prop_assert_eq!(table.get(row), old);
             let size = old.map(|old| old.map(|old| key.len() + old.len()));
-            prop_assert_eq!(table.put((row, object), || left % 3 > 0), size);
+            prop_assert_eq!(table.put(row, object), size);
         }
         prop_assert_eq!(table.len(), model.len());
         for (row, object) in model {
@@ -45,23 +45,6 @@ proptest! {
             table.evict(row);
             prop_assert_eq!(table.get(row), None);
         }
-        prop_assert_eq!(table.footprint(), table.garbage);
+        prop_assert_eq!(table.footprint(), 0);
     }
-}
-
-#[test]
-fn the_footprint_counts_the_space_that_a_packed_row_leaves_but_only_once() {
-    let row = RowKey { hash: 1, key: b"k" };
-    let garbage_after = |first_bytes: usize, is_new| {
-        let mut table = Memtable::default();
-        for bytes in [first_bytes, first_bytes, 7, 300, 9] {
-            table.put((row, Some(&vec![7; bytes])), || is_new);
-        }
-        assert_eq!(table.get(row), Some(Some(&[7; 9][..])));
-        table.evict(row);
-        table.footprint()
-    };
-    assert_eq!(garbage_after(100, true), 104);
-    assert_eq!(garbage_after(100, false), 0);
-    assert_eq!(garbage_after(1000, true), 0);
 }
