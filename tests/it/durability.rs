@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tests::resp::{Client, Reply, encode};
-use tests::{Node, Starter, arg, eventually, finish, text};
+use tests::{Cluster, Node, Starter, arg, eventually, finish, text};
 
 const WRITERS: usize = 3;
 
@@ -346,4 +346,40 @@ fn a_torn_journal_tail_is_dropped_and_earlier_records_survive() {
         let all = i64::try_from(20 * (turn + 1)).unwrap();
         assert_eq!(node.client().run("DBSIZE"), all.into());
     }
+}
+
+/// A busy machine only makes the replies later, which cannot fail this test.
+#[test]
+fn coverage_pages_and_their_errors_wait_for_the_sync_of_the_writes_that_they_can_see() {
+    const KEYS: u32 = 100;
+    const SYNC_MS: u16 = 1000;
+    let mut cluster = Cluster::of(1, &["--sync", "always", "--ring-size", "8"]);
+    let distortion = cluster.distort();
+    let node = cluster.node(1);
+    let (mut writer, sets) = (
+        node.client(),
+        Vec::from_iter((0..KEYS).map(|nth| encode(&["SET", &format!("k{nth}"), "v"]))),
+    );
+    // A vnode's first write may sync before it runs.
+    writer.pipeline(&sets);
+
+    distortion.delay_syncs(1, SYNC_MS.into());
+    let sent = Instant::now();
+    writer.send(&sets.concat());
+    eventually("the writes to run", || {
+        let ran = node.metric(r#"vnode_commands_total{service="kv",command="SET",outcome="ok"}"#);
+        (ran? >= f64::from(2 * KEYS)).then_some(())
+    });
+    std::thread::scope(|scope| {
+        for (command, fails) in [("KEYS", false), ("SCAN 0", false), ("SCAN 0 COUNT x", true)] {
+            scope.spawn(move || {
+                let reply = node.client().run(command);
+                assert_eq!(matches!(reply, Reply::Error(_)), fails, "{reply:?}");
+                assert!(
+                    sent.elapsed().as_millis() >= u128::from(SYNC_MS),
+                    "{command}"
+                );
+            });
+        }
+    });
 }

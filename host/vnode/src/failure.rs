@@ -298,7 +298,8 @@ impl Failure {
     }
 
     /// Whether the guest itself refused or failed the command. Such a command had no effect.
-    pub(crate) fn is_of_guest(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_guest(&self) -> bool {
         use Failure::{Deadline, Refused, TooBig, Trap};
         matches!(
             self,

@@ -542,8 +542,8 @@ impl ReplyTo {
 /// The result of running one page of a coverage command:
 /// - the page;
 /// - the commit that its reply must wait for;
-/// - if its writes are replicated, a receiver for the outcome. Any reply other than an error means
-///   success.
+/// - if the reply must wait for replicas or for earlier commits, a receiver for the outcome. Any
+///   reply other than an error means success.
 pub type Given = (
     CoveragePage,
     Option<Commit>,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::time::Instant;
+use vnode::failure::Failure;
 use vnode::request::{Replies, Request};
 use vnode::service::CommandStats;
 use vnode::{Vnode, refuse_late, refuse_shed};
@@ -266,7 +267,10 @@ fn run(loan: PoolJob) {
         Work::Page(request) => {
             let cursor = request.cursor.as_deref();
             let answer = vnode.cover(&request.command, cursor, budget, &mut replies);
-            page = Some((request, answer));
+            // A guest's error can reveal what it has read, just as a page does.
+            let is_revealing = answer.as_ref().is_err_and(Failure::is_of_guest);
+            let confirmation = is_revealing.then(|| vnode.confirm(&mut replies));
+            page = Some((request, answer, confirmation));
         }
     }
     if let Some(timer) = timer {
@@ -285,9 +289,8 @@ fn run(loan: PoolJob) {
             cell.requeue(&mut rest);
             cell.put_back(vnode);
         }
-        if let Some((page, answer)) = page {
-            // Ignore a send error: the receiver is dropped when the client disconnects.
-            drop(page.reply.send(answer));
+        if let Some((page, answer, confirmation)) = page {
+            page.answer(answer, confirmation);
         }
         lender.dispatcher.schedule(number);
     };

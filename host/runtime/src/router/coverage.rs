@@ -17,8 +17,6 @@ use vnode::service::Ended;
 use vnode_cluster::FeatureLevel;
 use vnode_protocol::descriptor::{Aggregate, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_protocol::resp::value::Value;
-use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
 use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
@@ -32,7 +30,7 @@ use crate::router::remote_coverage::{self, PageRpc};
 use crate::router::reply::Reply;
 use crate::router::slots;
 use crate::router::{route, scan_cursor, trace};
-use crate::scheduler::blocking_pool::PageRequest;
+use crate::scheduler::blocking_pool::{PageRequest, confirmed};
 use crate::scheduler::inbox::Message;
 use crate::{Runtime, join_all};
 
@@ -669,18 +667,9 @@ async fn local_page(
         reply,
     };
     inbox.send(Message::Page(cell, Box::new(request)));
-    let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
-    if let Some(replicated) = replicated {
-        // The write is already committed on this node, so a failure from here on must not cause a
-        // retry on another node.
-        let ended = "this node stopped before the command's writes were replicated";
-        let done = replicated
-            .await
-            .map_err(|_| Failure::NoReplicas(ended.into()))?;
-        if let Ok(Value::Error { code, message }) = Value::parse(&done, &ReplyLimits::default()) {
-            return Err(Failure::Elsewhere { code, message });
-        }
-        return Ok(page);
+    let (page, after, confirmation) = answer.await.map_err(|_| Failure::Draining)??;
+    if let Some(confirmation) = confirmation {
+        return confirmed(confirmation).await.map(|()| page);
     }
     if let Some(after) = after
         && !runtime.acknowledge.clone().wait_for(after).await

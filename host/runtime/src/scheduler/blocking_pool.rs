@@ -3,6 +3,8 @@
 use tokio::sync::oneshot;
 use vnode::failure::Failure;
 use vnode::request::{Given, Request};
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_wasm::TypedCommand;
 
 pub use crate::executor::pool::{BlockingPool, PoolJob};
@@ -15,6 +17,35 @@ pub struct PageRequest {
     pub cursor: Option<Vec<u8>>,
     /// The channel that receives the page.
     pub reply: oneshot::Sender<Result<Given, Failure>>,
+}
+
+impl PageRequest {
+    /// Sends the answer, after the confirmation if there is one. The client may have gone by then.
+    pub(crate) fn answer(
+        self,
+        answer: Result<Given, Failure>,
+        confirmation: Option<oneshot::Receiver<Vec<u8>>>,
+    ) {
+        let Some(confirmation) = confirmation else {
+            return drop(self.reply.send(answer));
+        };
+        tokio::task::spawn_local(async move {
+            drop(self.reply.send(confirmed(confirmation).await.and(answer)));
+        });
+    }
+}
+
+/// Waits until the data that a page has read or written is durable.
+pub(crate) async fn confirmed(confirmation: oneshot::Receiver<Vec<u8>>) -> Result<(), Failure> {
+    // The page may have committed writes on this node, so it must not be retried on another.
+    let stopped = "this node stopped before the command's data was durable";
+    let outcome = confirmation
+        .await
+        .map_err(|_| Failure::NoReplicas(stopped.into()))?;
+    match Value::parse(&outcome, &ReplyLimits::default()) {
+        Ok(Value::Error { code, message }) => Err(Failure::Elsewhere { code, message }),
+        _ => Ok(()),
+    }
 }
 
 /// The work of a job on the blocking pool.

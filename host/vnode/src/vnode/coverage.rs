@@ -43,16 +43,16 @@ impl Vnode {
         let (page, commit, number) =
             contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
         let consistency = self.guest_version().consistency(number);
-        let ack = match self.replication.is_strong() {
+        let ack = match commit.is_none() || self.replication.is_strong() {
             true => Some(self.confirm(replies)),
-            false => (commit.is_some() && consistency.n > 1)
+            false => (consistency.n > 1)
                 .then(|| self.replicate((command.scope.range, consistency), commit, replies)),
         };
         Ok((page, commit, ack))
     }
 
-    /// Returns a receiver that is notified once all members of a strong range's in-sync set have
-    /// the data that this vnode has just written or read.
+    /// Returns a receiver that is notified once the data that this vnode has just written or read
+    /// is durable: on all members of a strong range's in-sync set, or else in the local store.
     pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
         let consistency = Consistency::single(self.service().request_timeout());
         self.replicate((self.runner.partition(), consistency), None, replies)
