@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Builds the guests that only tests use, and the examples in Python and TypeScript:
-# build-guests.sh [rust|python|javascript|typescript]...   (default: all)
+# build-guests.sh [rust|python|python_extras|javascript|typescript]...
+# The default is the groups in GUEST_GROUPS, or all of them.
 #
-# They go to target/guests. A guest is built again only when its sources, the contract
-# or the version of its compiler change. What a language needs is installed under target/. Exit code 75: a registry
-# cannot be reached.
+# They go to target/guests. A guest is built again only when its sources, the contract or the
+# version of its compiler change. What a language needs is installed under target/. Exit code 75
+# means that a registry cannot be reached.
 set -euo pipefail
 
 COMPONENTIZE_PY=0.25.1
@@ -82,20 +83,27 @@ made() {
 }
 
 python() {
-  polyglot_python
   with_python_sdk queue guests/queue
-  with_python_sdk checkout guests/checkout
   with_python_sdk parity-python tests/conformance/guests/python-parity
   python_tools
 }
 
-# The SDK's linters, and what generated clients need.
+# Only slow tests use these. The checkout compiles pydantic-core, which takes minutes.
+python_extras() {
+  polyglot_python
+  with_python_sdk checkout guests/checkout
+}
+
+# The SDK's linters, and the packages that generated clients and the checkout's native tests need.
 python_tools() {
   local venv=$root/target/python-venv wanted
-  wanted="$WEBSOCKETS $(cat guest-sdk/python/pyproject.toml)"
+  wanted="$WEBSOCKETS $(cat {guests/checkout,guest-sdk/python}/pyproject.toml)"
   if [ "$(cat "$venv/tools.txt" 2>/dev/null)" = "$wanted" ]; then return; fi
-  rm -rf target/python-bindings
-  (cd guest-sdk/python && install python3 build.py --venv "$venv" --bindings "$root/target/python-bindings")
+  for project in guests/checkout guest-sdk/python; do
+    rm -rf target/python-bindings
+    (cd $project && install python3 "$root/guest-sdk/python/build.py" --venv "$venv" \
+      --bindings "$root/target/python-bindings")
+  done
   install "$venv/bin/pip" install --disable-pip-version-check "websockets==$WEBSOCKETS"
   echo "$wanted" >"$venv/tools.txt"
 }
@@ -154,8 +162,8 @@ javascript() {
 }
 
 build() (
-  # Build under a lock, because several tests may need the same guest.
-  exec 9>"$out/.$1.lock"
+  # Build under a lock, because several tests may need the same guest or tools.
+  exec 9>"$out/.${1%_extras}.lock"
   if command -v flock >/dev/null; then flock 9; fi
   "$1"
 )
@@ -164,7 +172,7 @@ if [ $# -gt 0 ]; then
   for language in "$@"; do build "$language"; done
   exit
 fi
-for language in rust python javascript typescript; do
+for language in ${GUEST_GROUPS:-rust python python_extras javascript typescript}; do
   # `set -e` is disabled inside a condition, so check the exit code explicitly.
   code=0
   "$0" "$language" || code=$?

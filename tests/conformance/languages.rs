@@ -45,7 +45,7 @@ impl Guest {
 fn written_in(language: &str) -> Option<PathBuf> {
     match language {
         "rust" => Some(rust("polyglot-rust")),
-        "python" => foreign(language, "polyglot-python"),
+        "python" => foreign("python_extras", "polyglot-python"),
         _ => foreign(language, "polyglot-js"),
     }
 }

@@ -12,11 +12,11 @@ use std::time::Duration;
 use tests::dice::Dice;
 use tests::resp::Reply;
 use tokio::time::sleep;
-use vnode_config::{Config, GuestSource};
+use vnode_config::GuestSource;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::{Change, Guarding, Mode, Settings, State};
 use vnode_ring::{ClusterMap, Rollout, RolloutOptions, Stage, Versions};
-use vnode_server::node::{Shared, inspect};
+use vnode_server::node::Shared;
 use vnode_wasm::Guest;
 
 use crate::client::{Connection, lossless_plans};
@@ -258,10 +258,7 @@ pub(crate) fn components() -> Vec<Component> {
         let bytes = [&std::fs::read(tests::guest(name)).unwrap(), section].concat();
         let file = folder.path().join("guest.wasm");
         std::fs::write(&file, &bytes).unwrap();
-        (
-            inspect(&Config::default(), &GuestSource::File(file)).unwrap(),
-            bytes.into(),
-        )
+        (crate::node::load(&GuestSource::File(file)), bytes.into())
     };
     [
         ("clerk", &b""[..]),

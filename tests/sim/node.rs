@@ -1,6 +1,6 @@
 //! One simulated node, and the simulated operator that runs on it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -85,16 +85,28 @@ pub(crate) struct Served {
     dead_node_timeout: Duration,
 }
 
+/// Compiles a guest once for all tests of the process.
+pub(crate) fn load(source: &GuestSource) -> Arc<Guest> {
+    static LOADED: Mutex<BTreeMap<String, Arc<Guest>>> = Mutex::new(BTreeMap::new());
+    crate::init();
+    let compile = || inspect(&Config::default(), source).unwrap();
+    Arc::clone(
+        LOADED
+            .lock()
+            .unwrap()
+            .entry(source.to_string())
+            .or_insert_with(compile),
+    )
+}
+
 impl Served {
-    /// Loads the default guests, compiled once for all nodes and seeds of a process.
+    /// Loads the default guests.
     pub(crate) fn new(settings: ServiceSettings) -> Served {
         Served::of(&SERVICES.map(GuestSource::parse), settings)
     }
 
     /// Like `new`, with the given guests.
     pub(crate) fn of(sources: &[GuestSource], settings: ServiceSettings) -> Served {
-        crate::init();
-        let load = |source| inspect(&Config::default(), source).unwrap();
         let guests = sources.iter().map(load).collect();
         Served {
             guests,
