@@ -348,32 +348,41 @@ fn a_torn_journal_tail_is_dropped_and_earlier_records_survive() {
     }
 }
 
-/// A busy machine only makes the replies later, which cannot fail this test.
-#[test]
-fn coverage_pages_and_their_errors_wait_for_the_sync_of_the_writes_that_they_can_see() {
+/// Starts a node on which every vnode has applied a write whose sync takes `sync_ms`. Also returns
+/// the writer's connection, and the time at which it sent the writes.
+fn with_unsynced_writes(sync_ms: u32, flags: &[&str]) -> (Cluster, Client, Instant) {
     const KEYS: u32 = 100;
-    const SYNC_MS: u16 = 1000;
-    let mut cluster = Cluster::of(1, &["--sync", "always", "--ring-size", "8"]);
+    let mut cluster = Cluster::of(
+        1,
+        &[&["--sync", "always", "--ring-size", "8"], flags].concat(),
+    );
     let distortion = cluster.distort();
     let node = cluster.node(1);
-    let (mut writer, sets) = (
-        node.client(),
-        Vec::from_iter((0..KEYS).map(|nth| encode(&["SET", &format!("k{nth}"), "v"]))),
-    );
+    let mut writer = node.client();
+    let sets = Vec::from_iter((0..KEYS).map(|nth| encode(&["SET", &format!("k{nth}"), "v"])));
     // A vnode's first write may sync before it runs.
     writer.pipeline(&sets);
 
-    distortion.delay_syncs(1, SYNC_MS.into());
+    distortion.delay_syncs(1, sync_ms.into());
     let sent = Instant::now();
     writer.send(&sets.concat());
     eventually("the writes to run", || {
         let ran = node.metric(r#"vnode_commands_total{service="kv",command="SET",outcome="ok"}"#);
         (ran? >= f64::from(2 * KEYS)).then_some(())
     });
+    (cluster, writer, sent)
+}
+
+/// A busy machine only makes the replies later, which cannot fail this test.
+#[test]
+fn coverage_pages_and_their_errors_wait_for_the_sync_of_the_writes_that_they_can_see() {
+    const SYNC_MS: u32 = 1000;
+    let (cluster, _writer, sent) = with_unsynced_writes(SYNC_MS, &[]);
     std::thread::scope(|scope| {
         for (command, fails) in [("KEYS", false), ("SCAN 0", false), ("SCAN 0 COUNT x", true)] {
+            let mut client = cluster.node(1).client();
             scope.spawn(move || {
-                let reply = node.client().run(command);
+                let reply = client.run(command);
                 assert_eq!(matches!(reply, Reply::Error(_)), fails, "{reply:?}");
                 assert!(
                     sent.elapsed().as_millis() >= u128::from(SYNC_MS),
@@ -382,4 +391,16 @@ fn coverage_pages_and_their_errors_wait_for_the_sync_of_the_writes_that_they_can
             });
         }
     });
+}
+
+#[test]
+fn a_coverage_stream_times_out_on_a_stalled_disk() {
+    let (cluster, _writer, _) = with_unsynced_writes(u32::MAX, &["--coverage-timeout", "200ms"]);
+    let (_, lines) = cluster
+        .node(1)
+        .post("/v1/services/kv/commands/keys", r#"{"stream":true}"#);
+    assert!(
+        lines.contains("coverage_timeout") && !lines.contains("items"),
+        "{lines}"
+    );
 }

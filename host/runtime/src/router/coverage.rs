@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
@@ -114,13 +115,7 @@ pub(crate) async fn run(
             }
         }
     };
-    match tokio::time::timeout(within, joined).await {
-        Ok(reply) => reply,
-        Err(_) => Err(Failure::Timeout {
-            within,
-            limit: "coverage_timeout",
-        }),
-    }
+    in_time(within, joined).await
 }
 
 async fn join_parts(
@@ -455,9 +450,16 @@ pub async fn answer_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> Vec<u8> {
 #[doc(hidden)]
 pub async fn serve_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> remote_coverage::Answer {
     let within = rpc.within();
-    let page = tokio::time::timeout(within, page_for(runtime, rpc)).await;
+    remote_coverage::answer_of(in_time(within, page_for(runtime, rpc)).await)
+}
+
+fn in_time<T>(
+    within: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> impl Future<Output = Result<T, Failure>> {
     let limit = "coverage_timeout";
-    remote_coverage::answer_of(page.unwrap_or(Err(Failure::Timeout { within, limit })))
+    tokio::time::timeout(within, work)
+        .map(move |done| done.unwrap_or(Err(Failure::Timeout { within, limit })))
 }
 
 async fn page_for(runtime: &Arc<Runtime>, rpc: PageRpc) -> Result<CoveragePage, Failure> {
@@ -634,14 +636,20 @@ impl Reader<'_> {
     async fn try_page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
         let (runtime, covered, command) = (self.runtime, &self.covered, self.command.clone());
         let vnode = (self.target.service, covered.partition);
-        if covered.here {
-            return local_page(runtime, vnode, command, cursor).await;
-        }
         let within = match self.until {
             Some(until) => until.saturating_duration_since(Instant::now()),
             None => runtime.limits.coverage_timeout,
         };
-        remote_coverage::page(runtime, &covered.node, vnode, command, cursor, within).await
+        if !covered.here {
+            return remote_coverage::page(runtime, &covered.node, vnode, command, cursor, within)
+                .await;
+        }
+        let page = local_page(runtime, vnode, command, cursor);
+        match self.until {
+            // The caller enforces its own deadline.
+            Some(_) => page.await,
+            None => in_time(within, page).await,
+        }
     }
 }
 
