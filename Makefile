@@ -16,8 +16,8 @@ GUEST_FLAGS := --locked --profile guest --target $(WASM)
 TESTED := --locked --workspace --features vnode-server/sim
 # Cargo leaves these out of --tests and --all-targets, even if they are also named.
 SUITES := --test it --test conformance --test sim
-# Process tests mostly wait, so they run on 1.5 threads per core.
-WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
+# Process tests often wait, so they run on two threads per core.
+WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 2)))
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --test it --test conformance
 SIMULATIONS := $(CARGO) test $(TESTED) --test sim
 # The benchmark runner; see host/benches/README.md.
@@ -65,11 +65,11 @@ host: guests
 
 # Everything that must pass before a change lands. Process tests get the machine to themselves.
 test: SKIP = $(addprefix --skip ,$(SLOW))
-test:
-	@mkdir -p target && rm -f target/times.txt
-	@$(STEP) timed-guests
-	@$(STEP) -j2 timed-compile timed-tools timed-conformance-guests timed-sdks
-	@$(STEP) -j2 timed-lint timed-unit timed-simulate timed-check-pure SKIP='$(SKIP)'
+test: export GUEST_GROUPS = rust python typescript
+test: target/.wasm-targets
+	@rm -f target/times.txt
+	@$(STEP) -j3 timed-compile timed-tools timed-sdks
+	@$(STEP) -j3 timed-simulate timed-unit timed-lint timed-check-pure SKIP='$(SKIP)'
 	@$(STEP) timed-integration SKIP='$(SKIP)'
 	@echo "== all good" && cat target/times.txt
 
@@ -87,18 +87,24 @@ timed-%:
 	@start=$$(date +%s) && $(STEP) $* && \
 	  printf '%5d s  %s\n' $$(($$(date +%s) - start)) $* | tee -a target/times.txt
 
+# CLIPPY_IN_BUILD=yes moves Clippy from `lint` to here. It then checks only the crates that Cargo
+# compiles, so it needs a fresh checkout. Huge pages speed up rustc's allocator.
+compile: export RUSTC_WRAPPER = $(CURDIR)/tests/rustc-wrapper.sh
+compile: export MALLOC_CONF = thp:always,metadata_thp:always
 compile: guests
 	@echo "== host and all tests"
 	@$(CARGO) build $(TESTED) --bins $(SUITES)
-	@RUSTC_WRAPPER=$(CURDIR)/tests/unoptimised-units.sh $(CARGO) build $(TESTED) --tests
+	@$(CARGO) build $(TESTED) --lib --tests $(if $(CLIPPY_IN_BUILD),--bench '*')
 
 lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
+ifneq ($(CLIPPY_IN_BUILD),yes)
 	@$(CARGO) clippy $(TESTED) --all-targets -- -D warnings
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
+endif
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS)) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
 	@shellcheck $(wildcard .ci/* tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/libraries/typescript/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
@@ -114,7 +120,7 @@ unit: guests
 	@$(CARGO) test $(if $(CRATE),--locked --manifest-path host/$(CRATE)/Cargo.toml,$(TESTED)) -- $(FILTER) $(SKIP)
 
 # Deterministic simulation of whole clusters in one process. SIM_SEEDS=1000 runs more seeds.
-simulate: conformance-guests
+simulate: guests conformance-guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
 	@$(SIMULATIONS) -- $(FILTER) $(SKIP)
 
@@ -122,7 +128,7 @@ simulate: conformance-guests
 scale: guests
 	@SCALE_NODES=$${SCALE_NODES:-32} $(SIMULATIONS) -- --nocapture scale::strong_service
 
-conformance-guests: guests
+conformance-guests: target/.wasm-targets
 	@echo "== guests in Python, JavaScript and TypeScript"
 	@tests/conformance/build-guests.sh
 
@@ -208,7 +214,7 @@ docs:
 	@echo "== documentation"
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc $(TESTED) --no-deps --document-private-items
 
-bench: conformance-guests target/dist/host
+bench: guests conformance-guests target/dist/host
 	@$(CARGO) bench --locked --bench micro
 	@$(CARGO) bench --locked --bench micro -- tax
 	@$(CARGO) bench --locked --bench micro -- moves

@@ -139,7 +139,9 @@ fn the_rust_starter_works_in_a_browser_and_passes_its_checks() {
     )
     .unwrap();
     deploy_and_browse(&project);
-    let checks = "cargo fmt --check && cargo test --release --test vnode \
+    // `--release` reuses the macros of that build. The native code needs no optimisation.
+    let checks = "export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 \
+                  && cargo fmt --check && cargo test --release --test vnode \
                   && cargo clippy --release --all-targets -- -D warnings";
     project.check_with_default("rust", checks);
 }
