@@ -744,7 +744,7 @@ mod tests {
         for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {
             let mut rows = Memtable::default();
             for hash in 0..count {
-                rows.put((RowKey { hash, key: b"k" }, object), || true);
+                rows.put(RowKey { hash, key: b"k" }, object);
             }
             tables
                 .ingest([(PLACE, Totals::default(), &rows)].into_iter())
@@ -797,7 +797,7 @@ mod tests {
         // was just rewritten.
         let mut rows = Memtable::default();
         for hash in 0..ROWS {
-            rows.put((RowKey { hash, key: b"k" }, Some(b"new")), || true);
+            rows.put(RowKey { hash, key: b"k" }, Some(b"new"));
         }
         let run = [(PLACE, Totals::default(), &rows)];
         tables.ingest(run.into_iter()).unwrap();
@@ -844,8 +844,8 @@ mod tests {
     fn flush_small_run(tables: &Tables, nth: u64) -> Result<(), StoreError> {
         let mut rows = Memtable::default();
         let row = |hash| RowKey { hash, key: b"k" };
-        rows.put((row(ROWS / 2 + nth), None), || true);
-        rows.put((row(ROWS - 1), Some(&nth.to_le_bytes())), || true);
+        rows.put(row(ROWS / 2 + nth), None);
+        rows.put(row(ROWS - 1), Some(&nth.to_le_bytes()));
         tables.ingest([(PLACE, Totals::default(), &rows)].into_iter())
     }
 
@@ -939,7 +939,7 @@ mod tests {
         };
         let row = RowKey { hash: 1, key: b"k" };
         let mut rows = Memtable::default();
-        rows.put((row, Some(b"v")), || true);
+        rows.put(row, Some(b"v"));
         let run = |partition| (place(partition), Totals::default(), &rows);
         tables.ingest([run(1)].into_iter()).unwrap();
         assert_eq!(files(), 1);
