@@ -351,24 +351,28 @@ fn a_torn_journal_tail_is_dropped_and_earlier_records_survive() {
 /// Starts a node on which every vnode has applied a write whose sync takes `sync_ms`. Also returns
 /// the writer's connection, and the time at which it sent the writes.
 fn with_unsynced_writes(sync_ms: u32, flags: &[&str]) -> (Cluster, Client, Instant) {
-    const KEYS: u32 = 100;
-    let mut cluster = Cluster::of(
-        1,
-        &[&["--sync", "always", "--ring-size", "8"], flags].concat(),
-    );
+    const KEYS: u64 = 100;
+    let own = ["--sync=always", "--ring-size=8", "--n=1", "--r=1", "--w=1"];
+    let mut cluster = Cluster::of(1, &[&own, flags].concat());
     let distortion = cluster.distort();
     let node = cluster.node(1);
     let mut writer = node.client();
-    let sets = Vec::from_iter((0..KEYS).map(|nth| encode(&["SET", &format!("k{nth}"), "v"])));
+    let sets = |prefix: &str| {
+        Vec::from_iter((0..KEYS).map(|nth| encode(&["SET", &format!("{prefix}{nth}"), "v"])))
+    };
     // A vnode's first write may sync before it runs.
-    writer.pipeline(&sets);
+    writer.pipeline(&sets("old"));
 
     distortion.delay_syncs(1, sync_ms.into());
     let sent = Instant::now();
-    writer.send(&sets.concat());
-    eventually("the writes to run", || {
-        let ran = node.metric(r#"vnode_commands_total{service="kv",command="SET",outcome="ok"}"#);
-        (ran? >= f64::from(2 * KEYS)).then_some(())
+    writer.send(&sets("new").concat());
+    eventually("the writes to be applied", || {
+        let answer = node.json("/v1/vnodes");
+        let objects = answer["vnodes"]
+            .as_array()?
+            .iter()
+            .map(|one| one["objects"].as_u64());
+        (objects.sum::<Option<u64>>()? == 2 * KEYS).then_some(())
     });
     (cluster, writer, sent)
 }

@@ -14,7 +14,7 @@ use vnode_cluster::join::JoinError;
 use vnode_config::{Config, Consistency, GuestSource, ServiceSettings};
 use vnode_handoff::partition_sizes::has_rows;
 use vnode_ring::{Change, ClusterMap, MapEvent, MemberStatus, NodeName, Staged};
-use vnode_server::node::{Addresses, Shared, inspect, simulated};
+use vnode_server::node::{Addresses, Shared, component, inspect, simulated};
 use vnode_store::Simulated;
 use vnode_wasm::Guest;
 
@@ -87,14 +87,14 @@ pub(crate) struct Served {
 
 /// Compiles a guest once for all tests of the process.
 pub(crate) fn load(source: &GuestSource) -> Arc<Guest> {
-    static LOADED: Mutex<BTreeMap<String, Arc<Guest>>> = Mutex::new(BTreeMap::new());
+    static LOADED: Mutex<BTreeMap<Vec<u8>, Arc<Guest>>> = Mutex::new(BTreeMap::new());
     crate::init();
     let compile = || inspect(&Config::default(), source).unwrap();
     Arc::clone(
         LOADED
             .lock()
             .unwrap()
-            .entry(source.to_string())
+            .entry(component(source).unwrap())
             .or_insert_with(compile),
     )
 }
