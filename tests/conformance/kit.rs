@@ -124,6 +124,9 @@ fn project(template: &str, folder: &Path) -> PathBuf {
         &name,
         "--template",
         template,
+        // Cargo would compile each project's copy of the SDK again. The tutorials test a copy.
+        "--sdk",
+        arg(&root().join("guest-sdk")),
     ]));
     assert!(made.status.success(), "{}", tests::text(&made));
     let project = folder.join(&name);
