@@ -22,7 +22,7 @@ fail() {
 }
 
 # start_node NAME FLAGS...: starts a node on free ports and waits until it is ready.
-# Sets node_pid and node_http.
+# Sets node_pid, node_http and, if the node serves a web application, node_web.
 # The data directory is $work/NAME, so that a second start finds what the first one left.
 start_node() {
     local name=$1 log=$work/$1.log
@@ -36,6 +36,7 @@ start_node() {
         sleep 0.002
     done
     node_http=$(sed -n 's/^http *\(http:[^ ]*\).*/\1/p' "$log" | head -1)
+    node_web=$(sed -n 's/^web *\(http:[^ ]*\).*/\1/p' "$log")
     [ -n "$node_http" ] || { cat "$log" >&2; fail "the node did not say where it listens"; }
 }
 

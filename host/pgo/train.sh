@@ -1,43 +1,98 @@
 #!/usr/bin/env bash
-# train.sh BINARY: puts an instrumented host under load for about a minute, on one, two and three
-# nodes. Each process writes its counters when it exits.
+# train.sh BINARY: puts an instrumented host under load for a few minutes, on one to three nodes.
+# Each process writes its counters when it exits. The compiler treats code that never ran as cold,
+# so every path whose speed matters needs a load here. Needs `make guests` and curl.
 # shellcheck disable=SC1091,SC2154
-set -eu
+set -euo pipefail
 host=$(realpath "${1:?usage: train.sh BINARY}")
-. "$(dirname "$0")/../../tests/nodes.sh"
+root=$(dirname "$0")/../..
+. "$root/tests/nodes.sh"
 
-# Workload, pipeline depth and value size.
-loads=("write 1 100B" "read 1 100B" "write 16 100B" "read 16 100B"
-    "mixed 16 20B" "mixed 64 1KB" "counter 4 20B" "scan 1 100B")
+# bench FLAGS...
+bench() {
+    "$host" -e "$node_http" bench run --workers 50 --duration 1500ms --out "$work/report" "$@" \
+        >"$work/bench.log" 2>&1 || { cat "$work/bench.log" >&2; fail "the load '$*' failed"; }
+    rm -rf "$work/report"
+}
 
-# load ENDPOINT
-load() {
+causal_load() {
     local shape workload pipeline value
-    for shape in "${loads[@]}"; do
+    for shape in {write,read}" "{1,16}" 100B" "mixed 16 20B" "mixed 64 1KB" "counter 4 20B" \
+        "scan 1 100B"; do
         read -r workload pipeline value <<<"$shape"
-        "$host" -e "$1" bench run --workload "$workload" --pipeline "$pipeline" --value "$value" \
-            --workers 50 --duration 1500ms --out "$work/report" >"$work/bench.log" 2>&1 ||
-            { cat "$work/bench.log" >&2; fail "the load '$shape' failed"; }
-        rm -rf "$work/report"
+        bench --workload "$workload" --pipeline "$pipeline" --value "$value"
     done
 }
 
-# serve NODES REPLICAS STORAGE
+# commands TEMPLATE...: sends each command without pipelining and with it.
+commands() {
+    local command pipeline
+    for command; do
+        for pipeline in 1 16; do
+            bench --keys 10000 --pipeline "$pipeline" --command "$command"
+        done
+    done
+}
+
+strong_load() {
+    commands "SET key:{key} {value}" "GET key:{key}" "ZADD scores {key} {key}" \
+        "DEPOSIT w{key} 100" "STATEMENT w{key}" "TRANSFER w{key} 1 shop"
+    requests 5000 "$node_http/v1/services/wallet/commands/DEPOSIT" --data '{"args":["w","1"]}'
+    "$host" -e "$node_http" service set wallet --history 1h >/dev/null
+    commands "DEPOSIT w{key} 1"
+}
+
+# request URL FLAGS...
+request() {
+    curl --no-progress-meter --fail --noproxy '*' --header 'content-type: application/json' "$@"
+}
+
+# requests COUNT URL FLAGS...: curl expands the range in the fragment, which it does not send.
+requests() {
+    request "$2#[1-$1]" --parallel --fail-early "${@:3}" >/dev/null
+}
+
+# field NAME: prints a string field of the JSON on standard input.
+field() {
+    grep -o "\"$1\":\"[^\"]*" | cut -d '"' -f 4
+}
+
+web_load() {
+    local api=$node_web/api token slug
+    local user='{"user":{"username":"ada","email":"ada@example.com","password":"password"}}'
+    local article='{"article":{"title":"Title","description":"d","body":"b","tagList":["tag"]}}'
+    token=$(request "$api/users" --data "$user" | field token)
+    local signed_in=(--header "authorization: Token $token")
+    slug=$(request "$api/articles" "${signed_in[@]}" --data "$article" | field slug)
+    requests 200 "$api/articles" "${signed_in[@]}" --data "$article"
+    requests 2000 "$api/articles" "${signed_in[@]}"
+    requests 10000 "$api/articles/$slug" "${signed_in[@]}"
+    requests 5000 "$api/articles/$slug/comments" "${signed_in[@]}" --data '{"comment":{"body":"b"}}'
+    requests 500 "$api/articles/$slug/favorite" "${signed_in[@]}" --data '{}'
+}
+
+# serve LOAD NODES FLAGS...: starts a cluster, and runs the function LOAD against its last node.
 serve() {
-    local node first='' pids=()
-    echo "   nodes: $1, replicas: $2, storage: $3"
-    for node in $(seq "$1"); do
-        start_node "$1-$3-$node" --vnode kv --vnode counter --n "$2" --storage "$3" \
-            ${first:+--join "$first" --auto-commit}
+    local load=$1 count=$2 node first='' pids=()
+    shift 2
+    echo "   $load on $count node(s)"
+    for node in $(seq "$count"); do
+        rm -rf "${work:?}/$node"
+        start_node "$node" "$@" ${first:+--join "$first" --auto-commit}
         first=${first:-$node_http}
         pids+=("$node_pid")
     done
     "$host" -e "$first" cluster wait >/dev/null
-    load "$first"
+    "$load"
     for node in "${pids[@]}"; do stop "$node"; done
 }
 
-serve 1 1 memory
-serve 1 1 disk
-serve 2 1 memory
-serve 3 3 memory
+causal=(--vnode kv --vnode counter)
+serve causal_load 1 "${causal[@]}" --n 1 --storage memory
+serve causal_load 1 "${causal[@]}" --n 1
+serve causal_load 2 "${causal[@]}" --n 1 --storage memory
+serve causal_load 3 "${causal[@]}" --storage memory
+for count in 1 3; do
+    serve strong_load "$count" --vnode redis --vnode wallet
+done
+serve web_load 1 --vnode "$root/target/guests/conduit.wasm"
