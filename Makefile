@@ -101,7 +101,7 @@ lint: guests tools
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
-ifneq ($(CLIPPY_IN_BUILD),yes)
+ifeq ($(CLIPPY_IN_BUILD),)
 	@$(CARGO) clippy $(TESTED) --all-targets -- -D warnings
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 endif

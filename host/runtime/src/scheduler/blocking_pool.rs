@@ -35,7 +35,7 @@ impl PageRequest {
     }
 }
 
-/// Waits until the data that a page has read or written is durable.
+/// Waits for the confirmation of the data that a page has read or written; see `Vnode::confirm`.
 pub(crate) async fn confirmed(confirmation: oneshot::Receiver<Vec<u8>>) -> Result<(), Failure> {
     // The page may have committed writes on this node, so it must not be retried on another.
     let stopped = "this node stopped before the command's data was durable";

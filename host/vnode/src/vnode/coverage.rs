@@ -52,7 +52,8 @@ impl Vnode {
     }
 
     /// Returns a receiver that is notified once the data that this vnode has just written or read
-    /// is durable: on all members of a strong range's in-sync set, or else in the local store.
+    /// is durable: on all members of a strong range's in-sync set, or else in the local store. As
+    /// with a keyed read, a failed sync of a causal service ends the wait without an error.
     pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
         let consistency = Consistency::single(self.service().request_timeout());
         self.replicate((self.runner.partition(), consistency), None, replies)
