@@ -75,7 +75,6 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
                 Ok(()) => drop(done.insert(service.index, now)),
                 Err(why) => {
                     let (service, version) = (service.name(), &**version.version());
-                    tracing::warn!(service, version, why, "schema migration failed; retrying");
                     worker::note(Stop::in_view(&view, format!("{service} {version}: {why}")));
                 }
             }
