@@ -74,13 +74,13 @@ impl RowCache {
     }
 
     /// Evicts a row that is about to change. Returns the size of its key and object, if it was
-    /// cached.
+    /// cached, or 0 if its absence was.
     pub(super) fn remove(&mut self, row: RowKey<'_>) -> Option<usize> {
         if self.entries.is_empty() {
             return None;
         }
         let (_, entry) = self.entries.remove(&cache_key(row))?;
-        Some(row.key.len() + entry.object_of(row)??.len())
+        Some(entry.object_of(row)?.map_or(0, |_| entry.bytes.len()))
     }
 
     /// Sets the cache's size limit. All open stores share one budget, so the limit changes when a

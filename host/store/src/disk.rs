@@ -8,9 +8,9 @@
 //! get   <- active <- frozen <- cache <- tables
 //! ```
 //!
-//! A partition's overlay is locked by its store and, briefly, by the flush. The journal's lock is
-//! taken inside the overlay's, never the other way round, so that a flush that has sealed a segment
-//! finds each of its commits in an overlay.
+//! A partition's overlay is locked by its store and, briefly, by a flush or recount. The journal's
+//! lock is taken inside the overlay's, never the other way round, so that a flush that has sealed a
+//! segment finds each of its commits in an overlay.
 
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ use super::layers;
 use super::overlay::Overlay;
 use super::purge::Purges;
 use super::space::Space;
-use super::tables::{Io, Tables, Totals, flushed_bytes, resolve};
+use super::tables::{Io, Tables, resolve};
 use super::{
     Ahead, Batch, Change, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
@@ -51,6 +51,8 @@ pub(super) struct Shared {
     pub(super) flush: Flush,
     pub(super) purges: Purges,
     pub(super) space: Space,
+    /// Held during a recount, of which an overlay can follow only one.
+    pub(super) recounting: Mutex<()>,
     /// The memory, in bytes, used by written rows that are not yet being flushed, summed over all
     /// partitions.
     pub(super) dirty: AtomicU64,
@@ -129,10 +131,30 @@ impl Shared {
     /// Counts the change of a bulk row towards the next flush, and returns the row's flushed size.
     #[cold]
     fn note_bulk(&self, place: PartitionKey, change: &Change<'_>) -> Option<usize> {
-        let flushed = flushed_bytes(&self.tables, (place, change.row));
+        let flushed = self
+            .tables
+            .row_bytes((place, change.row), &mut Vec::new(), Io::Blocking);
         let bytes = change.object.map(<[u8]>::len).or(flushed);
         self.tables.bulk.note_change(bytes.unwrap_or(0));
         flushed
+    }
+
+    /// The size of the row in the tables that a change replaces, if no cache has it. `None` leaves
+    /// the row to the next recount.
+    fn replaced_bytes(
+        &self,
+        place: PartitionKey,
+        change: &Change<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> Option<usize> {
+        let io = match (change.live.before, change.live.after, change.object) {
+            // A new key replaces at most a tombstone, which is not worth a lookup.
+            (false, true, _) => return None,
+            // A private or internal row, which is usually new or has just been read.
+            (false, false, Some(_)) => Io::NonBlocking,
+            _ => Io::Blocking,
+        };
+        self.tables.row_bytes((place, change.row), scratch, io)
     }
 
     fn cache_share(&self) -> u64 {
@@ -188,9 +210,6 @@ pub(super) struct DiskStore {
     lease: Lease,
     cache: RowCache,
     misses: Misses,
-    /// A copy of the partition's row count and size, which can be read without locking the overlay.
-    /// Only this store changes these totals.
-    totals: Totals,
     /// The buffer for the object that `get` returns.
     object: Vec<u8>,
     scratch: Vec<u8>,
@@ -209,9 +228,7 @@ impl DiskStore {
     ) -> Self {
         shared.open.fetch_add(1, Ordering::Relaxed);
         let cache = RowCache::new(shared.cache_share());
-        let totals = slot.lock().totals;
         Self {
-            totals,
             shared,
             slot,
             place,
@@ -334,7 +351,7 @@ impl DiskStore {
             },
         );
         if matches!(stopped, Ok(None)) && limits.first && !has_skipped && scan.is_whole() {
-            self.totals = overlay.found_empty();
+            overlay.found_empty();
         }
         drop(overlay);
         let stopped = stopped.map_err(|error| self.note_scan_error(error, scan.to_hash))?;
@@ -422,19 +439,22 @@ impl Store for DiskStore {
         }
         let mut overlay = self.slot.lock();
         let commit = self.shared.journal.append(self.place, batch)?;
-        let before = overlay.active.footprint() as u64;
+        let (before, in_tables) = (overlay.active.footprint() as u64, overlay.in_tables);
         for change in batch.changes() {
             // Only a row that is not in the overlay can be in the cache.
             overlay.apply(&change, || {
                 let cached = self.cache.remove(change.row);
                 match is_bulk(change.row) {
                     true => self.shared.note_bulk(self.place, &change),
-                    false => cached,
+                    false if !in_tables => Some(0),
+                    false => cached.or_else(|| {
+                        self.shared
+                            .replaced_bytes(self.place, &change, &mut self.scratch)
+                    }),
                 }
             });
         }
         overlay.totals.commit = commit.0;
-        self.totals = overlay.totals;
         let after = overlay.active.footprint() as u64;
         // Update `dirty` while holding the overlay's lock, so that a flush subtracts exactly what
         // was added. If the rows shrank, the wrapping addition subtracts the difference.
@@ -498,7 +518,7 @@ impl Store for DiskStore {
     }
 
     fn stats(&self) -> Stats {
-        let totals = self.totals;
+        let totals = self.slot.lock().totals;
         Stats {
             live: totals.live,
             bytes: totals.bytes.max(totals.guessed.into()),
@@ -533,7 +553,7 @@ impl Store for DiskStore {
         self.apply(&batch)?;
         self.dropped = last;
         if page == Page::Last {
-            self.totals = self.slot.lock().found_empty();
+            self.slot.lock().found_empty();
             self.dropped = None;
         }
         Ok(page)

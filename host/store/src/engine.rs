@@ -25,7 +25,7 @@ use super::overlay::Overlay;
 use super::purge::Purges;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
-use super::tables::{Tables, flushed_bytes};
+use super::tables::{Io, Tables};
 use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
 use crate::vital::Vital;
 
@@ -432,6 +432,7 @@ impl Disk {
                 flush: Flush::default(),
                 purges: Purges::open(path),
                 space: Space::new(path, &settings),
+                recounting: Mutex::new(()),
                 dirty: AtomicU64::new(dirty),
                 open: AtomicUsize::new(0),
                 closing: AtomicBool::new(false),
@@ -653,8 +654,11 @@ fn replay(
     if commit <= overlay.totals.commit {
         return Ok(());
     }
+    let mut scratch = Vec::new();
     for change in &mut changes {
-        overlay.apply(&change, || flushed_bytes(tables, (place, change.row)));
+        overlay.apply(&change, || {
+            tables.row_bytes((place, change.row), &mut scratch, Io::Blocking)
+        });
     }
     overlay.totals.commit = commit;
     if changes.is_whole() {

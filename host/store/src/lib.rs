@@ -38,6 +38,7 @@ mod overlay;
 pub mod prefetch;
 mod purge;
 mod reclaim;
+mod recount;
 mod recovery;
 mod reserve;
 mod row;
@@ -119,9 +120,9 @@ pub struct Stats {
     pub live: u64,
     /// The total size of keys and objects in bytes, including tombstones.
     ///
-    /// On disk this is a close estimate, because overwriting an uncached row does not read the old
-    /// row's size. The value is 0 only if there are no rows. An empty store may report more than 0
-    /// until the next full scan.
+    /// On disk it can be off until a scrub, if a write could not read the row that it replaced. The
+    /// value is 0 only if there are no rows. An empty store may then report more than 0 until the
+    /// next full scan.
     pub bytes: u64,
 }
 

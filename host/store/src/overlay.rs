@@ -5,8 +5,12 @@
 //! frozen row stays in memory until it is overwritten or the next flush begins, so that recent
 //! writes can be read without the disk. The overlay does no I/O.
 
+mod tally;
+
 use std::sync::Arc;
 
+pub(super) use self::tally::SizedRow;
+use self::tally::Tally;
 use super::RowKey;
 use super::batch::Change;
 use super::memtable::Memtable;
@@ -22,6 +26,12 @@ pub(super) struct Overlay {
     pub(super) totals: Totals,
     /// Whether the tables may have rows of this partition.
     pub(super) in_tables: bool,
+    /// Whether the size in `totals` comes from an earlier run of the node, or includes a guess.
+    needs_recount: bool,
+    /// The recount that is under way.
+    tally: Option<Tally>,
+    /// Whether the next flush must store `totals` even if no row has changed.
+    has_corrected_totals: bool,
 }
 
 #[derive(Debug)]
@@ -57,6 +67,7 @@ impl Overlay {
         Self {
             totals,
             in_tables: totals.commit > 0,
+            needs_recount: totals.commit > 0,
             ..Self::default()
         }
     }
@@ -75,8 +86,8 @@ impl Overlay {
     }
 
     /// Applies a change and updates the partition's totals. If the overlay does not have the row,
-    /// calls `elsewhere` to get the row's previous size (key plus object). `elsewhere` returns
-    /// `None` if that size is unknown.
+    /// calls `elsewhere` to get the row's previous size (key plus object). `elsewhere` returns 0 if
+    /// there was no row, and `None` if it cannot tell.
     pub(super) fn apply(&mut self, change: &Change<'_>, elsewhere: impl FnOnce() -> Option<usize>) {
         let after = change
             .object
@@ -92,6 +103,7 @@ impl Overlay {
                 None => elsewhere().or_else(|| {
                     let guess = after.filter(|_| change.live.before);
                     self.totals.guessed |= guess.is_some();
+                    self.needs_recount = true;
                     guess
                 }),
             },
@@ -99,15 +111,22 @@ impl Overlay {
         let (before, after) = (before.unwrap_or(0) as u64, after.unwrap_or(0) as u64);
         self.totals.bytes = (self.totals.bytes + after).saturating_sub(before);
         self.totals.live = self.totals.live.saturating_add_signed(change.live.delta());
+        // The removals that drop a partition do not say which rows were live.
+        if change.object.is_none() && self.totals.bytes == 0 && !self.totals.guessed {
+            self.totals.live = 0;
+        }
+        if let Some(tally) = &mut self.tally {
+            tally.note_write(change.row, before, after);
+        }
     }
 
-    /// Resets the totals after a full scan has found no rows, and returns them.
-    pub(super) fn found_empty(&mut self) -> Totals {
+    /// Resets the totals after a full scan has found no rows.
+    pub(super) fn found_empty(&mut self) {
         self.totals = Totals {
             commit: self.totals.commit,
             ..Totals::default()
         };
-        self.totals
+        (self.needs_recount, self.tally) = (false, None);
     }
 
     /// Freezes the active rows and returns them for flushing. If the previous flush failed, returns
@@ -115,8 +134,9 @@ impl Overlay {
     pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Memtable>)> {
         match &self.frozen {
             Some(frozen) if !frozen.flushed => Some((frozen.totals, Arc::clone(&frozen.rows))),
-            _ if self.active.len() == 0 => None,
+            _ if self.active.len() == 0 && !self.has_corrected_totals => None,
             _ => {
+                self.has_corrected_totals = false;
                 let rows = Arc::new(std::mem::take(&mut self.active));
                 self.frozen = Some(Frozen {
                     rows: Arc::clone(&rows),
@@ -133,6 +153,9 @@ impl Overlay {
         if let Some(frozen) = &mut self.frozen {
             frozen.flushed = true;
             self.in_tables = true;
+        }
+        if let Some(tally) = &mut self.tally {
+            tally.note_flush();
         }
     }
 
@@ -171,6 +194,28 @@ mod tests {
             },
             || None,
         );
+    }
+
+    #[test]
+    fn size_is_marked_as_a_guess_if_a_replaced_row_cannot_be_read() {
+        let mut overlay = Overlay::default();
+        (overlay.totals.live, overlay.totals.bytes) = (2, 12);
+        for object in [Some(&[7; 1000][..]), None] {
+            let live = Liveness {
+                before: true,
+                after: object.is_some(),
+            };
+            overlay.apply(
+                &Change {
+                    row: row(0),
+                    object,
+                    live,
+                },
+                || None,
+            );
+        }
+        assert_eq!((overlay.totals.live, overlay.totals.guessed), (1, true));
+        assert!(overlay.begin_recount());
     }
 
     #[test]

@@ -36,7 +36,7 @@ use self::cancel::Cancellation;
 use self::keys::{decode_totals, encode_key, encode_totals, prefix};
 use self::run_filters::RunFilters;
 use self::snapshot::{Snapshot, Span};
-use super::bulk::{BulkFiles, Stub};
+use super::bulk::{BulkFiles, Stub, row_bytes};
 use super::catalog::PartitionKey;
 use super::damage::Alarm;
 use super::engine::DiskSettings;
@@ -46,7 +46,7 @@ use super::memtable::Memtable;
 use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
-pub(super) use self::bulk::{flushed_bytes, resolve};
+pub(super) use self::bulk::resolve;
 pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::remains::read_remains;
 pub(super) use self::sample::Sample;
@@ -315,6 +315,17 @@ impl Tables {
     ) -> Result<Option<Slice>, StoreError> {
         encode_key(place, row, scratch);
         self.find((place, row.hash), scratch, io)
+    }
+
+    /// The size of a row's key and object: 0 if there is no such row, `None` if it cannot be read.
+    pub(super) fn row_bytes(
+        &self,
+        at: (PartitionKey, RowKey<'_>),
+        scratch: &mut Vec<u8>,
+        io: Io,
+    ) -> Option<usize> {
+        let stored = self.get(at, scratch, io).ok()?;
+        Some(stored.map_or(0, |stored| row_bytes(at.1, &stored)))
     }
 
     fn find(

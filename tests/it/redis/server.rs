@@ -159,6 +159,33 @@ fn a_sharded_service_evicts_the_keys_that_earlier_commands_have_sampled() {
 }
 
 #[test]
+fn deleted_keys_do_not_count_towards_maxmemory_after_a_crash_or_a_catch_up() {
+    let mut cluster = serving(Cluster::of_redis(3, "single", SMALL));
+    let (victim, value) = (primary(&cluster, "a"), "v".repeat(100_000));
+    let send =
+        |cluster: &Cluster, command: &str| shown(retry(cluster.node(victim % 3 + 1), command));
+    let restart = |cluster: &mut Cluster| {
+        cluster.restart(victim);
+        await_in_sync(cluster);
+        eventually("the node to be the primary again", || {
+            (primary(cluster, "a") == victim).then_some(())
+        });
+    };
+    for key in ["a", "b"] {
+        assert_eq!(send(&cluster, &format!("SET {key} {value}")), "OK");
+    }
+    // A stop flushes the keys. The node then replays one deletion, and misses the other.
+    cluster.stop(victim);
+    restart(&mut cluster);
+    send(&cluster, "DEL a");
+    cluster.kill(victim);
+    send(&cluster, "DEL b");
+    restart(&mut cluster);
+    assert_eq!(send(&cluster, "CONFIG SET maxmemory 50kb"), "OK");
+    assert_eq!(send(&cluster, "SET c 1"), "OK");
+}
+
+#[test]
 fn maxmemory_refuses_writes_or_evicts_what_its_policy_allows() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();

@@ -16,7 +16,7 @@ use crate::journal::segment_path;
 use crate::memtable::Memtable;
 use crate::recovery::{self, Recovered};
 use crate::tables::{Io, Tables, Totals, decode_key, read_remains, resolve};
-use crate::{RowKey, StoreError, manifest};
+use crate::{RowKey, StoreError, manifest, recount};
 
 /// Whether a row, given as its key and object, counts in [`Stats::live`](crate::Stats::live).
 type IsLive = fn(&[u8], &[u8]) -> bool;
@@ -31,7 +31,8 @@ impl Engine {
         }
     }
 
-    /// Verifies all tables. Blocks, and fails with [`StoreError::Closed`] if `pace` cancels it.
+    /// Verifies all tables and, if they are intact, the partitions' sizes. Blocks, and fails with
+    /// [`StoreError::Closed`] if `pace` cancels it.
     pub fn scrub(&self, pace: &mut Pace<'_>) -> Result<Option<Damage>, StoreError> {
         let Some(shared) = self.shared() else {
             return Ok(None);
@@ -40,10 +41,14 @@ impl Engine {
             let slot = shared.slots.lock().get(&place).cloned();
             slot.is_some_and(|slot| slot.lock().has_unflushed(row))
         };
-        match shared.tables.verify(&is_hidden, pace) {
-            Ok(defects) => Ok(Damage::of_defects(defects, &shared.catalog())),
-            Err(error) => Damage::of_error(error).map(Some),
+        let damage = match shared.tables.verify(&is_hidden, pace) {
+            Ok(defects) => Damage::of_defects(defects, &shared.catalog()),
+            Err(error) => Some(Damage::of_error(error)?),
+        };
+        if damage.is_none() {
+            recount::run(shared, pace)?;
         }
+        Ok(damage)
     }
 
     /// Replaces the damaged files whose contents are also in memory, and returns their paths. A

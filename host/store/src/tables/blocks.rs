@@ -45,13 +45,17 @@ impl Blocks {
         (handle, kind): (BlockHandle, BlockType),
         io: Io,
     ) -> lsm_tree::Result<Block> {
-        let id = self.id(table);
-        if let Some(block) = self.cache.get_block(id, handle.offset()) {
+        if let Some(block) = self.cached(table, handle) {
             return Ok(block);
         }
         let block = self.read(table, (handle, kind), io)?;
-        self.cache.insert_block(id, handle.offset(), block.clone());
+        self.cache
+            .insert_block(self.id(table), handle.offset(), block.clone());
         Ok(block)
+    }
+
+    pub(super) fn cached(&self, table: &Table, handle: BlockHandle) -> Option<Block> {
+        self.cache.get_block(self.id(table), handle.offset())
     }
 
     /// Reads and verifies a block, bypassing the block cache.

@@ -8,7 +8,7 @@ use lsm_tree::table::block::decoder::ParsedItem;
 use super::keys::{decode_key, decode_place};
 use super::snapshot::{Span, key_after};
 use super::{Io, Tables};
-use crate::bulk::{Stub, is_bulk, row_bytes};
+use crate::bulk::Stub;
 use crate::catalog::PartitionKey;
 use crate::damage::Pace;
 use crate::{RowKey, StoreError};
@@ -30,12 +30,6 @@ pub(crate) fn resolve(
         .bulk
         .read(at, stub, stored)
         .inspect_err(|error| tables.alarm.note(error))
-}
-
-/// The size of a bulk row in the tables. Quotas need it, and no cache has it.
-pub(crate) fn flushed_bytes(tables: &Tables, at: (PartitionKey, RowKey<'_>)) -> Option<usize> {
-    let stored = is_bulk(at.1).then(|| tables.get(at, &mut Vec::new(), Io::Blocking))?;
-    Some(row_bytes(at.1, &stored.ok()??))
 }
 
 /// The damaged files of the current stubs in a block, each with its key.

@@ -139,8 +139,11 @@ impl Snapshot {
             return Ok(None);
         };
         // The data block is not added to the block cache, because the row is kept in the row cache.
-        // That leaves the block cache for filters and indexes.
-        let block = self.blocks.read(table, (handle, BlockType::Data), io)?;
+        // That leaves the block cache for filters and indexes. A scan may have added it, though.
+        let block = match self.blocks.cached(table, handle) {
+            Some(block) => block,
+            None => self.blocks.read(table, (handle, BlockType::Data), io)?,
+        };
         Ok(DataBlock::new(block).point_read(key, SeqNo::MAX))
     }
 

@@ -278,10 +278,8 @@ fn compaction_keeps_up_with_flushes_on_every_lsm_tree_level() {
     assert_eq!(store.stats().live, 2400);
 }
 
-/// When a row is overwritten without being read, as in crash recovery, its old size is only
-/// estimated. The partition's size must still stay above zero while it has rows.
 #[test]
-fn estimated_partition_size_is_zero_only_if_the_partition_has_no_rows() {
+fn partition_size_is_zero_only_if_the_partition_has_no_rows() {
     let directory = tempfile::tempdir().unwrap();
     let reopen = || {
         let engine = open(directory.path(), Durability::Never);

@@ -8,6 +8,7 @@ mod golden;
 mod model;
 mod reclaim;
 mod repair;
+mod size;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

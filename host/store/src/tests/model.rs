@@ -143,7 +143,10 @@ fn run(mut subject: Subject, steps: Vec<Step>) -> Result<(), TestCaseError> {
             }
         }
         prop_assert_eq!(store.stats().live, model.len() as u64);
-        prop_assert!(store.stats().bytes > 0 || model.is_empty());
+        let sizes = model
+            .iter()
+            .map(|((_, key), object)| key.len() + object.len());
+        prop_assert_eq!(store.stats().bytes, sizes.sum::<usize>() as u64);
         dots.push(store.next_dot().unwrap());
     }
     prop_assert_eq!(
