@@ -76,9 +76,9 @@ serve() {
     local load=$1 count=$2 node first='' pids=()
     shift 2
     echo "   $load on $count node(s)"
+    clusters=$((clusters + 1))
     for node in $(seq "$count"); do
-        rm -rf "${work:?}/$node"
-        start_node "$node" "$@" ${first:+--join "$first" --auto-commit}
+        start_node "$clusters-$node" "$@" ${first:+--join "$first" --auto-commit}
         first=${first:-$node_http}
         pids+=("$node_pid")
     done
@@ -87,12 +87,12 @@ serve() {
     for node in "${pids[@]}"; do stop "$node"; done
 }
 
-causal=(--vnode kv --vnode counter)
+clusters=0 causal=(--vnode kv --vnode counter)
 serve causal_load 1 "${causal[@]}" --n 1 --storage memory
 serve causal_load 1 "${causal[@]}" --n 1
 serve causal_load 2 "${causal[@]}" --n 1 --storage memory
 serve causal_load 3 "${causal[@]}" --storage memory
 for count in 1 3; do
-    serve strong_load "$count" --vnode redis --vnode wallet
+    serve strong_load "$count" --vnode redis --vnode "$root/target/guests/wallet.wasm"
 done
 serve web_load 1 --vnode "$root/target/guests/conduit.wasm"
