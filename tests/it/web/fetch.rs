@@ -110,8 +110,15 @@ fn each_hop_of_a_fetch_obeys_the_allowlist_and_the_limits() {
         "HTTP/1.1 307 Go\r\nconnection: close\r\nlocation: {}\r\n\r\n",
         other.url
     );
+    // Finding the origin of this URL by recursion would overflow the node's stack.
+    let nested = format!(
+        "HTTP/1.1 307 Go\r\nconnection: close\r\nlocation: {}{}\r\n\r\n",
+        "blob:".repeat(12_900),
+        relay.endpoint.url
+    );
     for (option, answer, expected) in [
         ("a: b", &*away, "FETCHDENIED"),
+        ("a: b", &nested, "FETCHDENIED"),
         (
             "a: b",
             "HTTP/1.1 302 Go\r\nlocation: /v1/../admin\r\n\r\n",
