@@ -6,6 +6,8 @@ cd "$(dirname "$0")/../.."
 
 pgo=$PWD/target/pgo
 
+command -v curl >/dev/null || { echo "the training run needs curl; install it first" >&2; exit 1; }
+
 # It has to match the compiler's LLVM version, so a system-wide one will not do.
 profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 [ -x "$profdata" ] || rustup component add llvm-tools
