@@ -12,7 +12,7 @@ pub(in crate::cli) enum Purpose {
 
 impl Purpose {
     /// Cargo's profile arguments. Dev builds use a separate profile, so that they do not invalidate
-    /// release builds.
+    /// release builds. It is incremental, so that a save compiles only what has changed.
     pub(super) fn cargo(self) -> &'static [&'static str] {
         match self {
             Self::Release => &["--release"],
@@ -25,6 +25,12 @@ impl Purpose {
                 "profile.host-dev.debug='line-tables-only'",
                 "--config",
                 "profile.host-dev.strip='none'",
+                "--config",
+                "profile.host-dev.incremental=true",
+                "--config",
+                "profile.host-dev.codegen-units=256",
+                "--config",
+                "profile.host-dev.lto=false",
             ],
         }
     }
