@@ -5,7 +5,7 @@
 //! ends. To hide what it does meanwhile, its outgoing messages are dropped, and its disk and
 //! directory are rolled back. After the step, `World` crashes the node in the usual way.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,6 +47,8 @@ pub(crate) struct Deaths {
     /// All simulated machines. When a node crashes, its links to them are cut.
     machines: RefCell<Vec<&'static str>>,
     trap: RefCell<Option<Trap>>,
+    /// Whether the trap has triggered while there was no leader to crash.
+    is_overdue: Cell<bool>,
     /// The node that crashed in the current step.
     dead: RefCell<Option<&'static str>>,
 }
@@ -64,6 +66,7 @@ impl Deaths {
             directory: directory.to_path_buf(),
             machines: RefCell::default(),
             trap: RefCell::default(),
+            is_overdue: Cell::default(),
             dead: RefCell::default(),
         });
         let watching = Rc::clone(&deaths);
@@ -112,7 +115,8 @@ impl Deaths {
         }
         board.add(&format!("at {place}"), 1);
         let mut trap = self.trap.borrow_mut();
-        let Some(here) = trap.as_mut().filter(|trap| trap.place == place) else {
+        let is_here = |trap: &&mut Trap| trap.place == place || self.is_overdue.get();
+        let Some(here) = trap.as_mut().filter(is_here) else {
             return;
         };
         if here.passes > 0 {
@@ -124,8 +128,9 @@ impl Deaths {
             Victim::Node(node) => Some(node),
             Victim::Claimant => board.claimant(),
         };
-        // If the node to crash is the Raft leader and there is no leader right now, leave the
-        // failpoint armed for the next node that reaches it.
+        // During an election, the crash moves to the first failpoint after it. This one may never
+        // be reached again.
+        self.is_overdue.set(victim.is_none());
         if let Some(victim) = victim {
             board.note(node, &format!("is at {place}; {victim} dies"));
             *trap = None;

@@ -94,11 +94,13 @@ const RESIZE: [Place; 7] = [
 ];
 
 /// Regression cases, which run unless `SIM_FROM` is set.
-const KNOWN: [(&str, Role, u64); 2] = [
+const KNOWN: [(&str, Role, u64); 3] = [
     // Regression: a node that had just become responsible for a range skipped that range in its
     // next anti-entropy round.
     ("offer-kept", Role::Sender, 6),
     ("resize-flips", Role::Member, 3),
+    // The claimant leaves, and all transfers pass the failpoint before its successor is elected.
+    ("trees-equal", Role::Claimant, 3),
 ];
 
 /// The seeds to run for one failpoint and one role of the crashing node. Regression seeds run
