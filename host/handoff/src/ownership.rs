@@ -290,7 +290,7 @@ impl HandoffManager {
         if self.transfers().enter(which, Phase::Flip, self.now_ms()) {
             self.log_event(
                 which,
-                "the handoff entered the flip phase, in which the partition changes owner",
+                "entered the flip phase, in which the partition changes owner",
             );
         }
         let next = To::Vnode(to, partition, Role::Fallback);
