@@ -32,6 +32,7 @@ use super::space::Space;
 use super::tables::{Io, Tables, resolve};
 use super::{
     Ahead, Batch, Change, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
+    checkpoint,
 };
 
 /// The number of rows that are loaded for a scan that missed the cache.
@@ -215,6 +216,7 @@ pub(super) struct DiskStore {
     scratch: Vec<u8>,
     /// The last row that `drop_rows` has removed.
     dropped: Option<(u64, Vec<u8>)>,
+    rows_since_checkpoint: usize,
 }
 
 impl DiskStore {
@@ -238,6 +240,7 @@ impl DiskStore {
             object: Vec::new(),
             scratch: Vec::new(),
             dropped: None,
+            rows_since_checkpoint: 0,
         }
     }
 
@@ -438,7 +441,13 @@ impl Store for DiskStore {
             false => self.shared.admit(batch.as_bytes().len())?,
         }
         let mut overlay = self.slot.lock();
-        let commit = self.shared.journal.append(self.place, batch)?;
+        let prior =
+            (self.rows_since_checkpoint >= checkpoint::INTERVAL_ROWS).then_some(overlay.totals);
+        let commit = self.shared.journal.append(self.place, prior, batch)?;
+        if prior.is_some() {
+            self.rows_since_checkpoint = 0;
+        }
+        self.rows_since_checkpoint += batch.len();
         let (before, in_tables) = (overlay.active.footprint() as u64, overlay.in_tables);
         for change in batch.changes() {
             // Only a row that is not in the overlay can be in the cache.
@@ -554,6 +563,8 @@ impl Store for DiskStore {
         self.dropped = last;
         if page == Page::Last {
             self.slot.lock().found_empty();
+            // Recovery learns of the reset only from a checkpoint.
+            self.rows_since_checkpoint = checkpoint::INTERVAL_ROWS;
             self.dropped = None;
         }
         Ok(page)

@@ -23,10 +23,13 @@ use super::journal::Journal;
 use super::memory::MemoryStore;
 use super::overlay::Overlay;
 use super::purge::Purges;
+use super::recovery::Recovered;
 use super::space::{self, Level, Space};
 use super::sync::Writer;
 use super::tables::{Io, Tables};
-use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
+use super::{
+    Acknowledge, Commit, MemoryBudget, MemoryLimits, RowKey, Store, StoreError, recovery, sealed,
+};
 use crate::vital::Vital;
 
 /// When commits are synced to disk.
@@ -396,10 +399,10 @@ impl Disk {
         if purpose == Purpose::Serve {
             tables.set_holes(catalog.holes());
         }
-        let mut slots = Slots::new();
-        let recovered = recovery::recover(&journal_path, &mut |place, commit, changes| {
-            replay(&tables, &mut slots, &journal_path, place, commit, changes)
-        })?;
+        let mut scratch = Vec::new();
+        let row_bytes =
+            |place, row: RowKey<'_>| tables.row_bytes((place, row), &mut scratch, Io::Blocking);
+        let (slots, recovered) = replay(&journal_path, &tables, row_bytes)?;
         if purpose == Purpose::Serve
             && let Some(what) = repair::find_gap(&catalog, &tables, &recovered)?
         {
@@ -640,32 +643,44 @@ fn slot_of(
     Ok(Arc::clone(slots.entry(place).or_insert(slot)))
 }
 
-/// Replays one journal commit into memory, unless the tables already have it.
-fn replay(
-    tables: &Tables,
-    slots: &mut Slots,
+/// Replays the commits that the tables lack into memory. Calls `row_bytes` for the size of a row
+/// in the tables, unless a checkpoint includes the commit that replaces it.
+pub(super) fn replay(
     journal: &Path,
-    place: PartitionKey,
-    commit: u64,
-    mut changes: super::Changes<'_>,
-) -> Result<(), StoreError> {
-    let slot = slot_of(tables, slots, place)?;
-    let mut overlay = slot.lock();
-    if commit <= overlay.totals.commit {
-        return Ok(());
+    tables: &Tables,
+    mut row_bytes: impl FnMut(PartitionKey, RowKey<'_>) -> Option<usize>,
+) -> Result<(Slots, Recovered), StoreError> {
+    let (checkpoints, mut slots) = (recovery::find_checkpoints(journal)?, Slots::new());
+    let recovered = recovery::recover(journal, &mut |place, commit, mut changes| {
+        let slot = slot_of(tables, &mut slots, place)?;
+        let mut overlay = slot.lock();
+        if commit <= overlay.totals.commit {
+            return Ok(());
+        }
+        let checkpoint = checkpoints
+            .get(&place)
+            .filter(|totals| commit <= totals.commit);
+        for change in &mut changes {
+            overlay.apply(&change, || match checkpoint {
+                Some(_) => Some(0),
+                None => row_bytes(place, change.row),
+            });
+        }
+        overlay.totals = checkpoint.copied().unwrap_or(overlay.totals);
+        overlay.totals.commit = commit;
+        if changes.is_whole() {
+            return Ok(());
+        }
+        let what = format!("commit {commit} has malformed rows");
+        Err(StoreError::corrupt(journal, what))
+    })?;
+    // After a failed sync, the journal's tail lasts only while it is in the page cache.
+    if checkpoints
+        .values()
+        .any(|one| one.commit > recovered.commit)
+    {
+        let why = "the journal became shorter while it was read; start the node again";
+        return Err(StoreError::failed(journal, why));
     }
-    let mut scratch = Vec::new();
-    for change in &mut changes {
-        overlay.apply(&change, || {
-            tables.row_bytes((place, change.row), &mut scratch, Io::Blocking)
-        });
-    }
-    overlay.totals.commit = commit;
-    if changes.is_whole() {
-        return Ok(());
-    }
-    Err(StoreError::corrupt(
-        journal,
-        format!("commit {commit} has malformed rows"),
-    ))
+    Ok((slots, recovered))
 }

@@ -28,7 +28,8 @@ use super::ack::LatestDurable;
 use super::catalog::PartitionKey;
 use super::engine::{Durability, Durable, Health};
 use super::sealed::checksum;
-use super::{BATCH_BYTES_MAX, Batch, Commit, Histogram, StoreError};
+use super::tables::Totals;
+use super::{BATCH_BYTES_MAX, Batch, Commit, Histogram, StoreError, checkpoint};
 
 pub(super) const MAGIC: u64 = u64::from_be_bytes(*b"vnjrnl\x00\x02");
 pub(super) const MARK: [u8; 4] = [0xa7, b'v', b'n', b'r'];
@@ -42,7 +43,8 @@ pub(super) const WRITE_EARLY_BYTES: usize = 1024 * 1024;
 const BUFFER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// How long a writer waits for the disk before it is refused.
 const STALL_MAX: Duration = Duration::from_secs(10);
-/// The partition id of marker records, which have no rows and only record the durable commit.
+/// The partition id of marker records, which are not commits. They record the durable commit, and
+/// may hold a [checkpoint] in place of rows.
 pub(super) const MARKER_KEY: PartitionKey = PartitionKey {
     service: u16::MAX,
     partition: u16::MAX,
@@ -101,6 +103,20 @@ pub(super) struct State {
     pub(super) failure: Option<String>,
 }
 
+impl State {
+    /// Buffers a record with the last commit's number. `sum` is the checksum of `body`.
+    fn push(&mut self, salt: u64, place: PartitionKey, body: &[u8], sum: u64) {
+        let head = Head {
+            len: body.len(),
+            commit: self.last,
+            durable: self.durable,
+            place,
+        };
+        self.buffer.extend_from_slice(&head.encode(salt, sum));
+        self.buffer.extend_from_slice(body);
+    }
+}
+
 impl Journal {
     /// Creates a journal that continues after commit number `last` and segment number `sealed`.
     pub(super) fn new(
@@ -140,8 +156,14 @@ impl Journal {
         }
     }
 
-    /// Appends a write batch to the buffer. It is not on disk yet.
-    pub(super) fn append(&self, place: PartitionKey, batch: &Batch) -> Result<Commit, StoreError> {
+    /// Appends a write batch to the buffer, after a checkpoint of the `prior` totals if they are
+    /// given. Neither is on disk yet.
+    pub(super) fn append(
+        &self,
+        place: PartitionKey,
+        prior: Option<Totals>,
+        batch: &Batch,
+    ) -> Result<Commit, StoreError> {
         let rows = batch.as_bytes();
         if rows.len() > BATCH_BYTES_MAX {
             return Err(StoreError::TooLarge {
@@ -152,18 +174,13 @@ impl Journal {
         }
         let sum = checksum(self.salt, rows);
         let mut state = self.lock_for_append(rows.len())?;
-        state.last += 1;
-        let record = Head {
-            len: rows.len(),
-            commit: state.last,
-            durable: state.durable,
-            place,
-        };
         let before = state.buffer.len();
-        state
-            .buffer
-            .extend_from_slice(&record.encode(self.salt, sum));
-        state.buffer.extend_from_slice(rows);
+        if let Some(totals) = prior {
+            let body = checkpoint::encode(place, totals);
+            state.push(self.salt, MARKER_KEY, &body, checksum(self.salt, &body));
+        }
+        state.last += 1;
+        state.push(self.salt, place, rows, sum);
         let early = before < WRITE_EARLY_BYTES && state.buffer.len() >= WRITE_EARLY_BYTES;
         if early || std::mem::take(&mut state.asleep) {
             self.wake.notify_one();
@@ -411,7 +428,7 @@ mod tests {
                 after: true,
             };
             batch.put(row, &vec![0; bytes], live).unwrap();
-            journal.append(MARKER_KEY, &batch)
+            journal.append(MARKER_KEY, None, &batch)
         };
         append(BUFFER_BYTES_MAX).unwrap();
         for _ in 0..100 {

@@ -18,6 +18,7 @@ mod budget;
 mod bulk;
 mod cache;
 mod catalog;
+mod checkpoint;
 #[doc(hidden)]
 pub mod damage;
 pub mod data_dir;

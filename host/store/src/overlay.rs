@@ -111,12 +111,18 @@ impl Overlay {
         let (before, after) = (before.unwrap_or(0) as u64, after.unwrap_or(0) as u64);
         self.totals.bytes = (self.totals.bytes + after).saturating_sub(before);
         self.totals.live = self.totals.live.saturating_add_signed(change.live.delta());
-        // The removals that drop a partition do not say which rows were live.
-        if change.object.is_none() && self.totals.bytes == 0 && !self.totals.guessed {
-            self.totals.live = 0;
+        if change.object.is_none() {
+            self.reset_live_if_empty();
         }
         if let Some(tally) = &mut self.tally {
             tally.note_write(change.row, before, after);
+        }
+    }
+
+    /// Needed because the removals that drop a partition do not say which rows were live.
+    fn reset_live_if_empty(&mut self) {
+        if self.totals.bytes == 0 && !self.totals.guessed {
+            self.totals.live = 0;
         }
     }
 

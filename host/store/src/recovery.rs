@@ -18,6 +18,7 @@ use vnode_cluster::watermark::Watermark;
 use super::StoreError;
 use super::batch::Changes;
 use super::catalog::PartitionKey;
+use super::checkpoint::{self, Checkpoints};
 use super::error::{io_error, read_error};
 use super::journal::{Head, Journal, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head, segment_path};
 use super::sealed::sync_directory;
@@ -49,6 +50,21 @@ pub(super) fn first_segment(directory: &Path) -> Result<Option<u64>, StoreError>
         return Ok(None);
     }
     Ok(list(directory)?.first().map(|(number, _)| *number))
+}
+
+/// Finds each partition's last checkpoint before a torn tail. Leaves it to [`recover`] to report
+/// damaged records.
+pub(super) fn find_checkpoints(directory: &Path) -> Result<Checkpoints, StoreError> {
+    let mut found = Checkpoints::new();
+    for (number, path) in list(directory)? {
+        let bytes = fs::read(&path).map_err(read_error(&path))?;
+        if let Some((_, salt)) = first_commit(&bytes, number) {
+            let markers =
+                leading_records(&bytes, salt).filter(|(head, _)| head.place == MARKER_KEY);
+            found.extend(markers.filter_map(|(_, body)| checkpoint::decode(body)));
+        }
+    }
+    Ok(found)
 }
 
 /// Replays all segments in `directory`. Truncates a torn tail, and syncs the intact part of the
@@ -127,11 +143,18 @@ pub(super) fn find_damaged(journal: &Journal) -> Result<Vec<u64>, StoreError> {
 /// The commits of a segment before its first unreadable record; `None` without a valid header.
 fn leading_commits(bytes: &[u8], segment: u64) -> Option<Range<u64>> {
     let (first, salt) = first_commit(bytes, segment)?;
-    let (mut end, mut rest) = (first, bytes.get(SEGMENT_HEAD..)?);
-    while let Some((head, _, after)) = Head::decode(rest, salt) {
-        (end, rest) = (head.commit + 1, after);
-    }
-    Some(first..end)
+    let last = leading_records(bytes, salt).last();
+    Some(first..last.map_or(first, |(head, _)| head.commit + 1))
+}
+
+/// The records of a segment before its first unreadable one, each with its rows.
+fn leading_records(bytes: &[u8], salt: u64) -> impl Iterator<Item = (Head, &[u8])> {
+    let mut rest = bytes.get(SEGMENT_HEAD..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let (head, rows, after) = Head::decode(rest, salt)?;
+        rest = after;
+        Some((head, rows))
+    })
 }
 
 /// Replays every intact record of a damaged segment, skipping what lies between them.

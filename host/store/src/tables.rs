@@ -33,7 +33,7 @@ use lsm_tree::BoxedIterator;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::cancel::Cancellation;
-use self::keys::{decode_totals, encode_key, encode_totals, prefix};
+use self::keys::encode_key;
 use self::run_filters::RunFilters;
 use self::snapshot::{Snapshot, Span};
 use super::bulk::{BulkFiles, Stub, row_bytes};
@@ -47,7 +47,9 @@ use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
 pub(super) use self::bulk::resolve;
-pub(super) use self::keys::{Totals, decode_key};
+pub(super) use self::keys::{
+    Totals, decode_key, decode_place, decode_totals, encode_totals, prefix,
+};
 pub(super) use self::remains::read_remains;
 pub(super) use self::sample::Sample;
 pub(super) use self::thin::Walk;
@@ -368,7 +370,7 @@ impl Tables {
                 end: [u8::MAX; 4].into(),
             };
             let first = self.cursor(&rest, Io::Blocking).next()?;
-            let Some(place) = first.and_then(|(key, _)| keys::decode_place(&key)) else {
+            let Some(place) = first.and_then(|(key, _)| decode_place(&key)) else {
                 return Ok(last);
             };
             (start, last) = (keys::after(place), last.max(self.totals(place)?.commit));

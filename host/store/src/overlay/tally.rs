@@ -82,6 +82,7 @@ impl Overlay {
                 let before = self.totals;
                 self.totals.bytes = tally.bytes;
                 self.totals.guessed &= self.needs_recount;
+                self.reset_live_if_empty();
                 self.has_corrected_totals |= self.totals != before;
                 return ControlFlow::Break(());
             }

@@ -38,7 +38,7 @@ pub(crate) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
     })
 }
 
-pub(super) fn decode_place(key: &[u8]) -> Option<PartitionKey> {
+pub(crate) fn decode_place(key: &[u8]) -> Option<PartitionKey> {
     let (service, rest) = key.split_first_chunk()?;
     Some(PartitionKey {
         service: u16::from_be_bytes(*service),
@@ -54,7 +54,7 @@ pub(super) fn encode_key(place: PartitionKey, row: RowKey<'_>, into: &mut Vec<u8
     into.extend_from_slice(row.key);
 }
 
-pub(super) fn prefix(place: PartitionKey) -> [u8; 4] {
+pub(crate) fn prefix(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
 }
 
@@ -66,7 +66,7 @@ pub(super) fn after(place: PartitionKey) -> [u8; 4] {
         .to_be_bytes()
 }
 
-pub(super) fn encode_totals(totals: Totals) -> Vec<u8> {
+pub(crate) fn encode_totals(totals: Totals) -> Vec<u8> {
     let bytes = totals.bytes | if totals.guessed { GUESSED } else { 0 };
     [totals.live, bytes, totals.commit]
         .into_iter()
@@ -74,7 +74,7 @@ pub(super) fn encode_totals(totals: Totals) -> Vec<u8> {
         .collect()
 }
 
-pub(super) fn decode_totals(bytes: &[u8]) -> Option<Totals> {
+pub(crate) fn decode_totals(bytes: &[u8]) -> Option<Totals> {
     let (live, rest) = bytes.split_first_chunk()?;
     let (total, rest) = rest.split_first_chunk()?;
     let (commit, rest) = rest.split_first_chunk()?;

@@ -35,6 +35,13 @@ fn journal_segments_and_records_match_golden_bytes() {
         &head.encode(SALT, sealed::checksum(SALT, rows)),
     );
     assert_bytes("segment-head", &journal::segment_head(2, 9, SALT));
+    let totals = tables::Totals {
+        live: 1,
+        bytes: 9,
+        guessed: false,
+        commit: 8,
+    };
+    assert_bytes("checkpoint", &checkpoint::encode(head.place, totals));
 }
 
 #[test]
