@@ -63,7 +63,11 @@ fn current_version() -> String {
 }
 
 fn released_cluster(release: &Release, count: usize) -> Cluster {
-    let mut cluster = Cluster::apart(0, FLAGS);
+    released_cluster_with(release, count, FLAGS)
+}
+
+fn released_cluster_with(release: &Release, count: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::apart(0, flags);
     cluster.use_program(&release.program);
     cluster.add(&[]);
     for _ in 1..count {
@@ -227,6 +231,31 @@ fn upgrade_one_by_one(release: &Release) {
     assert!(said.contains("start the newer program"), "{said}");
     start(&mut cluster, 3, &host());
     assert_eq!(level(cluster.node(3)), LATEST);
+}
+
+/// A clean stop empties the journal, so only a crash leaves this build's records to a release.
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn a_node_can_be_downgraded_and_upgraded_after_a_crash() {
+    // Enough for a checkpoint of each partition.
+    const KEYS: usize = 1000;
+    let flags = [FLAGS, &["--sync", "always"]].concat();
+    for release in [Release::first(), Release::second(), Release::third()] {
+        let mut cluster = released_cluster_with(&release, 2, &flags);
+        for (round, program) in [&host(), &release.program, &host()].iter().enumerate() {
+            let mut client = cluster.node(1).client();
+            for key in 0..KEYS {
+                assert_eq!(client.run(&format!("SET {round}:{key} v")), Reply::ok());
+            }
+            cluster.kill(1);
+            start(&mut cluster, 1, program);
+            let mut client = cluster.node(1).client();
+            for key in 0..KEYS {
+                let reply = client.run(&format!("GET {round}:{key}"));
+                assert_eq!(reply.text(), "v", "{} {round}:{key}", release.version);
+            }
+        }
+    }
 }
 
 /// Starts two nodes of a released version. Then, under load, joins one node of the current build
