@@ -260,7 +260,8 @@ def rq(url: str) -> Iterator[Step]:
 def django_channels(url: str) -> Iterator[Step]:
     from channels_redis.core import RedisChannelLayer
 
-    layer = RedisChannelLayer(hosts=[url])
+    # By default a message expires after a minute, which a slow failover can outlast.
+    layer = RedisChannelLayer(hosts=[url], expiry=3600)
 
     async def exchange(n: int) -> None:
         # The message for `parked` waits until the failover is over.
