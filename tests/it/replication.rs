@@ -9,6 +9,7 @@ mod aliases;
 mod causality;
 mod completeness;
 mod coverage;
+mod durable_writes;
 mod faults;
 mod healing;
 pub(crate) mod nemesis;

@@ -269,7 +269,7 @@ fn submit_causal<'a>(
     // A command may have read the writes of earlier commits. Its reply therefore also waits until
     // the vnode's last commit is durable.
     let seen = runner.last_commit();
-    let (mut written, mut is_command) = (None, true);
+    let (mut written, mut is_command, mut on_disk) = (None, true, false);
     let slow_before = (runner.service().tracer()).and_then(|tracer| tracer.slow_before(&moments));
     for Answered {
         mut request,
@@ -291,11 +291,16 @@ fn submit_causal<'a>(
                 written.trace = request.trace;
             }
             (Ok(reply), after) => {
+                let is_durable = demands_disk(runner, &request);
                 let (partition, trace) = (request.partition.number(), request.trace);
                 replies.push(request.reply_to, after, |out| match trace {
                     Some(trace) => trace.answer(partition, reply, out),
                     None => out.extend_from_slice(reply),
                 });
+                if is_durable {
+                    on_disk = true;
+                    replies.require_disk();
+                }
                 replies.rest_on(seen);
             }
             // Only the local store has failed, so another replica may run the command. A traced
@@ -318,7 +323,7 @@ fn submit_causal<'a>(
     match (&mut written, subscribers) {
         (Some(written), Some(subscribers)) => written.replies.add(subscribers, DONE),
         (None, Some(subscribers)) => {
-            replies.answer(subscribers, commit, false, DONE);
+            replies.answer(subscribers, commit, on_disk, DONE);
             replies.rest_on(seen);
         }
         (_, None) => {}
@@ -327,6 +332,17 @@ fn submit_causal<'a>(
         Some(written) if is_command => replies.push_written(written),
         written => replies.written.extend(written),
     }
+}
+
+/// Whether the request is a write with `dw`. One that changes nothing waits for the disk too,
+/// because it may repeat a write that is not synced yet.
+#[inline]
+fn demands_disk(runner: &GuestRunner, request: &Request) -> bool {
+    let is_read = || {
+        let spec = runner.version().command(request.command);
+        request.work.is_named() && spec.is_some_and(|spec| !spec.writes())
+    };
+    request.consistency.dw > 0 && !is_read()
 }
 
 /// Reports the stages of a causal command up to its commit.

@@ -211,7 +211,7 @@ async fn run_procedure(
         liveness: procedure::Liveness::None,
         exchange: None,
     };
-    match procedure::run(runtime, invoke).await? {
+    match procedure::run(runtime, invoke, call.options).await? {
         procedure::Outcome::Reply(reply) => Ok(Reply::Whole(reply)),
         procedure::Outcome::Response(_) => Err(Failure::Usage(
             "the procedure answered like a route, but was called like a command".into(),

@@ -3,6 +3,8 @@
 //! Vnodes are read page by page, a few at a time and in ring order, so the memory used here is
 //! bounded by a window of pages and by the limits on the whole reply.
 
+mod raised_quorum;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use vnode_protocol::resp::write;
 use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
+use self::raised_quorum::RaisedQuorum;
 use crate::peer::rpc::to_bytes;
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
@@ -127,6 +130,7 @@ async fn join_parts(
 ) -> Result<Reply, Failure> {
     let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
     let plan = plan(runtime, target, Extent::of(call, spec))?;
+    let raised = RaisedQuorum::of(runtime, (target, spec), call.options, &plan)?;
     sync_replicas(runtime, target, &plan).await;
     let mut ranges: VecDeque<_> = plan.into();
     let mut window = VecDeque::new();
@@ -136,7 +140,7 @@ async fn join_parts(
         {
             let command = command(runtime, spec, words, part.range);
             let whole = (Vec::new(), Some(until));
-            window.push_back(pages(runtime, target, part, command, whole));
+            window.push_back(pages(runtime, target, part, command, whole, raised.clone()));
         }
         let Some(mut pages) = window.pop_front() else {
             return Ok(joined.into_reply());
@@ -197,6 +201,7 @@ pub async fn stream(
                 covered,
                 command(runtime, spec, words, range),
                 (reached.clone(), None),
+                None,
             );
             while let Some(page) = pages.recv().await {
                 let page = match runtime.ring_size() == size {
@@ -407,6 +412,7 @@ fn pages(
     covered: Covered,
     command: TypedCommand,
     (from, until): (Vec<u8>, Option<Instant>),
+    raised: Option<RaisedQuorum>,
 ) -> mpsc::Receiver<Result<(Covered, CoveragePage), Failure>> {
     let (pages, received) = mpsc::channel(1);
     let runtime = Arc::clone(runtime);
@@ -417,6 +423,7 @@ fn pages(
             covered,
             command,
             until,
+            raised,
         };
         let first = reader
             .runtime
@@ -495,7 +502,9 @@ async fn scan_page(
     let mut joined = Aggregation::new(Aggregate::Concat, &runtime.limits);
     let short = runtime.cluster.feature_level() >= FeatureLevel::V2;
     let mut next = cursor;
-    let mut ahead = plan(runtime, target, Extent::of(call, spec))?
+    let plan = plan(runtime, target, Extent::of(call, spec))?;
+    let raised = RaisedQuorum::of(runtime, (target, spec), call.options, &plan)?;
+    let mut ahead = plan
         .into_iter()
         .filter(|covered| size.hash_range(covered.range).1 >= cursor);
     while joined.len() < PAGE_ITEMS_MIN {
@@ -513,6 +522,7 @@ async fn scan_page(
             covered,
             command: command(runtime, spec, words, range),
             until: Some(until),
+            raised: raised.clone(),
         };
         let mut position = (next > first).then(|| next.to_be_bytes().to_vec());
         next = last.wrapping_add(1);
@@ -585,6 +595,7 @@ struct Reader<'a> {
     command: TypedCommand,
     /// The caller's deadline. Without one, each page gets the full coverage timeout.
     until: Option<Instant>,
+    raised: Option<RaisedQuorum>,
 }
 
 impl Reader<'_> {
@@ -621,7 +632,13 @@ impl Reader<'_> {
                         self.covered = covered;
                     }
                 }
-                page => return page,
+                Err(failure) => return Err(failure),
+                Ok(page) => {
+                    if let Some(raised) = &self.raised {
+                        raised.meet(self.runtime, &self.covered).await?;
+                    }
+                    return Ok(page);
+                }
             }
         }
     }

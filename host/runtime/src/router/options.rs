@@ -72,19 +72,18 @@ impl RequestOptions {
         Ok(requested)
     }
 
+    /// Only the options that set quorums.
+    pub(crate) fn quorums(self) -> RequestOptions {
+        RequestOptions {
+            timeout_ms: None,
+            partial: false,
+            ..self
+        }
+    }
+
     /// Rejects quorum options, which a command of a strong service cannot have.
     pub(crate) fn check_strong(self) -> Result<(), Failure> {
-        let RequestOptions {
-            timeout_ms,
-            partial,
-            ..
-        } = self;
-        match self
-            == (RequestOptions {
-                timeout_ms,
-                partial,
-                ..RequestOptions::default()
-            }) {
+        match self.quorums() == RequestOptions::default() {
             true => Ok(()),
             false => Err(Failure::Usage(
                 "a strong service has no quorums: every command waits for its whole in-sync set"

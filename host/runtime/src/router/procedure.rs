@@ -41,6 +41,7 @@ use crate::observe::overloads::Cause;
 use crate::observe::slow_log::{SlowTimer, full_name};
 use crate::observe::spans;
 use crate::router::once::Token;
+use crate::router::options::RequestOptions;
 use crate::router::sessions::Known;
 use crate::router::{reply, retry, route};
 
@@ -104,7 +105,8 @@ pub async fn serve(runtime: &Arc<Runtime>, invoke: Invoke) -> Outcome {
     let is_procedure = runtime.registry.command_table().is_procedure(target);
     let liveness = invoke.liveness.clone();
     let running = pin!(async {
-        run(runtime, invoke).await.unwrap_or_else(|failure| {
+        let finished = run(runtime, invoke, RequestOptions::default()).await;
+        finished.unwrap_or_else(|failure| {
             let error = reply::encode(&failure);
             if let Liveness::Query(query) = liveness {
                 query.note_failure(&error);
@@ -144,8 +146,9 @@ struct Course {
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<Outcome, Failure>> + Send + 'a>>;
 
-/// The future is boxed because it runs commands, and running a command may run a procedure.
-pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
+/// Runs a procedure, whose commands to causal services get the quorums of `options`. The future is
+/// boxed because it runs commands, and running a command may run a procedure.
+pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke, options: RequestOptions) -> Running<'_> {
     Box::pin(async move {
         if runtime.router.is_draining() {
             return Err(Failure::Draining);
@@ -155,7 +158,7 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke) -> Running<'_> {
         let (target, is_step) = (invoke.target, matches!(invoke.liveness, Liveness::Step(_)));
         // A run of a live query holds one of the node's permits, even if it signs URLs.
         let may_last = !matches!(invoke.liveness, Liveness::Query(_));
-        let mut running = pin!(begin(runtime, invoke, &course));
+        let mut running = pin!(begin(runtime, invoke, options, &course));
         if let Ok(finished) = timeout_at(begun + TIME_MAX, &mut running).await {
             return finished;
         }
@@ -189,6 +192,7 @@ fn time_limit(runtime: &Runtime, target: GuestCommand, is_step: bool) -> Duratio
 async fn begin(
     runtime: &Arc<Runtime>,
     invoke: Invoke,
+    options: RequestOptions,
     course: &Course,
 ) -> Result<Outcome, Failure> {
     let (table, target) = (runtime.registry.command_table(), invoke.target);
@@ -219,6 +223,7 @@ async fn begin(
         (&context, known),
         (invoke.address, invoke.executor),
         (invoke.token.is_some(), &invoke.liveness),
+        options.quorums(),
     );
     let Some(version) = table.procedure_version(target) else {
         let Input::Args(args) = invoke.input else {

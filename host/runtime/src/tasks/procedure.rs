@@ -29,6 +29,7 @@ use super::{
 use crate::Runtime;
 use crate::observe::spans;
 use crate::router::once::Token;
+use crate::router::options::RequestOptions;
 use crate::router::procedure::{self, Input, Invoke, Liveness, Outcome, StepRun};
 use crate::router::{reply, retry};
 use crate::scheduler::inbox::Message;
@@ -211,10 +212,11 @@ fn spawn(
     let inbox = invoke.executor.and_then(|executor| inboxes.get(executor));
     let (runtime, trace) = (Arc::clone(runtime), spans::current());
     let work = async move {
+        let running = procedure::run(&runtime, invoke, RequestOptions::default());
         tokio::select! {
             biased;
             () = sender.closed() => {}
-            outcome = spans::inside(trace, procedure::run(&runtime, invoke)) => drop(sender.send(outcome)),
+            outcome = spans::inside(trace, running) => drop(sender.send(outcome)),
         }
     };
     if let Some(inbox) = inbox {

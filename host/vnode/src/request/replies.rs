@@ -302,8 +302,15 @@ impl Replies {
     /// regardless of the `sync` setting.
     pub fn answer(&mut self, to: ReplyTo, after: Option<Commit>, on_disk: bool, answer: &[u8]) {
         self.push(to, after, |out| out.extend_from_slice(answer));
+        if on_disk {
+            self.require_disk();
+        }
+    }
+
+    /// Makes the last reply wait until its commit is on disk, regardless of the `sync` setting.
+    pub(crate) fn require_disk(&mut self) {
         if let Some(reply) = self.entries.last_mut() {
-            reply.on_disk = on_disk;
+            reply.on_disk = true;
         }
     }
 

@@ -43,9 +43,10 @@ impl Vnode {
         let (page, commit, number) =
             contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
         let consistency = self.guest_version().consistency(number);
-        let ack = match commit.is_none() || self.replication.is_strong() {
+        let on_disk = command.scope.writes && consistency.dw > 0;
+        let ack = match commit.is_none() && !on_disk || self.replication.is_strong() {
             true => Some(self.confirm(replies)),
-            false => (consistency.n > 1)
+            false => (consistency.n > 1 || on_disk)
                 .then(|| self.replicate((command.scope.range, consistency), commit, replies)),
         };
         Ok((page, commit, ack))

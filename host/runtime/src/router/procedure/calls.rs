@@ -39,7 +39,7 @@ use crate::registry::command_table::CommandTable;
 use crate::router::atomic::Ranges;
 use crate::router::host_commands::{HostCall, HostCommand, REVOKE};
 use crate::router::once::Token;
-use crate::router::options::WithOptions;
+use crate::router::options::{self, WithOptions};
 use crate::router::sessions::Known;
 use crate::router::{call, files, permissions, reply, retry};
 use crate::{Runtime, join_all, secrets};
@@ -59,6 +59,8 @@ pub(super) struct Calls<'a> {
     /// Whether the client has sent an idempotency token, and so may run the procedure again.
     may_run_again: bool,
     liveness: &'a Liveness,
+    /// The quorums that the client has requested.
+    quorums: options::RequestOptions,
     /// How often each write command has been called on each key.
     writes: Mutex<BTreeMap<[u8; 32], u32>>,
     has_written: AtomicBool,
@@ -119,6 +121,7 @@ impl<'a> Calls<'a> {
         (context, known): (&'a Context, Known),
         (address, executor): (Option<IpAddr>, Option<usize>),
         (may_run_again, liveness): (bool, &'a Liveness),
+        quorums: options::RequestOptions,
     ) -> Calls<'a> {
         Calls {
             runtime,
@@ -128,6 +131,7 @@ impl<'a> Calls<'a> {
             executor,
             may_run_again,
             liveness,
+            quorums,
             writes: Mutex::default(),
             has_written: AtomicBool::new(false),
             has_read: AtomicBool::new(false),
@@ -434,8 +438,13 @@ impl<'a> Calls<'a> {
     async fn run_until_answered(&self, command: &Prepared) -> Vec<u8> {
         let (mut backoff, mut first_failure, mut is_uncertain) = (BACKOFF_FIRST, None, false);
         loop {
+            let mut call = WithOptions::plain(command.target, command.words.clone());
+            let service = self.runtime.service_at(command.target.service);
+            if service.is_some_and(|one| !one.is_strong()) {
+                call.wishes = self.quorums;
+            }
             let step = call::Invocation {
-                command: WithOptions::plain(command.target, command.words.clone()),
+                command: call,
                 token: command.token,
                 client: call::Client {
                     executor: self.executor,
