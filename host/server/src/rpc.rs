@@ -38,7 +38,7 @@ macro_rules! handlers {
 // In the order of the wire tags.
 handlers! {
     |node { runtime, handoff, rollouts, health }|
-    remote_coverage::GetPage { page } => coverage::serve_page(runtime, page).await,
+    remote_coverage::GetPage { page } => coverage::serve_page(runtime, page, None).await,
     sending::UpdateSlot { slot } => handoff.receive(slot),
     repair::StartRepair { partition } => repair::start_here(handoff, partition),
     partition_sizes::GetSizes {} => partition_sizes::local(runtime),
@@ -76,4 +76,6 @@ handlers! {
     stats::GetShare {} => stats::here(runtime),
     census::CountSubscriptions { question } => census::here(runtime, &question),
     slow_log::GetStages { ids } => runtime.tracer().stages_of(&ids),
+    remote_coverage::WritePage { page, quorums } =>
+        coverage::serve_page(runtime, page, Some(quorums)).await,
 }

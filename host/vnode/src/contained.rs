@@ -6,11 +6,12 @@ use std::time::Duration;
 use vnode_store::Commit;
 use vnode_wasm::{CommandRef, CoveragePage, TypedCommand, thread_cpu_time};
 
+use crate::caller::detach_quorums;
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::op::{Body, Invocation, codec};
 use crate::participant;
-use crate::request::Request;
+use crate::request::{Consistency, Request};
 use crate::runaways::{self, Ending, Permit, Verdict};
 use crate::runner::GuestRunner;
 use crate::stats::Ended;
@@ -114,14 +115,15 @@ fn refuse(runner: &mut GuestRunner, name: &str) -> Invoked {
 }
 
 /// Like [`typed::cover`], but may refuse a page that has timed out before. A page is never cut
-/// short, since that would fail the pages of all ranges. Also returns the command's number.
+/// short, since that would fail the pages of all ranges. Also returns the page's quorums.
 pub(crate) fn cover(
     (runner, trial): (&mut GuestRunner, &mut Trial),
     command: &TypedCommand,
     cursor: Option<&[u8]>,
     budget: Duration,
-) -> Result<(CoveragePage, Option<Commit>, u16), Failure> {
-    let (version, (name, caller)) = (Arc::clone(runner.version()), codec::detach(&command.name));
+) -> Result<(CoveragePage, Option<Commit>, Consistency), Failure> {
+    let (name, requested) = detach_quorums(&command.name);
+    let (version, (name, caller)) = (Arc::clone(runner.version()), codec::detach(name));
     let number = runner.service().command_number(name).unwrap_or(u16::MAX);
     let call = || {
         let range = command.scope.range.number().to_le_bytes();
@@ -154,5 +156,6 @@ pub(crate) fn cover(
         (_, Some(permit)) => permit.end(Ending::Returned(Duration::ZERO)),
         (_, None) => {}
     }
-    covered.map(|(page, commit)| (page, commit, number))
+    let consistency = requested.unwrap_or_else(|| version.consistency(number));
+    covered.map(|(page, commit)| (page, commit, consistency))
 }

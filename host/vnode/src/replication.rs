@@ -5,6 +5,7 @@
 
 mod held;
 mod strong;
+mod unchanged;
 
 use vnode_ring::service::Mode;
 use vnode_ring::strong::Admission;
@@ -284,14 +285,23 @@ fn submit_causal<'a>(
         let replicates = request.replicates() || !is_command && request.consistency.n > 1;
         match (result, commit.filter(|_| wrote)) {
             (Ok(reply), Some(commit)) if replicates => {
-                let written: &mut Written =
-                    written.get_or_insert_with(|| begin_written(runner, &request, commit));
+                let written: &mut Written = written.get_or_insert_with(|| {
+                    let rows = runner
+                        .replica()
+                        .map(|one| one.committed().as_bytes().to_vec());
+                    begin_written(runner, &request, commit, rows.unwrap_or_default())
+                });
                 written.arrived = written.arrived.max(request.arrived);
                 written.replies.add(request.reply_to, reply);
                 written.trace = request.trace;
             }
+            (Ok(reply), None) if unchanged::needs_quorum(runner, &request, reply) => {
+                on_disk |= request.consistency.dw > 0;
+                unchanged::replicate(runner, *request, reply, replies);
+            }
             (Ok(reply), after) => {
-                let is_durable = demands_disk(runner, &request);
+                // A write that changes nothing may repeat one that is not synced yet.
+                let is_durable = request.consistency.dw > 0 && !is_read(runner, &request);
                 let (partition, trace) = (request.partition.number(), request.trace);
                 replies.push(request.reply_to, after, |out| match trace {
                     Some(trace) => trace.answer(partition, reply, out),
@@ -334,15 +344,9 @@ fn submit_causal<'a>(
     }
 }
 
-/// Whether the request is a write with `dw`. One that changes nothing waits for the disk too,
-/// because it may repeat a write that is not synced yet.
-#[inline]
-fn demands_disk(runner: &GuestRunner, request: &Request) -> bool {
-    let is_read = || {
-        let spec = runner.version().command(request.command);
-        request.work.is_named() && spec.is_some_and(|spec| !spec.writes())
-    };
-    request.consistency.dw > 0 && !is_read()
+fn is_read(runner: &GuestRunner, request: &Request) -> bool {
+    let spec = runner.version().command(request.command);
+    request.work.is_named() && spec.is_some_and(|spec| !spec.writes())
 }
 
 /// Reports the stages of a causal command up to its commit.
@@ -359,16 +363,19 @@ fn report(
     }
 }
 
-/// Builds the replication request that sends the last commit to the range's other replicas.
-fn begin_written(runner: &mut GuestRunner, request: &Request, commit: Commit) -> Written {
-    let (site, replica) = runner.split();
-    let rows = replica.map(|replica| replica.committed().as_bytes().to_vec());
+/// Builds the replication request that sends `rows` to the range's other replicas.
+fn begin_written(
+    runner: &GuestRunner,
+    request: &Request,
+    commit: Commit,
+    rows: Vec<u8>,
+) -> Written {
     Written {
-        service: site.service.index,
-        partition: site.partition,
+        service: runner.service().index,
+        partition: runner.partition(),
         range: request.range,
         consistency: request.consistency,
-        rows: rows.unwrap_or_default(),
+        rows,
         commit,
         arrived: request.arrived,
         replies: HeldReplies::default(),

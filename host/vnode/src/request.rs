@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vnode_replica::tasks::Publication;
@@ -23,7 +24,7 @@ use self::replies::Exchange;
 pub use self::replies::{HeldReplies, Looked, Replies, Reply, Written};
 
 /// A command's replica count, quorums and timeout. The names follow Riak.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consistency {
     /// The number of replicas of each key.
     pub n: u8,
@@ -93,6 +94,13 @@ impl Consistency {
     #[inline]
     pub fn read_quorum(&self) -> u8 {
         self.r.max(self.pr).max(self.node_confirms)
+    }
+
+    /// Whether a write must reach several owners, disks or nodes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_strict_writes(&self) -> bool {
+        self.pw.max(self.dw).max(self.node_confirms) > 1
     }
 
     /// The write quorum as text, such as `w=2 pw=1`.

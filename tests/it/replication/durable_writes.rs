@@ -7,8 +7,10 @@ use tests::{Cluster, arg};
 use super::{replicas, seen_down, set_on_all_replicas};
 use crate::strong::{deploy, retry};
 
-fn cluster(nodes: usize, n: &str) -> Cluster {
-    let flags = [
+const KEYS: usize = 16;
+
+fn flags(n: &str) -> [&str; 8] {
+    [
         "--sync-interval",
         "1h",
         "--ring-size",
@@ -17,8 +19,11 @@ fn cluster(nodes: usize, n: &str) -> Cluster {
         "20s",
         "--n",
         n,
-    ];
-    let cluster = Cluster::of(nodes, &flags);
+    ]
+}
+
+fn cluster(nodes: usize, n: &str) -> Cluster {
+    let cluster = Cluster::of(nodes, &flags(n));
     cluster.seated();
     cluster
 }
@@ -111,7 +116,7 @@ fn an_import_into_a_service_with_one_replica_survives_a_crash() {
 }
 
 #[test]
-fn a_coverage_write_fails_if_it_misses_the_quorum_of_its_request() {
+fn a_coverage_command_fails_if_it_misses_the_quorum_of_its_request() {
     let mut cluster = cluster(3, "3");
     let mut client = cluster.node(1).client();
     let on_all = "VNODE.WITH NODE_CONFIRMS 2 PW 3 -- CLEAR";
@@ -124,6 +129,81 @@ fn a_coverage_write_fails_if_it_misses_the_quorum_of_its_request() {
     cluster.kill(3);
     seen_down(&cluster, &[3]);
     let missed = client.run(on_all).text();
-    assert!(missed.starts_with("TIMEOUT wanted w=2 pw=3"), "{missed}");
-    assert_eq!(retry(cluster.node(1), "DBSIZE"), 20.into());
+    assert!(missed.starts_with("NOREPLICAS wanted w=2 pw=3"), "{missed}");
+    assert!(missed.contains("node3@test is down"), "{missed}");
+    assert!(missed.ends_with("; nothing was written"), "{missed}");
+    for read in ["DBSIZE", "SCAN 0"] {
+        let missed = client.run(&format!("VNODE.WITH PR 3 -- {read}")).text();
+        assert!(missed.starts_with("NOREPLICAS wanted r=2 pr=3"), "{missed}");
+    }
+    for options in ["R 2", "R 3", "PR 3 PARTIAL"] {
+        let read = format!("VNODE.WITH {options} -- DBSIZE");
+        assert_eq!(retry(cluster.node(1), &read), 20.into(), "{options}");
+    }
+}
+
+#[test]
+fn a_repeated_coverage_write_reaches_the_fallbacks_that_its_quorum_needs() {
+    let mut cluster = cluster(3, "3");
+    cluster.kill(3);
+    seen_down(&cluster, &[3]);
+    on_each_key(&cluster, "VNODE.WITH W 3 -- SET {} v");
+    let node = cluster.node(1);
+    assert_eq!(retry(node, "VNODE.WITH N 1 -- CLEAR"), Reply::ok());
+    assert_eq!(retry(node, "VNODE.WITH DW 3 -- CLEAR"), Reply::ok());
+    assert_eq!(copies(&cluster), 0);
+}
+
+/// Two nodes, each with one replica of every key, that never repair each other in the background.
+fn unrepaired_pair() -> Cluster {
+    let cluster = Cluster::faulty(2, &flags("2")).joined();
+    cluster.seated();
+    (1..=2).for_each(|node| cluster.fail_at(node, "anti-entropy", usize::MAX));
+    cluster
+}
+
+/// Runs a command for each of some keys, which take the place of `{}`.
+fn on_each_key(cluster: &Cluster, command: &str) {
+    for key in 0..KEYS {
+        let reply = retry(cluster.node(1), &command.replace("{}", &key.to_string()));
+        assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
+    }
+}
+
+/// The number of values on all replicas of those keys.
+fn copies(cluster: &Cluster) -> usize {
+    let mut client = cluster.node(1).client();
+    let held = (0..KEYS).flat_map(|key| replicas(&mut client, &key.to_string(), "kv"));
+    held.inspect(|one| assert_eq!(one.error, None))
+        .map(|one| one.values.len())
+        .sum()
+}
+
+#[test]
+fn a_write_reaches_every_disk_even_if_it_repeats_a_weaker_write() {
+    let mut cluster = unrepaired_pair();
+    for (earlier, write) in [
+        ("W 2 -- DEL {}", "DEL {}"),
+        ("W 2 -- DEL {}", "CLEAR"),
+        ("N 1 -- DEL {}", "DEL {}"),
+        ("N 1 -- DEL {}", "CLEAR"),
+    ] {
+        on_each_key(&cluster, "VNODE.WITH DW 2 -- SET {} v");
+        on_each_key(&cluster, &format!("VNODE.WITH {earlier}"));
+        on_each_key(&cluster, &format!("VNODE.WITH R 1 DW 2 -- {write}"));
+        crash(&mut cluster);
+        assert_eq!(copies(&cluster), 0, "{write} after {earlier}");
+    }
+}
+
+#[test]
+fn a_coverage_command_has_the_quorums_of_its_request_on_every_node() {
+    let cluster = unrepaired_pair();
+    let node = cluster.node(1);
+    on_each_key(&cluster, "SET {} v");
+    assert_eq!(retry(node, "VNODE.WITH N 1 -- CLEAR"), Reply::ok());
+    assert_eq!(retry(node, "VNODE.WITH R 1 -- DBSIZE"), 0.into());
+    assert_eq!(copies(&cluster), KEYS);
+    assert_eq!(retry(node, "VNODE.WITH R 1 PR 2 -- DBSIZE"), 0.into());
+    assert_eq!(copies(&cluster), 0);
 }

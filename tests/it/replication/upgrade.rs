@@ -239,7 +239,8 @@ fn upgrade_one_by_one(release: &Release) {
 fn a_node_can_be_downgraded_and_upgraded_after_a_crash() {
     // Enough for a checkpoint of each partition.
     const KEYS: usize = 1000;
-    let flags = [FLAGS, &["--sync", "always"]].concat();
+    // With one copy, the other node cannot hide a lost row.
+    let flags = [FLAGS, &["--sync", "always", "--n", "1"]].concat();
     for release in [Release::first(), Release::second(), Release::third()] {
         let mut cluster = released_cluster_with(&release, 2, &flags);
         for (round, program) in [&host(), &release.program, &host()].iter().enumerate() {
@@ -283,6 +284,12 @@ fn mixed_cluster(release: &Release) -> Cluster {
     check_history(&cluster, &history);
     assert_eq!(level(cluster.node(3)), release.level);
     assert_scan_crosses_versions([cluster.node(1), cluster.node(3)]);
+    // A released node lacks the RPC of this `CLEAR`, and gets a merge without rows for `DEL`.
+    for (write, reply) in [("CLEAR", Reply::ok()), ("DEL absent", 0.into())] {
+        let write = format!("VNODE.WITH DW 3 -- {write}");
+        assert_eq!(crate::strong::retry(cluster.node(3), &write), reply);
+    }
+    assert_eq!(crate::strong::retry(cluster.node(1), "DBSIZE"), 0.into());
     cluster
 }
 

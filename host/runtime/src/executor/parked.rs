@@ -16,15 +16,20 @@ pub(super) struct Condition {
     pub(super) after: Commit,
     /// Whether the reply must wait until the commit is on disk, regardless of the `sync` setting.
     pub(super) on_disk: bool,
-    /// Whether the command is a read that saw this commit's writes. If so, its reply is sent
-    /// unchanged even if the commit fails.
+    /// Whether the command only saw this commit's writes. Unless it demands the disk, its reply is
+    /// then sent unchanged even if the commit fails.
     pub(super) is_seen: bool,
 }
 
 impl Condition {
     fn verdict(self, acknowledge: &Acknowledge) -> Verdict {
-        match acknowledge.verdict_for(self.after, self.on_disk) {
-            Verdict::Failed if self.is_seen => Verdict::Now,
+        self.given(acknowledge.verdict_for(self.after, self.on_disk))
+    }
+
+    /// The reply's verdict, given that of its commit.
+    fn given(self, commit: Verdict) -> Verdict {
+        match commit {
+            Verdict::Failed if self.is_seen && !self.on_disk => Verdict::Now,
             verdict => verdict,
         }
     }
@@ -134,6 +139,18 @@ mod tests {
     use vnode_store::{DiskSettings, Durability, Engine};
 
     use super::*;
+
+    #[test]
+    fn a_failed_sync_fails_a_repeated_durable_write_but_not_a_read() {
+        for (on_disk, expected) in [(true, Verdict::Failed), (false, Verdict::Now)] {
+            let condition = Condition {
+                after: Commit(1),
+                on_disk,
+                is_seen: true,
+            };
+            assert_eq!(condition.given(Verdict::Failed), expected);
+        }
+    }
 
     #[test]
     fn sending_replies_whose_commit_is_durable_leaves_the_waiting_replies_intact_and_in_order() {

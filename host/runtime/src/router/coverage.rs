@@ -3,14 +3,17 @@
 //! Vnodes are read page by page, a few at a time and in ring order, so the memory used here is
 //! bounded by a window of pages and by the limits on the whole reply.
 
-mod raised_quorum;
+mod quorums;
+mod range_sync;
+mod serve;
 
 use std::collections::VecDeque;
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::atomic::HAS_INTENTS;
@@ -24,19 +27,18 @@ use vnode_protocol::resp::write;
 use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
-use self::raised_quorum::RaisedQuorum;
-use crate::peer::rpc::to_bytes;
-use crate::replication::{anti_entropy, replicas};
+use self::quorums::Quorums;
+use self::range_sync::Access;
+use self::serve::local_page;
+pub use self::serve::{answer_page, serve_page};
+use crate::Runtime;
+use crate::replication::replicas;
 use crate::router::aggregation::Aggregation;
 use crate::router::atomic::{Ranges, Reservation};
 use crate::router::call::{self, Call};
-use crate::router::remote_coverage::{self, PageRpc};
+use crate::router::options::RequestOptions;
 use crate::router::reply::Reply;
-use crate::router::slots;
-use crate::router::{route, scan_cursor, trace};
-use crate::scheduler::blocking_pool::{PageRequest, confirmed};
-use crate::scheduler::inbox::Message;
-use crate::{Runtime, join_all};
+use crate::router::{remote_coverage, route, scan_cursor, slots, trace};
 
 /// When a `SCAN` reply reaches the end of a range with fewer items than this, it continues into the
 /// next range.
@@ -130,8 +132,14 @@ async fn join_parts(
 ) -> Result<Reply, Failure> {
     let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
     let plan = plan(runtime, target, Extent::of(call, spec))?;
-    let raised = RaisedQuorum::of(runtime, (target, spec), call.options, &plan)?;
-    sync_replicas(runtime, target, &plan).await;
+    let quorums = Quorums::of(runtime, target, spec.writes(), call.options)?;
+    quorums.admit(runtime, &plan)?;
+    match quorums.prepare(runtime, &plan).await {
+        Err(Failure::NoReplicas(why)) if spec.writes() => {
+            return Err(Failure::NoReplicas(format!("{why}; nothing was written")));
+        }
+        prepared => prepared?,
+    }
     let mut ranges: VecDeque<_> = plan.into();
     let mut window = VecDeque::new();
     loop {
@@ -140,7 +148,7 @@ async fn join_parts(
         {
             let command = command(runtime, spec, words, part.range);
             let whole = (Vec::new(), Some(until));
-            window.push_back(pages(runtime, target, part, command, whole, raised.clone()));
+            window.push_back(pages(runtime, target, part, command, whole, quorums));
         }
         let Some(mut pages) = window.pop_front() else {
             return Ok(joined.into_reply());
@@ -179,10 +187,12 @@ pub async fn stream(
         let spec = command_table
             .spec(target)
             .ok_or_else(route::no_such_command)?;
-        plan(runtime, target, Extent::default())?;
+        let plan = plan(runtime, target, Extent::default())?;
         if let Some(service) = runtime.service_at(target.service) {
             route::admit(runtime, service, 1)?;
         }
+        let quorums = Quorums::of(runtime, target, spec.writes(), RequestOptions::default())?;
+        quorums.admit(runtime, &plan)?;
         // The cursor to resume from. It is valid on every ring, so it survives a resize.
         let mut reached = Vec::new();
         loop {
@@ -193,7 +203,7 @@ pub async fn stream(
             let range = size.range_of(from);
             let covered = replica_for(runtime, target, range);
             let covered = covered.ok_or(Failure::NobodyUp { partition: range })?;
-            sync_replicas(runtime, target, std::slice::from_ref(&covered)).await;
+            quorums.prepare(runtime, from_ref(&covered)).await?;
             let last = size.hash_range(range).1;
             let mut pages = pages(
                 runtime,
@@ -201,7 +211,7 @@ pub async fn stream(
                 covered,
                 command(runtime, spec, words, range),
                 (reached.clone(), None),
-                None,
+                quorums,
             );
             while let Some(page) = pages.recv().await {
                 let page = match runtime.ring_size() == size {
@@ -361,27 +371,6 @@ fn only_range(runtime: &Runtime, target: GuestCommand) -> Option<PartitionId> {
         .then(|| runtime.ring_size().range_of(placement.hash_of(b"")))
 }
 
-/// Runs anti-entropy on the ranges in `plan` if the command has a read quorum. Otherwise the
-/// command could read from a vnode that missed writes while it was down.
-async fn sync_replicas(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
-    let Some(service) = runtime.service_at(target.service) else {
-        return;
-    };
-    if runtime
-        .registry
-        .consistency(&runtime.registry.command_table(), target)
-        .looks()
-    {
-        let ranges = plan.iter().map(|covered| covered.range);
-        join_all(
-            ranges
-                .map(|range| anti_entropy::compare(runtime, service, range, Duration::ZERO))
-                .collect(),
-        )
-        .await;
-    }
-}
-
 fn command(
     runtime: &Arc<Runtime>,
     spec: &CommandSpec,
@@ -412,7 +401,7 @@ fn pages(
     covered: Covered,
     command: TypedCommand,
     (from, until): (Vec<u8>, Option<Instant>),
-    raised: Option<RaisedQuorum>,
+    quorums: Quorums,
 ) -> mpsc::Receiver<Result<(Covered, CoveragePage), Failure>> {
     let (pages, received) = mpsc::channel(1);
     let runtime = Arc::clone(runtime);
@@ -423,7 +412,7 @@ fn pages(
             covered,
             command,
             until,
-            raised,
+            quorums,
         };
         let first = reader
             .runtime
@@ -448,18 +437,6 @@ fn pages(
     received
 }
 
-/// Answers another node's request for a page, and encodes the answer.
-pub async fn answer_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> Vec<u8> {
-    to_bytes(&serve_page(runtime, rpc).await)
-}
-
-/// Answers another node's request for a page.
-#[doc(hidden)]
-pub async fn serve_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> remote_coverage::Answer {
-    let within = rpc.within();
-    remote_coverage::answer_of(in_time(within, page_for(runtime, rpc)).await)
-}
-
 fn in_time<T>(
     within: Duration,
     work: impl Future<Output = Result<T, Failure>>,
@@ -467,19 +444,6 @@ fn in_time<T>(
     let limit = "coverage_timeout";
     tokio::time::timeout(within, work)
         .map(move |done| done.unwrap_or(Err(Failure::Timeout { within, limit })))
-}
-
-async fn page_for(runtime: &Arc<Runtime>, rpc: PageRpc) -> Result<CoveragePage, Failure> {
-    let view = runtime.view();
-    let partition = rpc.partition;
-    let service = runtime.registry.stored_as(&rpc.service);
-    let owned = view.owns(partition)
-        || service.is_some_and(|one| one.is_strong() && view.ring().size().contains(partition));
-    let (true, Some(service)) = (owned, service) else {
-        return Err(Failure::Moving { partition });
-    };
-    let (service, command) = (service.index.into(), rpc.command());
-    local_page(runtime, (service, partition), command, rpc.cursor).await
 }
 
 /// Runs one call of a command with a client-side cursor, like Redis `SCAN`.
@@ -503,7 +467,8 @@ async fn scan_page(
     let short = runtime.cluster.feature_level() >= FeatureLevel::V2;
     let mut next = cursor;
     let plan = plan(runtime, target, Extent::of(call, spec))?;
-    let raised = RaisedQuorum::of(runtime, (target, spec), call.options, &plan)?;
+    let quorums = Quorums::of(runtime, target, spec.writes(), call.options)?;
+    quorums.admit(runtime, &plan)?;
     let mut ahead = plan
         .into_iter()
         .filter(|covered| size.hash_range(covered.range).1 >= cursor);
@@ -513,7 +478,7 @@ async fn scan_page(
             next = 0;
             break;
         };
-        sync_replicas(runtime, target, std::slice::from_ref(&covered)).await;
+        quorums.prepare(runtime, from_ref(&covered)).await?;
         let range = covered.range;
         let (first, last) = size.hash_range(range);
         let mut reader = Reader {
@@ -522,7 +487,7 @@ async fn scan_page(
             covered,
             command: command(runtime, spec, words, range),
             until: Some(until),
-            raised: raised.clone(),
+            quorums,
         };
         let mut position = (next > first).then(|| next.to_be_bytes().to_vec());
         next = last.wrapping_add(1);
@@ -533,6 +498,7 @@ async fn scan_page(
             let hash = place.as_slice().try_into().map(u64::from_be_bytes);
             match hash {
                 Ok(hash) if scan_cursor::encode(hash, short).is_some() => {
+                    reader.confirm().await?;
                     next = hash;
                     break;
                 }
@@ -595,7 +561,7 @@ struct Reader<'a> {
     command: TypedCommand,
     /// The caller's deadline. Without one, each page gets the full coverage timeout.
     until: Option<Instant>,
-    raised: Option<RaisedQuorum>,
+    quorums: Quorums,
 }
 
 impl Reader<'_> {
@@ -629,18 +595,25 @@ impl Reader<'_> {
                         false => replica_for(self.runtime, self.target, range),
                     };
                     if let Some(covered) = next {
+                        if covered.partition != self.covered.partition {
+                            self.quorums
+                                .meet(self.runtime, &covered, Access::Read)
+                                .await?;
+                        }
                         self.covered = covered;
                     }
                 }
-                Err(failure) => return Err(failure),
-                Ok(page) => {
-                    if let Some(raised) = &self.raised {
-                        raised.meet(self.runtime, &self.covered).await?;
-                    }
-                    return Ok(page);
-                }
+                Ok(page) if page.next.is_none() => return self.confirm().await.map(|()| page),
+                page => return page,
             }
         }
+    }
+
+    /// Meets a strict write quorum for all pages so far. The last page of a range does so itself.
+    async fn confirm(&self) -> Result<(), Failure> {
+        self.quorums
+            .meet(self.runtime, &self.covered, Access::Write)
+            .await
     }
 
     /// Waits until the range has no intents, and keeps new ones out.
@@ -651,7 +624,8 @@ impl Reader<'_> {
 
     /// Reads one page from the vnode that was last chosen for the range.
     async fn try_page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
-        let (runtime, covered, command) = (self.runtime, &self.covered, self.command.clone());
+        let (runtime, covered) = (self.runtime, &self.covered);
+        let command = (self.command.clone(), self.quorums.of_pages());
         let vnode = (self.target.service, covered.partition);
         let within = match self.until {
             Some(until) => until.saturating_duration_since(Instant::now()),
@@ -668,40 +642,6 @@ impl Reader<'_> {
             None => in_time(within, page).await,
         }
     }
-}
-
-/// Reads one page from a vnode of this node.
-async fn local_page(
-    runtime: &Runtime,
-    (service, partition): (usize, PartitionId),
-    command: TypedCommand,
-    cursor: Option<Vec<u8>>,
-) -> Result<CoveragePage, Failure> {
-    let cell = runtime.scheduler.cell(service, partition);
-    let (service, range) = (runtime.service_at(service), command.scope.range);
-    if service.is_some_and(|one| one.gaps.contains(partition, range)) {
-        return Err(Failure::Incomplete(format!(
-            "partition {range} {REFILLING}"
-        )));
-    }
-    let inbox = runtime.scheduler.inbox_of(cell).ok_or(Failure::Draining)?;
-    let (reply, answer) = oneshot::channel();
-    let request = PageRequest {
-        command,
-        cursor,
-        reply,
-    };
-    inbox.send(Message::Page(cell, Box::new(request)));
-    let (page, after, confirmation) = answer.await.map_err(|_| Failure::Draining)??;
-    if let Some(confirmation) = confirmation {
-        return confirmed(confirmation).await.map(|()| page);
-    }
-    if let Some(after) = after
-        && !runtime.acknowledge.clone().wait_for(after).await
-    {
-        return Err(Failure::NotDurable);
-    }
-    Ok(page)
 }
 
 #[cfg(test)]

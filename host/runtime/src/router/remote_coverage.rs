@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use vnode::failure::Failure;
+use vnode::request::Consistency;
 use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::BODY_BYTES_MAX;
 use vnode_ring::{NodeName, PartitionId};
@@ -21,12 +23,18 @@ crate::rpc! {
     pub GetPage { page: PageRpc } -> Answer, tag [0], within rpc::PATIENT
 }
 
+crate::rpc! {
+    /// Like [`GetPage`], for a write whose request has its own quorums.
+    pub WritePage { page: PageRpc, quorums: Consistency } -> Answer,
+    tag [250, 6], within rpc::PATIENT
+}
+
 /// Reads one page from a vnode of `node`.
 pub(crate) async fn page(
     runtime: &Runtime,
     node: &NodeName,
     (service, partition): (usize, PartitionId),
-    command: TypedCommand,
+    (command, quorums): (TypedCommand, Option<Consistency>),
     cursor: Option<Vec<u8>>,
     within: Duration,
 ) -> Result<CoveragePage, Failure> {
@@ -44,8 +52,8 @@ pub(crate) async fn page(
         seed: command.scope.seed,
         within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
     };
-    let deadline = tokio::time::Instant::now() + within;
-    match rpc::call_until(runtime, node, &GetPage { page }, deadline).await {
+    let deadline = Instant::now() + within;
+    match call(runtime, node, page, quorums, deadline).await {
         Ok(answer) => page_of(answer),
         Err(CallError::Undecodable(failure)) => Err(failure),
         Err(CallError::Peer(PeerError::Timeout { node } | PeerError::Lost { node, .. })) => {
@@ -54,6 +62,25 @@ pub(crate) async fn page(
         }
         Err(error) => Err(Failure::Incomplete(error.to_string())),
     }
+}
+
+/// A node of an older release runs the page with the command's own quorums. Stricter ones are then
+/// met after the range's last page.
+async fn call(
+    runtime: &Runtime,
+    node: &NodeName,
+    mut page: PageRpc,
+    quorums: Option<Consistency>,
+    deadline: Instant,
+) -> Result<Answer, CallError> {
+    if let Some(quorums) = quorums {
+        let request = WritePage { page, quorums };
+        match rpc::call_until(runtime, node, &request, deadline).await {
+            Err(CallError::Unsupported) => page = request.page,
+            answer => return answer,
+        }
+    }
+    rpc::call_until(runtime, node, &GetPage { page }, deadline).await
 }
 
 impl PageRpc {

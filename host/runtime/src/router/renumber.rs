@@ -77,7 +77,7 @@ fn divide(routes: &Routes, request: Box<Request>) -> Renumbered {
     let mut parts = match request.work {
         Work::Each => range_of(routes, &request)
             .map_or(Vec::new(), |range| vec![(range, request.words.clone())]),
-        Work::Merge => rows_by_range(&request.words, size),
+        Work::Merge => merge_parts(routes.view(), &request),
         _ => keys_by_range(&request.words, size),
     };
     let part = |of: Request, (range, words)| {
@@ -107,10 +107,10 @@ fn divide(routes: &Routes, request: Box<Request>) -> Renumbered {
 /// Maps a request that was created before a resize to the vnodes of the current ring that must
 /// receive it. Each vnode is paired with the old partition that its rows came from.
 pub(crate) fn resize_targets(routes: &Routes, request: &Request) -> Vec<(Holder, PartitionId)> {
-    let size = routes.view().ring().size();
-    let range = rows_by_range(&request.words, size);
     let range = match request.work {
-        Work::Merge => range.first().map(|(range, _)| *range),
+        Work::Merge => merge_parts(routes.view(), request)
+            .first()
+            .map(|(range, _)| *range),
         Work::Each => range_of(routes, request),
         _ => None,
     };
@@ -126,6 +126,28 @@ pub(crate) fn resize_targets(routes: &Routes, request: &Request) -> Vec<(Holder,
         Some((*holder, source))
     });
     sources.collect()
+}
+
+/// Splits a merge request by the ranges of the current ring. One without rows waits for the earlier
+/// writes to its range, so it goes to every range that has inherited them.
+fn merge_parts(view: &View, request: &Request) -> Vec<(PartitionId, CommandArgs)> {
+    let (size, words) = (view.ring().size(), &request.words);
+    let old_size = view.map().resize().map(|resize| resize.from);
+    match old_size.filter(|old| words.get(0).is_empty() && old.contains(request.range)) {
+        None => rows_by_range(words, size),
+        Some(old) => {
+            let ranges = overlapping(old.hash_range(request.range), size);
+            ranges.map(|range| (range, words.clone())).collect()
+        }
+    }
+}
+
+/// The ranges that have any of the hashes from `first` to `last`.
+fn overlapping((first, last): (u64, u64), size: RingSize) -> impl Iterator<Item = PartitionId> {
+    size.partitions().filter(move |range| {
+        let (from, to) = size.hash_range(*range);
+        from <= last && first <= to
+    })
 }
 
 /// Splits the rows of a merge request by their ranges on a ring of this size. Returns no parts if
@@ -185,5 +207,15 @@ mod tests {
         };
         let checksum = page_checksum(batch.as_bytes());
         assert_eq!((parts(checksum), parts(checksum ^ 1)), (2, 0));
+    }
+
+    #[test]
+    fn a_range_overlaps_two_ranges_of_a_doubled_ring_and_one_of_a_halved_ring() {
+        let [small, large] = [8, 16].map(|size| RingSize::new(size).unwrap());
+        for (from, to, count) in [(small, large, 2), (large, small, 1)] {
+            for range in from.partitions() {
+                assert_eq!(overlapping(from.hash_range(range), to).count(), count);
+            }
+        }
     }
 }

@@ -75,7 +75,8 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
         // write.
         CommandKind::Each => refused_up_front,
         CommandKind::CoverageWrite => {
-            error.starts_with(b"-CLUSTERDOWN coverage incomplete: no replica is up")
+            refused_up_front && error.starts_with(b"-NOREPLICAS wanted ")
+                || error.starts_with(b"-CLUSTERDOWN coverage incomplete: no replica is up")
         }
     }
 }

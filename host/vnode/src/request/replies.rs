@@ -267,7 +267,7 @@ pub struct Reply {
     /// Whether the reply waits for a disk sync regardless of the `sync` setting.
     pub on_disk: bool,
     /// Whether the commit in `after` belongs to another command, whose writes this command may have
-    /// read. If so, this command's reply is sent even if that commit fails to become durable.
+    /// read. Without `on_disk`, the reply is then sent even if that commit fails to become durable.
     pub is_seen: bool,
     range: Range<usize>,
 }

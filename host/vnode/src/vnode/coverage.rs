@@ -40,9 +40,8 @@ impl Vnode {
                 message: "a transaction has locked entities of the range".into(),
             });
         }
-        let (page, commit, number) =
+        let (page, commit, consistency) =
             contained::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
-        let consistency = self.guest_version().consistency(number);
         let on_disk = command.scope.writes && consistency.dw > 0;
         let ack = match commit.is_none() && !on_disk || self.replication.is_strong() {
             true => Some(self.confirm(replies)),

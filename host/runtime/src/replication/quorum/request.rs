@@ -452,7 +452,7 @@ impl QuorumRequest {
 }
 
 /// Formats a replica for an error message: `p14 node1@host (fallback, node3@host is down)`.
-pub(super) fn describe_replica(view: &View, holder: &Holder) -> String {
+pub(crate) fn describe_replica(view: &View, holder: &Holder) -> String {
     let partition = holder.partition;
     let fallback = match holder.role {
         Role::Primary => String::new(),

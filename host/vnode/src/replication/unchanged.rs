@@ -1,0 +1,58 @@
+//! Meets a strict write quorum for a causal write that has changed nothing.
+//!
+//! Such a write may repeat one that missed its quorum, as when a client retries after `TIMEOUT`.
+//! Its declared rows are therefore replicated again. Even without rows, a replica answers only when
+//! all its earlier commits are as durable as the request demands.
+
+use std::collections::BTreeSet;
+
+use vnode_replica::Compared;
+use vnode_store::{Batch, Commit};
+
+use super::{begin_written, is_read};
+use crate::failure::Failure;
+use crate::op::codec::Annotated;
+use crate::request::{Replies, Request};
+use crate::runner::GuestRunner;
+
+/// Whether the command is a strict write. One that goes on blocking acknowledges nothing yet.
+#[inline]
+pub(super) fn needs_quorum(runner: &GuestRunner, request: &Request, reply: &[u8]) -> bool {
+    request.consistency.has_strict_writes()
+        && request.replicates()
+        && !is_read(runner, request)
+        && !matches!(Annotated::decode(reply), Some(Annotated::Waits(..)))
+}
+
+/// Holds `reply` until the request's write quorum has confirmed the rows as they are.
+pub(super) fn replicate(
+    runner: &mut GuestRunner,
+    request: Request,
+    reply: &[u8],
+    replies: &mut Replies,
+) {
+    let rows = match declared_rows(runner, &request) {
+        Ok(rows) => rows.as_bytes().to_vec(),
+        Err(failure) => return replies.refuse(request, &failure),
+    };
+    let commit = runner.last_commit().unwrap_or(Commit::NONE);
+    let mut written = begin_written(runner, &request, commit, rows);
+    written.replies.add(request.reply_to, reply);
+    written.trace = request.trace;
+    replies.push_written(written);
+}
+
+fn declared_rows(runner: &mut GuestRunner, request: &Request) -> Result<Batch, Failure> {
+    let (mut rows, mut keys) = (Batch::new(), BTreeSet::new());
+    let (site, replica) = runner.split();
+    let replica = replica.ok_or(Failure::Draining)?;
+    for row in site.declared_rows(request) {
+        // The digest 0 stands for no object, so any stored object differs from it.
+        if keys.insert(row.key)
+            && let Compared::Other(object) = replica.compare(row, 0)?
+        {
+            rows.pass_on(row, object);
+        }
+    }
+    Ok(rows)
+}
