@@ -37,7 +37,9 @@ pub async fn hold(
     id: u64,
     step: HoldStep,
 ) -> Result<bool, Failure> {
-    let (request, consistency) = (BackupRequest::Hold(id, step), service.consistency());
+    let (request, mut consistency) = (BackupRequest::Hold(id, step), service.consistency());
+    // A pause stores nothing, and a backup must be possible after a disk has stopped syncing.
+    consistency.dw = 0;
     let ranges = runtime.ring_size().partitions();
     let requests = ranges.map(|range| call_range(runtime, service, range, &request, consistency));
     let mut answers = join_all(requests.collect()).await.into_iter();

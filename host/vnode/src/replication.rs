@@ -15,7 +15,7 @@ use self::strong::Strong;
 use crate::failure::Failure;
 use crate::order::Order;
 use crate::replica::DONE;
-use crate::request::{HeldReplies, Replies, ReplyTo, Request, Written};
+use crate::request::{HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use crate::runner::GuestRunner;
 use crate::spans::Moments;
 use crate::strong::{Event, Status};
@@ -301,7 +301,8 @@ fn submit_causal<'a>(
             }
             (Ok(reply), after) => {
                 // A write that changes nothing may repeat one that is not synced yet.
-                let is_durable = request.consistency.dw > 0 && !is_read(runner, &request);
+                let is_durable =
+                    request.consistency.dw > 0 && (after.is_some() || !is_read(runner, &request));
                 let (partition, trace) = (request.partition.number(), request.trace);
                 replies.push(request.reply_to, after, |out| match trace {
                     Some(trace) => trace.answer(partition, reply, out),
@@ -344,9 +345,13 @@ fn submit_causal<'a>(
     }
 }
 
+/// Whether a request that has changed nothing is a read, rather than a repeated write.
 fn is_read(runner: &GuestRunner, request: &Request) -> bool {
     let spec = runner.version().command(request.command);
-    request.work.is_named() && spec.is_some_and(|spec| !spec.writes())
+    match request.work.is_named() {
+        true => spec.is_some_and(|spec| !spec.writes()),
+        false => request.work == Work::Tasks,
+    }
 }
 
 /// Reports the stages of a causal command up to its commit.

@@ -185,3 +185,19 @@ fn a_node_reports_incomplete_replicas_even_if_the_peers_with_its_hinted_writes_s
     cluster.node(1).must(&["transfers", "resume"]);
     await_ready(cluster.node(3));
 }
+
+#[test]
+fn an_incomplete_replica_does_not_count_towards_the_pr_of_a_coverage_read() {
+    let mut cluster = filled(MEMORY, KEYS);
+    pause_transfers(&cluster);
+    stop(&mut cluster, 3);
+    cluster.restart(3);
+    cluster.agree();
+    let (first, count) = (cluster.node(1), "VNODE.WITH PR 3 -- DBSIZE");
+    let refusal = first.client().run(count);
+    assert!(refusal.is_error("NOREPLICAS"), "{refusal:?}");
+    first.must(&["transfers", "resume"]);
+    await_settled(&cluster);
+    let counted = crate::strong::retry(first, count).int();
+    assert_eq!(usize::try_from(counted), Ok(KEYS));
+}

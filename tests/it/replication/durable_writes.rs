@@ -132,8 +132,8 @@ fn a_coverage_command_fails_if_it_misses_the_quorum_of_its_request() {
     assert!(missed.starts_with("NOREPLICAS wanted w=2 pw=3"), "{missed}");
     assert!(missed.contains("node3@test is down"), "{missed}");
     assert!(missed.ends_with("; nothing was written"), "{missed}");
-    for read in ["DBSIZE", "SCAN 0"] {
-        let missed = client.run(&format!("VNODE.WITH PR 3 -- {read}")).text();
+    for command in ["DBSIZE", "SCAN 0", "CLEAR"] {
+        let missed = client.run(&format!("VNODE.WITH PR 3 -- {command}")).text();
         assert!(missed.starts_with("NOREPLICAS wanted r=2 pr=3"), "{missed}");
     }
     for options in ["R 2", "R 3", "PR 3 PARTIAL"] {

@@ -134,12 +134,7 @@ async fn join_parts(
     let plan = plan(runtime, target, Extent::of(call, spec))?;
     let quorums = Quorums::of(runtime, target, spec.writes(), call.options)?;
     quorums.admit(runtime, &plan)?;
-    match quorums.prepare(runtime, &plan).await {
-        Err(Failure::NoReplicas(why)) if spec.writes() => {
-            return Err(Failure::NoReplicas(format!("{why}; nothing was written")));
-        }
-        prepared => prepared?,
-    }
+    quorums.prepare(runtime, &plan).await;
     let mut ranges: VecDeque<_> = plan.into();
     let mut window = VecDeque::new();
     loop {
@@ -203,7 +198,7 @@ pub async fn stream(
             let range = size.range_of(from);
             let covered = replica_for(runtime, target, range);
             let covered = covered.ok_or(Failure::NobodyUp { partition: range })?;
-            quorums.prepare(runtime, from_ref(&covered)).await?;
+            quorums.prepare(runtime, from_ref(&covered)).await;
             let last = size.hash_range(range).1;
             let mut pages = pages(
                 runtime,
@@ -413,6 +408,7 @@ fn pages(
             command,
             until,
             quorums,
+            has_read_quorum: false,
         };
         let first = reader
             .runtime
@@ -478,7 +474,7 @@ async fn scan_page(
             next = 0;
             break;
         };
-        quorums.prepare(runtime, from_ref(&covered)).await?;
+        quorums.prepare(runtime, from_ref(&covered)).await;
         let range = covered.range;
         let (first, last) = size.hash_range(range);
         let mut reader = Reader {
@@ -488,6 +484,7 @@ async fn scan_page(
             command: command(runtime, spec, words, range),
             until: Some(until),
             quorums,
+            has_read_quorum: false,
         };
         let mut position = (next > first).then(|| next.to_be_bytes().to_vec());
         next = last.wrapping_add(1);
@@ -562,6 +559,8 @@ struct Reader<'a> {
     /// The caller's deadline. Without one, each page gets the full coverage timeout.
     until: Option<Instant>,
     quorums: Quorums,
+    /// Whether `covered` has been synchronized with a strict read quorum, if there is one.
+    has_read_quorum: bool,
 }
 
 impl Reader<'_> {
@@ -596,9 +595,10 @@ impl Reader<'_> {
                     };
                     if let Some(covered) = next {
                         if covered.partition != self.covered.partition {
-                            self.quorums
-                                .meet(self.runtime, &covered, Access::Read)
-                                .await?;
+                            self.has_read_quorum = false;
+                            if place.is_some() {
+                                self.confirm().await?;
+                            }
                         }
                         self.covered = covered;
                     }
@@ -623,8 +623,12 @@ impl Reader<'_> {
     }
 
     /// Reads one page from the vnode that was last chosen for the range.
-    async fn try_page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+    async fn try_page(&mut self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
         let (runtime, covered) = (self.runtime, &self.covered);
+        if !self.has_read_quorum {
+            self.quorums.meet(runtime, covered, Access::Read).await?;
+            self.has_read_quorum = true;
+        }
         let command = (self.command.clone(), self.quorums.of_pages());
         let vnode = (self.target.service, covered.partition);
         let within = match self.until {

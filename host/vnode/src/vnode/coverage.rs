@@ -71,7 +71,7 @@ impl Vnode {
         let (none, now) = (CommandArgs::default(), Instant::now());
         let request = Box::new(Request {
             reply_to: ReplyTo::Task(ack),
-            ..Request::internal(Work::Tasks, none, range, consistency, now)
+            ..Request::internal(Work::Merge, none, range, consistency, now)
         });
         let (runner, _, mut out) = self.parts(replies, &[]);
         out.conclude_one(runner, request, Ok((b"+OK\r\n".to_vec(), commit)), None);

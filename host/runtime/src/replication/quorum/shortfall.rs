@@ -1,10 +1,10 @@
 //! Fails the requests that cannot meet their quorum, and explains why.
 
 use vnode::failure::Failure;
-use vnode::request::{Consistency, Looked, ReplyTo};
+use vnode::request::{Looked, ReplyTo, Request};
 use vnode::trace::with_steps;
+use vnode_ring::View;
 use vnode_ring::quorum::{Collector, Outcome};
-use vnode_ring::{PartitionId, View};
 
 use super::each::Each;
 use super::in_flight::RequestId;
@@ -14,12 +14,9 @@ use super::{Port, in_flight};
 
 /// Returns an error if too few owners or nodes are up to meet a write's quorum. The write is then
 /// rejected before it runs.
-pub(crate) fn unreachable_quorum(
-    view: &View,
-    range: PartitionId,
-    wanted: &Consistency,
-) -> Option<Failure> {
-    let holders = view.holders(range, wanted.n.into());
+pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failure> {
+    let wanted = &request.consistency;
+    let holders = view.holders(request.range, wanted.n.into());
     let outcome = Collector::new(wanted.of_write(), holders).outcome();
     (outcome == Outcome::Impossible).then(|| {
         let up = holders.iter().map(|holder| describe_replica(view, holder));

@@ -396,8 +396,7 @@ pub(super) fn coordinate(
     let spec = port.command_spec(&request);
     if is_strict
         && spec.is_some_and(CommandSpec::writes)
-        && let Some(failure) =
-            shortfall::unreachable_quorum(port.view(), request.range, &consistency)
+        && let Some(failure) = shortfall::unreachable_quorum(port.view(), &request)
     {
         return port.reply(request.reply_to, &shortfall::encode(&failure));
     }

@@ -4,18 +4,15 @@
 //! That vnode replicates each page's writes. A strict write quorum is also confirmed after the last
 //! page, because a retry does not write again what an earlier attempt left on too few replicas.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::failure::Failure;
 use vnode::request::Consistency;
-use vnode::service::Service;
 use vnode_protocol::resp::catalog::GuestCommand;
 
 use super::Covered;
 use super::range_sync::{Access, RangeSync};
 use crate::replication::anti_entropy;
-use crate::replication::quorum::unreachable_quorum;
 use crate::router::options::RequestOptions;
 use crate::{Runtime, join_all};
 
@@ -54,29 +51,26 @@ impl Quorums {
 
     /// Refuses a write before its first page if a range has too few replicas up.
     pub(super) fn admit(&self, runtime: &Runtime, plan: &[Covered]) -> Result<(), Failure> {
-        if self.partial || self.strict(runtime, Access::Write).is_none() {
-            return Ok(());
-        }
         let view = runtime.view();
-        let mut ranges = plan
+        let checked = plan
             .iter()
-            .filter(|one| view.ring().size().contains(one.range));
-        let refusal = ranges.find_map(|one| unreachable_quorum(&view, one.range, &self.wanted));
-        refusal.map_or(Ok(()), Err)
+            .filter(|one| self.writes && !self.partial && view.ring().size().contains(one.range));
+        let mut quorums = checked
+            .flat_map(|one| [Access::Write, Access::Read].map(|access| (one, access)))
+            .filter_map(|(source, access)| self.strict(runtime, source, access));
+        quorums
+            .try_for_each(|quorum| quorum.check(&view))
+            .map_err(|why| Failure::NoReplicas(format!("{why}; nothing was written")))
     }
 
-    /// Brings the vnodes of `plan` up to date, since they may have missed writes while down.
-    pub(super) async fn prepare(&self, runtime: &Runtime, plan: &[Covered]) -> Result<(), Failure> {
+    /// Brings the vnodes of `plan` up to date with the owners that answer, since they may have
+    /// missed writes while they were down.
+    pub(super) async fn prepare(&self, runtime: &Runtime, plan: &[Covered]) {
         let looks = self.wanted.looks() || self.writes && self.own.looks();
-        let Some(service) = runtime.service_at(self.service).filter(|_| looks) else {
-            return Ok(());
-        };
-        let prepare = async |source: &Covered| {
-            anti_entropy::compare(runtime, service, source.range, Duration::ZERO).await;
-            self.meet(runtime, source, Access::Read).await
-        };
-        let prepared = join_all(plan.iter().map(prepare).collect()).await;
-        prepared.into_iter().collect()
+        if let Some(service) = runtime.service_at(self.service).filter(|_| looks) {
+            let compare = |range| anti_entropy::compare(runtime, service, range, Duration::ZERO);
+            join_all(plan.iter().map(|one| compare(one.range)).collect()).await;
+        }
     }
 
     /// Synchronizes `source` with its read or write quorum, if that quorum is strict.
@@ -86,29 +80,33 @@ impl Quorums {
         source: &Covered,
         access: Access,
     ) -> Result<(), Failure> {
-        let Some(service) = self.strict(runtime, access) else {
-            return Ok(());
-        };
-        let sync = RangeSync {
-            runtime,
-            service,
-            source,
-            wanted: self.wanted,
-            access,
-        };
-        Box::pin(sync.run()).await
+        match self.strict(runtime, source, access) {
+            Some(sync) => Box::pin(sync.run()).await,
+            None => Ok(()),
+        }
     }
 
-    /// The service, if it is causal and the quorum is more than its plain `r` or `w`.
-    fn strict<'a>(&self, runtime: &'a Runtime, access: Access) -> Option<&'a Arc<Service>> {
-        let Quorums { own, wanted, .. } = self;
+    /// `None` if the service is strong, or the quorum is no more than its plain `r` or `w`.
+    fn strict<'a>(
+        &self,
+        runtime: &'a Runtime,
+        source: &'a Covered,
+        access: Access,
+    ) -> Option<RangeSync<'a>> {
+        let Quorums { own, wanted, .. } = *self;
         let is_strict = match access {
             Access::Read if self.partial => false,
             Access::Read => wanted.r > own.r || wanted.pr.max(wanted.node_confirms) > 1,
             Access::Write if !self.writes => false,
             Access::Write => wanted.w > own.w || wanted.dw > own.dw || wanted.has_strict_writes(),
         };
-        let service = runtime.service_at(self.service);
-        service.filter(|one| is_strict && !one.is_strong())
+        let service = runtime.service_at(self.service)?;
+        (is_strict && !service.is_strong()).then_some(RangeSync {
+            runtime,
+            service,
+            source,
+            wanted,
+            access,
+        })
     }
 }

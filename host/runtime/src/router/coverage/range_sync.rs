@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 use vnode::failure::Failure;
-use vnode::request::Consistency;
+use vnode::replica::INCOMPLETE;
+use vnode::request::{Consistency, Work};
 use vnode::service::Service;
 use vnode_ring::quorum::{Answer, Collector, Outcome, Quorum};
 use vnode_ring::{Holder, View};
@@ -37,7 +38,7 @@ pub(super) struct RangeSync<'a> {
 impl RangeSync<'_> {
     /// Meets the quorum. Retries for a while, since a replica may be moving to another node.
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let begun = Instant::now();
+        let (begun, mut has_failed) = (Instant::now(), false);
         loop {
             let view = self.runtime.view();
             if !view.ring().size().contains(self.source.range) {
@@ -47,35 +48,48 @@ impl RangeSync<'_> {
                     Access::Write => Err(Failure::Resized),
                 };
             }
-            let (source, replicas) = self.choose(&view)?;
+            self.check(&view)?;
+            let (source, replicas) = (self.source(&view)?, self.choose(&view, has_failed));
             match self.collect(&view, source, &replicas).await {
-                Err(_) if begun.elapsed() < MOVES_WITHIN => tokio::time::sleep(RETRY_EVERY).await,
+                Err(_) if !has_failed || begun.elapsed() < MOVES_WITHIN => has_failed = true,
                 collected => return collected,
             }
+            tokio::time::sleep(RETRY_EVERY).await;
         }
     }
 
-    /// Finds the source and the replicas to count. Fallbacks are used only if the owners do not
-    /// suffice, because a write has to send them the whole range.
-    fn choose(&self, view: &View) -> Result<(Holder, Vec<Holder>), Failure> {
-        let Covered {
-            range,
-            partition,
-            node,
-            ..
-        } = self.source;
-        let mut all = view.holders(*range, self.service.n()).iter();
-        let source = all.find(|one| one.is_primary() && one.partition == *partition);
-        let source = *source.ok_or_else(|| self.shortfall(&format!("{node} is down")))?;
-        let holders = view.holders(*range, self.wanted.n.into());
-        let owners = Vec::from_iter(holders.iter().copied().filter(Holder::is_primary));
-        for replicas in [owners, holders.to_vec()] {
-            if Collector::new(self.quorum(), &replicas).outcome() != Outcome::Impossible {
-                return Ok((source, replicas));
-            }
+    /// Fails if the replicas that are up cannot meet the quorum.
+    pub(super) fn check(&self, view: &View) -> Result<(), Failure> {
+        let holders = view.holders(self.source.range, self.wanted.n.into());
+        if is_possible(self.quorum(), holders) {
+            return Ok(());
         }
         let up = Vec::from_iter(holders.iter().map(|one| describe_replica(view, one))).join(", ");
         Err(self.shortfall(&format!("the only available replicas are {up}")))
+    }
+
+    /// The current owner of the source's partition, if it is up.
+    fn source(&self, view: &View) -> Result<Holder, Failure> {
+        let mut all = view.holders(self.source.range, self.service.n()).iter();
+        let owner = all.find(|one| one.is_primary() && one.partition == self.source.partition);
+        owner.copied().ok_or_else(|| Failure::Unreachable {
+            node: self.source.node.to_string(),
+        })
+    }
+
+    /// The replicas to count. Fallbacks are used only if the owners do not suffice, because a write
+    /// has to send them the whole range.
+    fn choose(&self, view: &View, has_failed: bool) -> Vec<Holder> {
+        let holders = view.holders(self.source.range, self.wanted.n.into());
+        let owners = Vec::from_iter(holders.iter().copied().filter(Holder::is_primary));
+        let mut quorum = self.quorum();
+        if quorum.spread {
+            quorum.nodes = quorum.need;
+        }
+        match !has_failed && is_possible(quorum, &owners) {
+            true => owners,
+            false => holders.to_vec(),
+        }
     }
 
     async fn collect(
@@ -113,11 +127,8 @@ impl RangeSync<'_> {
             let node = view.nodes().get(usize::from(holder.node));
             To::Vnode(node.unwrap_or(view.me()), holder.partition, holder.role)
         };
-        let (first, other) = match self.access {
-            Access::Read => (vnode(replica), vnode(source)),
-            Access::Write => (vnode(source), vnode(replica)),
-        };
-        if replica != source {
+        let push = async |from: Holder, to: Holder| {
+            let (first, other) = (vnode(from), vnode(to));
             let pair = Pair {
                 runtime,
                 service,
@@ -125,16 +136,50 @@ impl RangeSync<'_> {
                 first,
                 other,
             };
-            pair.push_all().await?;
+            if from == to {
+                Ok(())
+            } else {
+                pair.push_all().await
+            }
+        };
+        match self.access {
+            Access::Read => {
+                if self.wanted.pr > 1 && replica.is_primary() {
+                    self.require_complete(view, vnode(replica)).await?;
+                }
+                push(replica, source).await.map(|()| Answer::Applied)
+            }
+            Access::Write => {
+                push(source, replica).await?;
+                self.await_commits(vnode(replica)).await
+            }
         }
-        if self.quorum().durable == 0 {
-            return Ok(Answer::Applied);
-        }
-        // The fetch of any row waits until the vnode's last commit is on disk.
+    }
+
+    /// Fails if the owner may have lost rows, which it says in reply to the fetch of any row.
+    async fn require_complete(&self, view: &View, owner: To<'_>) -> Result<(), Failure> {
+        let (runtime, service, range) = (self.runtime, self.service, self.source.range);
         let (hash, _) = view.ring().size().hash_range(range);
         let any_row = replicas::held_words(std::iter::once((RowKey { hash, key: b"k" }, 0)));
-        replicas::confirm(runtime, service, range, other, any_row).await?;
-        Ok(Answer::Durable)
+        let answer =
+            replicas::request(runtime, service, range, owner, Work::Fetch, any_row).await?;
+        match answer.starts_with(INCOMPLETE) {
+            true => Err(Failure::NoReplicas("it is being refilled".into())),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until the replica's commits are as durable as `dw` and its `sync` setting demand, by
+    /// a merge without rows.
+    async fn await_commits(&self, replica: To<'_>) -> Result<Answer, Failure> {
+        let (runtime, service, range) = (self.runtime, self.service, self.source.range);
+        if self.wanted.dw > 0 {
+            replicas::merge_durably(runtime, service, range, replica, &[]).await?;
+            return Ok(Answer::Durable);
+        }
+        let no_rows = replicas::page_words(&[]);
+        replicas::request(runtime, service, range, replica, Work::Merge, no_rows).await?;
+        Ok(Answer::Applied)
     }
 
     fn quorum(&self) -> Quorum {
@@ -152,4 +197,8 @@ impl RangeSync<'_> {
         let range = self.source.range;
         Failure::NoReplicas(format!("wanted {wanted} for partition {range}, but {why}"))
     }
+}
+
+fn is_possible(quorum: Quorum, replicas: &[Holder]) -> bool {
+    Collector::new(quorum, replicas).outcome() != Outcome::Impossible
 }
