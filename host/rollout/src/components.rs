@@ -170,8 +170,7 @@ impl Components {
         let others = view.map().members().keys();
         for node in others.filter(|node| *node != view.me() && view.is_up(node)) {
             match self.fetch_from(node, release).await {
-                Ok(bytes) if digest_of(&bytes) == release.digest => return Ok(bytes),
-                Ok(_) => why = format!("{node}: its copy of the component is damaged"),
+                Ok(bytes) => return Ok(bytes),
                 Err(error) => why = format!("{node}: {error}"),
             }
         }
@@ -197,7 +196,7 @@ impl Components {
             bytes.extend_from_slice(&part);
             progress();
             if bytes.len() as u64 >= size {
-                return Ok(bytes);
+                return verify(bytes, &release.digest).await;
             }
         }
     }
@@ -261,5 +260,15 @@ impl Components {
             }
             *kept = needed;
         }
+    }
+}
+
+/// Checks a fetched component's digest off the control runtime, where hashing a large component
+/// would delay the replies to liveness probes.
+async fn verify(bytes: Vec<u8>, digest: &str) -> Result<Vec<u8>, String> {
+    match run_blocking(move || (digest_of(&bytes), bytes)).await {
+        Ok((found, bytes)) if found == digest => Ok(bytes),
+        Ok(_) => Err("its copy of the component is damaged".into()),
+        Err(error) => Err(error.to_string()),
     }
 }
