@@ -130,9 +130,14 @@ fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize
         distortion.shift_clock(number, shift);
         if number == 1 {
             let right = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
-            let ignored = cluster.node(1).metric("vnode_clock_error_seconds").unwrap();
+            let error = || cluster.node(1).metric("vnode_clock_error_seconds").unwrap();
+            // A node that has just started may adopt its peers' time between two requests.
+            let (time, ignored) = eventually("a time and the clock error that it had", || {
+                let (before, time, after) = (error(), seconds(cluster.node(1)), error());
+                ((after - before).abs() < 60.0).then_some((time, after))
+            });
             assert!(
-                ((seconds(cluster.node(1)) - right - shift) as f64 + ignored).abs() < 1_800.0,
+                ((time - right - shift) as f64 + ignored).abs() < 1_800.0,
                 "the clock shift did not take effect"
             );
         }
