@@ -16,6 +16,7 @@
 mod board;
 mod book;
 mod client;
+mod copies;
 mod couriers;
 mod damage;
 mod deaths;

@@ -245,6 +245,12 @@ fn restoring_a_raft_voter_from_a_backup_loses_no_committed_cluster_map_changes()
     run(381, &served(&["vault"]), true);
 }
 
+/// Regression test: a node discards a copy during a resize, and later receives it again.
+#[test]
+fn a_resize_brings_no_deleted_row_back() {
+    run(926, &served(&["vault", "courier"]), true);
+}
+
 #[test]
 fn causal_service_is_not_linearizable_under_random_faults() {
     let served = served(&["vault"]);

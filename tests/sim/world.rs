@@ -18,6 +18,7 @@ use vnode_ring::ClusterMap;
 use crate::board::{self, Board};
 use crate::book;
 use crate::client::{self, Run};
+use crate::copies;
 use crate::deaths::{Deaths, Trap};
 use crate::deploys;
 use crate::disk::{self, Disk};
@@ -32,6 +33,8 @@ const LATENCY_MAX: Duration = Duration::from_millis(8);
 /// The time limit for a client to finish one workload iteration, which may need a new connection
 /// and two commands.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
+/// The interval at which the copies of strong ranges are compared.
+const COMPARE_EVERY_MS: u128 = 100;
 /// The names of the clients.
 const CLIENT_NAMES: [&str; 10] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9"];
 
@@ -310,6 +313,15 @@ impl World {
         board.at = self.sim.elapsed().as_millis();
         board.check_maps();
         board.assert_single_owner();
+        if board.at.is_multiple_of(COMPARE_EVERY_MS)
+            && let Some(map) = NODES
+                .iter()
+                .filter_map(|node| board.map(node))
+                .max_by_key(|map| map.epoch())
+            && !map.groups().is_empty()
+        {
+            copies::assert_equal(map.ring().size(), &self.disks);
+        }
         let gone = std::mem::take(&mut board.gone);
         let repairing = std::mem::take(&mut board.repairing);
         drop(board);

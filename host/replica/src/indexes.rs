@@ -18,7 +18,7 @@ use crate::rows::Observer;
 use crate::stamps::Stamps;
 use crate::tags::TagDigests;
 use crate::tasks::{TaskQueues, is_record, is_task};
-use crate::trees::Trees;
+use crate::trees::{Hashing, Trees};
 use crate::watch::{Watched, Watcher};
 
 /// The indexes of one replica, which every commit keeps up to date.
@@ -98,7 +98,7 @@ impl Indexes {
         Indexes {
             ring_size,
             partition,
-            trees: Trees::new(ring_size),
+            trees: Trees::new(ring_size, Hashing::Causal),
             tags: TagDigests::default(),
             key_counters: KeyCounters::default(),
             empty_spans: EmptySpans::default(),
@@ -116,10 +116,11 @@ impl Indexes {
         }
     }
 
-    /// Clears the hash trees, tag digests, key counters, task index, `WATCH` versions and backup
-    /// change trackers. Call it before the rows are dropped without a commit.
+    /// Call this before rows are dropped without a commit. A resize or a backup that tracks their
+    /// changes then starts over, or it would keep its copies of those rows.
     pub(crate) fn clear(&mut self) {
         self.clear_digests();
+        self.changes = ChangeTracker::default();
         self.tasks.clear();
         self.stamps.clear();
         self.backups.clear();

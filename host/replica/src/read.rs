@@ -10,7 +10,7 @@ use vnode_ring::{ObjectRef, PartitionId, Tree};
 use vnode_store::{Batch, Page, RowKey, Scan};
 
 use crate::rows::RowStore;
-use crate::trees::{Trees, scan_tree_rows};
+use crate::trees::{Hashing, Trees, scan_tree_rows};
 use crate::{ReplicaError, cursor};
 
 /// The maximum number of rows that one search for tombstones examines.
@@ -76,6 +76,27 @@ pub(crate) fn page(
     Ok((rows, next))
 }
 
+/// Reads all rows with this hash; `None` if they exceed `max_bytes`.
+pub(crate) fn tag(
+    store: &mut RowStore,
+    hash: u64,
+    max_bytes: usize,
+) -> Result<Option<Batch>, ReplicaError> {
+    let scan = Scan {
+        from: Bound::Included(RowKey { hash, key: b"" }),
+        to_hash: hash,
+        max_rows: usize::MAX,
+        max_bytes,
+    };
+    let mut rows = Batch::new();
+    let page = store.scan(&scan, &mut |row, object| {
+        rows.pass_on(row, object);
+        ControlFlow::Continue(())
+    })?;
+    // A scan visits its first row whatever its size.
+    Ok((page == Page::Last && rows.as_bytes().len() <= max_bytes).then_some(rows))
+}
+
 /// Lists one page of the tombstones in `range`.
 pub(crate) fn tombstones(
     store: &mut RowStore,
@@ -124,7 +145,7 @@ pub(crate) fn leaf(
         max_rows: LEAF_ROWS,
         max_bytes,
     };
-    let (rows, page) = scan_tree_rows(store.backend_mut(), &scan)?;
+    let (rows, page) = scan_tree_rows(store.backend_mut(), &scan, Hashing::Causal)?;
     let last = rows.last().filter(|_| page == Page::More);
     let next = last.map_or(Vec::new(), |(at, _)| at.clone());
     let digests = rows.into_iter().map(|(at, row)| (at, row.digest));

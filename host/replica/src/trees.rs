@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use vnode_ring::{Leaves, ObjectRef, PartitionId, RingSize, Tree, TreeRow};
 use vnode_store::{Batch, Change, Page, RowKey, Scan, Store, StoreError, prefetch};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{ReplicaError, cursor, internal};
 
@@ -16,18 +17,47 @@ const STEP_BYTES: usize = 2 << 20;
 /// An unused tree lasts for at least this many bytes of writes, so that it outlasts a catch-up.
 const UNUSED_BYTES_MIN: u64 = 8 << 20;
 
+/// Which digest stands for a row in a tree.
+#[derive(Clone, Copy)]
+pub(crate) enum Hashing {
+    /// The digest of its object, whose dots no other row has.
+    Causal,
+    /// The digest of an internal row also covers its key. Stored replies and history records take
+    /// their dot from their log entry, so two of one entry would otherwise cancel each other.
+    Strong,
+}
+
+impl Hashing {
+    fn of_bytes(self, key: &[u8], object: &[u8]) -> Option<TreeRow> {
+        Some(self.of_object(key, &ObjectRef::parse(object).ok()?))
+    }
+
+    fn of_object(self, key: &[u8], object: &ObjectRef<'_>) -> TreeRow {
+        let digest = match self {
+            Hashing::Strong if internal::is_internal_key(key) => {
+                xxh3_64_with_seed(key, object.digest())
+            }
+            Hashing::Strong | Hashing::Causal => object.digest(),
+        };
+        let live = internal::counts(key, object);
+        TreeRow { digest, live }
+    }
+}
+
 /// The trees of the ranges that have been compared with another replica.
 pub(crate) struct Trees {
     ring_size: RingSize,
+    hashing: Hashing,
     by_range: BTreeMap<PartitionId, RangeTree>,
     /// How many more bytes may be written before the trees are dropped, if they expire.
     bytes_left: Option<u64>,
 }
 
 impl Trees {
-    pub(crate) fn new(ring_size: RingSize) -> Trees {
+    pub(crate) fn new(ring_size: RingSize, hashing: Hashing) -> Trees {
         Trees {
             ring_size,
+            hashing,
             by_range: BTreeMap::new(),
             bytes_left: None,
         }
@@ -56,7 +86,7 @@ impl Trees {
         store: &mut dyn Store,
     ) -> Result<Option<&Leaves>, ReplicaError> {
         let entry = self.by_range.entry(range);
-        let entry = entry.or_insert_with(|| RangeTree::new(self.ring_size, range));
+        let entry = entry.or_insert_with(|| RangeTree::new(self.ring_size, range, self.hashing));
         if !entry.tree.is_complete() {
             entry.step(store)?;
         }
@@ -100,8 +130,12 @@ impl Trees {
         for change in batch.changes() {
             let RowKey { hash, key } = change.row;
             if let Some(entry) = self.by_range.get_mut(&self.ring_size.range_of(hash)) {
-                let old = store.get(change.row)?.and_then(|old| tree_row(key, old));
-                let new = change.object.and_then(|new| tree_row(key, new));
+                let old = store
+                    .get(change.row)?
+                    .and_then(|old| self.hashing.of_bytes(key, old));
+                let new = change
+                    .object
+                    .and_then(|new| self.hashing.of_bytes(key, new));
                 entry.tree.update(hash, key, old, new);
             }
         }
@@ -117,6 +151,7 @@ impl Trees {
 /// The tree of one range and the progress of the scan that fills it.
 struct RangeTree {
     tree: Tree,
+    hashing: Hashing,
     /// The first and the last hash of the range.
     bounds: (u64, u64),
     /// The cursor of the last row added; empty before the first.
@@ -124,9 +159,10 @@ struct RangeTree {
 }
 
 impl RangeTree {
-    fn new(size: RingSize, range: PartitionId) -> RangeTree {
+    fn new(size: RingSize, range: PartitionId, hashing: Hashing) -> RangeTree {
         RangeTree {
             tree: Tree::building(size, range),
+            hashing,
             bounds: size.hash_range(range),
             reached: Vec::new(),
         }
@@ -141,7 +177,7 @@ impl RangeTree {
             max_rows: STEP_ROWS,
             max_bytes: STEP_BYTES,
         };
-        let (rows, page) = scan_tree_rows(store, &scan)?;
+        let (rows, page) = scan_tree_rows(store, &scan, self.hashing)?;
         if let Some((at, _)) = rows.last() {
             self.advance(cursor::row(at));
         }
@@ -177,7 +213,8 @@ impl RangeTree {
                 continue;
             }
             // Stop at an unreadable object. The next step reports the error.
-            let Some(tree_row) = object.and_then(|object| tree_row(row.key, object)) else {
+            let Some(tree_row) = object.and_then(|object| self.hashing.of_bytes(row.key, object))
+            else {
                 complete = false;
                 break;
             };
@@ -198,17 +235,6 @@ impl RangeTree {
     }
 }
 
-fn tree_row(key: &[u8], object: &[u8]) -> Option<TreeRow> {
-    Some(of_object(key, &ObjectRef::parse(object).ok()?))
-}
-
-fn of_object(key: &[u8], object: &ObjectRef<'_>) -> TreeRow {
-    TreeRow {
-        digest: object.digest(),
-        live: internal::counts(key, object),
-    }
-}
-
 /// The cursor, digest and liveness of each scanned row.
 type TreeRows = Vec<(Vec<u8>, TreeRow)>;
 
@@ -216,6 +242,7 @@ type TreeRows = Vec<(Vec<u8>, TreeRow)>;
 pub(crate) fn scan_tree_rows(
     store: &mut dyn Store,
     scan: &Scan<'_>,
+    hashing: Hashing,
 ) -> Result<(TreeRows, Page), ReplicaError> {
     let mut rows = Vec::new();
     let mut failed = None;
@@ -223,7 +250,7 @@ pub(crate) fn scan_tree_rows(
         Ok(object) => {
             rows.push((
                 cursor::encode(row.hash, row.key),
-                of_object(row.key, &object),
+                hashing.of_object(row.key, &object),
             ));
             ControlFlow::Continue(())
         }
@@ -289,10 +316,10 @@ mod tests {
         ) {
             let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
             let rows: Vec<_> = rows.into_iter().collect();
-            let mut expected = RangeTree::new(size, range);
+            let mut expected = RangeTree::new(size, range, Hashing::Causal);
             expected.add_page(None, &page(&rows), Page::Last);
 
-            let mut growing = RangeTree::new(size, range);
+            let mut growing = RangeTree::new(size, range, Hashing::Causal);
             if let Some(scanned) = scanned {
                 let own: Vec<_> = rows.iter().copied().take(scanned).collect();
                 growing.add_page(None, &page(&own), Page::More);
@@ -316,7 +343,7 @@ mod tests {
         fn hash_tree_build_ignores_a_page_of_rows_that_arrives_out_of_sequence(rows in prop::collection::btree_set(row(), 2..40)) {
             let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
             let rows: Vec<_> = rows.into_iter().collect();
-            let mut growing = RangeTree::new(size, range);
+            let mut growing = RangeTree::new(size, range, Hashing::Causal);
             let (hash, key) = rows[0];
             if hash >= growing.bounds.0 {
                 let after = RowKey { hash, key: &[key] };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vnode_ring::{ObjectRef, VersionRef, encode_successor};
+use vnode_ring::{Hlc, ObjectRef, VersionRef, encode_successor};
 use vnode_store::RowKey;
 
 use super::shared::{TABLE, header_key, header_value};
@@ -48,7 +48,17 @@ impl Recount {
             if value == version.value {
                 return None;
             }
-            encode_successor(None, VersionRef { value, ..version }, &mut object);
+            // Hash trees ignore values, so the timestamp must tell the two headers apart.
+            let hlc = Hlc::next(version.hlc, 0);
+            encode_successor(
+                None,
+                VersionRef {
+                    hlc,
+                    value,
+                    ..version
+                },
+                &mut object,
+            );
             Some((hash, header_key(hash, &entity), value.map(|_| object)))
         })
     }

@@ -29,6 +29,12 @@ impl Replica {
             .digest(self.rows.backend_mut(), hash, actor)
     }
 
+    /// Reads all rows with this hash; `None` if they exceed `max_bytes`.
+    #[doc(hidden)]
+    pub fn tag_rows(&mut self, hash: u64, max_bytes: usize) -> Result<Option<Batch>, ReplicaError> {
+        read::tag(&mut self.rows, hash, max_bytes)
+    }
+
     /// Reads one page of the partition's rows in ring order, across all its ranges. The rows are
     /// also added to any hash trees that are still being built, so that those trees need not scan
     /// them again.

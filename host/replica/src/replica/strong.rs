@@ -7,6 +7,7 @@ use vnode_store::{Changes, RowKey, StoreError};
 
 use super::Replica;
 use crate::overwrite::{self, REMOVALS_MAX};
+use crate::trees::{Hashing, Trees};
 use crate::{Memo, ReplicaError, log};
 
 impl Rows for Replica {
@@ -45,7 +46,7 @@ impl Replica {
     /// replication log.
     pub fn open_log(&mut self, cluster: u64) -> Result<Option<Position>, StoreError> {
         let position = self.log.open(&mut self.rows, cluster)?;
-        self.indexes.trees.clear();
+        self.indexes.trees = Trees::new(self.ring_size(), Hashing::Strong);
         self.set_replicas(1);
         Ok(position)
     }
@@ -53,7 +54,7 @@ impl Replica {
     /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
     pub fn close_log(&mut self) -> Result<(), StoreError> {
         self.log.close(&mut self.rows)?;
-        self.indexes.trees.clear();
+        self.indexes.trees = Trees::new(self.ring_size(), Hashing::Causal);
         self.commit().map(drop)
     }
 

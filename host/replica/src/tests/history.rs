@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::LastWrite;
 use vnode_ring::Object;
 use vnode_ring::strong::{Installed, Page, Position, Rows};
-use vnode_store::Batch;
+use vnode_store::{Batch, RowKey};
 
-use super::strong::{primary, replicate};
-use super::{NOW_MS, range, ring, row, write};
+use super::strong::{CLUSTER, catch_up, primary, replicate};
+use super::{NOW_MS, range, ring, row, update, write};
 use crate::Replica;
 use crate::history::{BucketSpan, Call, ChangeId, Entry, OlderQuery, Source, Timeline};
 
@@ -217,4 +217,29 @@ fn follower_does_not_look_up_a_new_record() {
         "only the changed row"
     );
     assert_eq!(follower.store().stats(), first.store().stats());
+}
+
+#[test]
+fn catch_up_copies_records_that_share_a_log_entry_and_a_bucket() {
+    // The primary's hash tree is either updated by the commit, or built afterwards.
+    for has_tree in [true, false] {
+        let [mut first, mut stale] = [primary(), primary()].map(|one| recording(one, ERA));
+        write_at(&mut first, NOW_MS, 0, Some("shared"));
+        replicate(&mut first, &mut stale);
+        if has_tree {
+            first.summarize().unwrap();
+        }
+        for hash in [1, 2].map(|nth| row(0).hash + nth) {
+            first
+                .stage(RowKey { hash, ..row(0) }, update(Some("missed")))
+                .unwrap();
+        }
+        first.commit().unwrap();
+        catch_up(&mut first, &mut stale);
+        let position = first.stored_position(CLUSTER).unwrap().unwrap();
+        stale.install(&[], &Page::default(), position);
+        stale.set_term(Some(2));
+        assert_eq!(forwards(&mut stale, 9).len(), 3);
+        assert_eq!(stale.summarize(), first.summarize());
+    }
 }

@@ -8,7 +8,7 @@ use vnode_ring::strong::{Installed, Page, Position, Rows};
 use super::{object, replica, row, write};
 use crate::{MEMO_RETENTION, Memo, Replica, ReplicaError};
 
-const CLUSTER: u64 = 7;
+pub(super) const CLUSTER: u64 = 7;
 const START: Position = Position { term: 1, number: 0 };
 
 /// An empty replica that may commit in term 1.
@@ -125,6 +125,45 @@ fn strongly_consistent_replica_cannot_commit_without_a_leadership_term() -> Resu
     Ok(())
 }
 
+/// Overwrites the spans in which the hash trees differ.
+pub(super) fn catch_up(first: &mut Replica, stale: &mut Replica) {
+    let summary = (0..1000).find_map(|_| stale.summarize()).unwrap();
+    let mut spans = (0..1000)
+        .find_map(|_| Rows::compare(first, &summary))
+        .unwrap();
+    while !spans.is_empty() {
+        let page = first.read_page(&mut spans).unwrap();
+        assert_eq!(stale.install(&[], &page, None), Installed::Done);
+    }
+}
+
+#[test]
+fn discarding_a_copy_makes_a_resize_copy_all_its_rows_again() {
+    let mut replica = primary();
+    write(&mut replica, row(1), Some("copied by the resize"));
+    replica.watch_changes();
+    assert!(replica.discard_copy().unwrap());
+    assert!(replica.take_changed(usize::MAX).unwrap().is_none());
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "any instant will do")]
+fn catch_up_copies_stored_replies_that_share_a_log_entry() {
+    let (mut first, mut stale) = (primary(), primary());
+    // An empty copy would receive the whole range.
+    write(&mut first, row(2), Some("shared"));
+    replicate(&mut first, &mut stale);
+    let memos = [1, 2].map(|id| Memo::slot(row(1).hash, id));
+    for memo in &memos {
+        first.stage_memo(memo, b"reply", Instant::now()).unwrap();
+    }
+    first.commit().unwrap();
+    catch_up(&mut first, &mut stale);
+    for memo in &memos {
+        assert_eq!(stale.recall(memo).unwrap().unwrap(), b"reply");
+    }
+}
+
 #[test]
 fn follower_catch_up_overwrites_changed_rows_and_removes_rows_the_primary_lacks() {
     let (mut first, mut stale) = (primary(), primary());
@@ -132,14 +171,7 @@ fn follower_catch_up_overwrites_changed_rows_and_removes_rows_the_primary_lacks(
     write(&mut first, row(2), Some("missed"));
     write(&mut stale, row(1), Some("old"));
     write(&mut stale, row(3), Some("never acknowledged"));
-    let summary = (0..1000).find_map(|_| stale.summarize()).unwrap();
-    let mut spans = (0..1000)
-        .find_map(|_| Rows::compare(&mut first, &summary))
-        .unwrap();
-    while !spans.is_empty() {
-        let page = first.read_page(&mut spans).unwrap();
-        assert_eq!(stale.install(&[], &page, None), Installed::Done);
-    }
+    catch_up(&mut first, &mut stale);
     assert_eq!(objects(&mut stale), objects(&mut first));
 }
 

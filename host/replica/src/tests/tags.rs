@@ -66,3 +66,15 @@ proptest! {
         prop_assert_eq!(digest(&mut replica), cached);
     }
 }
+
+#[test]
+fn the_rows_of_a_tag_are_read_only_if_all_of_them_fit() {
+    let (mut replica, first) = (replica(), row(1));
+    let value = "x".repeat(1000);
+    write(&mut replica, row(2), Some("another tag"));
+    for (count, key) in [(1, b"a"), (2, b"b")] {
+        write(&mut replica, RowKey { key, ..first }, Some(&value));
+        let mut read = |max_bytes| Some(replica.tag_rows(first.hash, max_bytes).unwrap()?.len());
+        assert_eq!([read(count * 900), read(count * 1100)], [None, Some(count)]);
+    }
+}
