@@ -196,6 +196,7 @@ fn an_incomplete_replica_does_not_count_towards_the_pr_of_a_coverage_read() {
     let (first, count) = (cluster.node(1), "VNODE.WITH PR 3 -- DBSIZE");
     let refusal = first.client().run(count);
     assert!(refusal.is_error("NOREPLICAS"), "{refusal:?}");
+    assert!(refusal.text().contains("being refilled"), "{refusal:?}");
     first.must(&["transfers", "resume"]);
     await_settled(&cluster);
     let counted = crate::strong::retry(first, count).int();

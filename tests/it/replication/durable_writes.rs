@@ -187,6 +187,8 @@ fn a_write_reaches_every_disk_even_if_it_repeats_a_weaker_write() {
         ("W 2 -- DEL {}", "CLEAR"),
         ("N 1 -- DEL {}", "DEL {}"),
         ("N 1 -- DEL {}", "CLEAR"),
+        // Another key of the same tag.
+        ("N 1 -- DEL {}", "DEL {{}}:other"),
     ] {
         on_each_key(&cluster, "VNODE.WITH DW 2 -- SET {} v");
         on_each_key(&cluster, &format!("VNODE.WITH {earlier}"));

@@ -55,6 +55,18 @@ fn rpc_requests_match_the_golden_bytes() {
 }
 
 #[test]
+fn a_coverage_page_with_quorums_matches_the_golden_bytes() {
+    let bytes =
+        b"\xfa\x06\x02kv\x01\0\x05CLEAR\0\x09\x02\x01\x0a\x0b\x0c\x07\x06\x05\x04\x03\x02\x01\x64";
+    let request = remote_coverage::WritePage::decode(bytes).unwrap();
+    assert_eq!(request.encode(), bytes);
+    let quorums = serde_json::json!({
+        "n": 7, "r": 6, "w": 5, "pr": 4, "pw": 3, "dw": 2, "node_confirms": 1, "timeout_ms": 100,
+    });
+    assert_eq!(serde_json::json!(request.quorums), quorums);
+}
+
+#[test]
 fn tags_are_listed_in_order_and_none_is_a_prefix_of_another() {
     for (one, next) in ALL.iter().zip(&ALL[1..]) {
         assert!(

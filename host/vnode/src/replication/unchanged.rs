@@ -1,8 +1,8 @@
 //! Meets a strict write quorum for a causal write that has changed nothing.
 //!
 //! Such a write may repeat one that missed its quorum, as when a client retries after `TIMEOUT`.
-//! Its declared rows are therefore replicated again. Even without rows, a replica answers only when
-//! all its earlier commits are as durable as the request demands.
+//! Its keys and the rows of its tag are therefore replicated again. Even without rows, a replica
+//! answers only when all its earlier commits are as durable as the request demands.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,9 @@ use crate::failure::Failure;
 use crate::op::codec::Annotated;
 use crate::request::{Replies, Request};
 use crate::runner::GuestRunner;
+
+/// A larger tag is left to anti-entropy, so that a write's cost does not grow with its tag.
+const TAG_BYTES_MAX: usize = 64 << 10;
 
 /// Whether the command is a strict write. One that goes on blocking acknowledges nothing yet.
 #[inline]
@@ -31,7 +34,7 @@ pub(super) fn replicate(
     reply: &[u8],
     replies: &mut Replies,
 ) {
-    let rows = match declared_rows(runner, &request) {
+    let rows = match rows_of(runner, &request) {
         Ok(rows) => rows.as_bytes().to_vec(),
         Err(failure) => return replies.refuse(request, &failure),
     };
@@ -42,11 +45,16 @@ pub(super) fn replicate(
     replies.push_written(written);
 }
 
-fn declared_rows(runner: &mut GuestRunner, request: &Request) -> Result<Batch, Failure> {
-    let (mut rows, mut keys) = (Batch::new(), BTreeSet::new());
+fn rows_of(runner: &mut GuestRunner, request: &Request) -> Result<Batch, Failure> {
     let (site, replica) = runner.split();
     let replica = replica.ok_or(Failure::Draining)?;
-    for row in site.declared_rows(request) {
+    let tag = replica.tag_rows(request.hash, TAG_BYTES_MAX)?;
+    let included = tag.is_some().then_some(request.hash);
+    let (mut rows, mut keys) = (tag.unwrap_or_default(), BTreeSet::new());
+    for row in site
+        .declared_rows(request)
+        .filter(|row| Some(row.hash) != included)
+    {
         // The digest 0 stands for no object, so any stored object differs from it.
         if keys.insert(row.key)
             && let Compared::Other(object) = replica.compare(row, 0)?

@@ -3,8 +3,8 @@
 use vnode::failure::Failure;
 use vnode::request::{Looked, ReplyTo, Request};
 use vnode::trace::with_steps;
-use vnode_ring::View;
-use vnode_ring::quorum::{Collector, Outcome};
+use vnode_ring::quorum::{Collector, Outcome, Quorum};
+use vnode_ring::{Holder, View};
 
 use super::each::Each;
 use super::in_flight::RequestId;
@@ -17,15 +17,18 @@ use super::{Port, in_flight};
 pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failure> {
     let wanted = &request.consistency;
     let holders = view.holders(request.range, wanted.n.into());
-    let outcome = Collector::new(wanted.of_write(), holders).outcome();
-    (outcome == Outcome::Impossible).then(|| {
-        let up = holders.iter().map(|holder| describe_replica(view, holder));
-        let up: Vec<String> = up.collect();
-        Failure::NoReplicas(format!(
-            "wanted {}, but the only available replicas are {}; nothing was written",
-            wanted.write_words(),
-            up.join(", ")
-        ))
+    let why = why_unreachable(view, wanted.of_write(), holders)?;
+    let wanted = wanted.write_words();
+    Some(Failure::NoReplicas(format!(
+        "wanted {wanted}, but {why}; nothing was written"
+    )))
+}
+
+/// Names the replicas in `holders` if they cannot meet `quorum`, even if all of them answer.
+pub(crate) fn why_unreachable(view: &View, quorum: Quorum, holders: &[Holder]) -> Option<String> {
+    (Collector::new(quorum, holders).outcome() == Outcome::Impossible).then(|| {
+        let up = Vec::from_iter(holders.iter().map(|holder| describe_replica(view, holder)));
+        format!("the only available replicas are {}", up.join(", "))
     })
 }
 

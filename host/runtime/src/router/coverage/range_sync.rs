@@ -15,7 +15,7 @@ use vnode_store::RowKey;
 use super::{Covered, MOVES_WITHIN, RETRY_EVERY};
 use crate::Runtime;
 use crate::replication::anti_entropy::Pair;
-use crate::replication::quorum::describe_replica;
+use crate::replication::quorum::{describe_replica, why_unreachable};
 use crate::replication::replicas::{self, To};
 
 /// Which quorum is met.
@@ -61,11 +61,8 @@ impl RangeSync<'_> {
     /// Fails if the replicas that are up cannot meet the quorum.
     pub(super) fn check(&self, view: &View) -> Result<(), Failure> {
         let holders = view.holders(self.source.range, self.wanted.n.into());
-        if is_possible(self.quorum(), holders) {
-            return Ok(());
-        }
-        let up = Vec::from_iter(holders.iter().map(|one| describe_replica(view, one))).join(", ");
-        Err(self.shortfall(&format!("the only available replicas are {up}")))
+        why_unreachable(view, self.quorum(), holders)
+            .map_or(Ok(()), |why| Err(self.shortfall(&why)))
     }
 
     /// The current owner of the source's partition, if it is up.
@@ -86,7 +83,7 @@ impl RangeSync<'_> {
         if quorum.spread {
             quorum.nodes = quorum.need;
         }
-        match !has_failed && is_possible(quorum, &owners) {
+        match !has_failed && why_unreachable(view, quorum, &owners).is_none() {
             true => owners,
             false => holders.to_vec(),
         }
@@ -195,10 +192,8 @@ impl RangeSync<'_> {
             Access::Write => self.wanted.write_words(),
         };
         let range = self.source.range;
-        Failure::NoReplicas(format!("wanted {wanted} for partition {range}, but {why}"))
+        Failure::NoReplicas(format!(
+            "wanted {wanted} for partition {range}, but {why} (see `host status`)"
+        ))
     }
-}
-
-fn is_possible(quorum: Quorum, replicas: &[Holder]) -> bool {
-    Collector::new(quorum, replicas).outcome() != Outcome::Impossible
 }
