@@ -77,6 +77,14 @@ fn largest_table(data: &Path) -> PathBuf {
         .unwrap()
 }
 
+/// Changes a byte at the end of each of a table's first `tenths`.
+fn damage_throughout(table: &Path, tenths: usize) {
+    let mut bytes = fs::read(table).unwrap();
+    let tenth = bytes.len() / 10;
+    (1..=tenths).for_each(|nth| bytes[nth * tenth] ^= 4);
+    fs::write(table, bytes).unwrap();
+}
+
 fn raft_log(data: &Path) -> PathBuf {
     let mut all = files(&data.join("cluster")).into_iter();
     all.find(|file| file.ends_with("log")).unwrap()

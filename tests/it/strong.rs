@@ -7,6 +7,7 @@ mod failover;
 mod membership;
 pub(crate) mod nemesis;
 mod operations;
+mod resizing;
 mod tokens;
 mod transactions;
 

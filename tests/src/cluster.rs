@@ -239,11 +239,46 @@ impl Cluster {
     /// restarts.
     pub fn die_in_resize(&mut self, number: usize, size: u16) {
         self.end_at(number, "resize-filled", 0);
+        self.begin_resize(size);
+        assert!(!self.take(number).ended().status.success());
+    }
+
+    /// Starts a resize, and waits until node `number` has copied its rows. The resize cannot
+    /// proceed until that node's failpoint `resize-reports` [stops failing](Self::stop_failing).
+    pub fn hold_resize(&self, number: usize, size: u16) {
+        self.fail_at(number, "resize-reports", usize::MAX);
+        self.begin_resize(size);
+        eventually("the rows to be copied", || {
+            (self.failures_left(number, "resize-reports") < usize::MAX).then_some(())
+        });
+    }
+
+    /// Commits a resize through the first node.
+    pub fn begin_resize(&self, size: u16) {
         let first = self.node(1);
         first.must(&["cluster", "resize", &size.to_string()]);
         first.must(&["cluster", "plan"]);
         first.must(&["cluster", "commit"]);
-        assert!(!self.take(number).ended().status.success());
+    }
+
+    /// Waits until every node has a ring of this size, with no resize or transfer in progress.
+    pub fn await_resized(&self, size: u16) {
+        let is_resized = |node: &Node| {
+            let view = node.json("/v1/cluster");
+            view["ring_size"] == size
+                && view["resize"].is_null()
+                && view["ready"] == true
+                && node.json("/v1/transfers")["transfers"] == serde_json::json!([])
+        };
+        eventually(&format!("a ring of {size}"), || {
+            self.nodes().all(is_resized).then_some(())
+        });
+        self.agree();
+    }
+
+    /// Cancels the remaining failures of [`fail_at`](Self::fail_at).
+    pub fn stop_failing(&self, number: usize, place: &str) {
+        std::fs::remove_file(self.failpoint_dir(number).join(place)).expect("an armed failpoint");
     }
 
     /// Makes the operation at a node's failpoint `place` fail `times` times.

@@ -4,6 +4,7 @@
 //! They do nothing unless [`arm`] was called, which only the `host-faults` program does, or a
 //! simulator has registered a callback (feature `sim`).
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -60,7 +61,12 @@ pub fn fails(name: &str) -> bool {
     let left = text.trim().parse::<u64>().unwrap_or(0);
     let fails = left > 0;
     if fails {
-        drop(std::fs::write(&path, (left - 1).to_string()));
+        // Do not create the file again if the test has just removed it.
+        let file = std::fs::File::options()
+            .write(true)
+            .truncate(true)
+            .open(&path);
+        drop(file.and_then(|mut file| file.write_all((left - 1).to_string().as_bytes())));
     }
     fails
 }

@@ -16,18 +16,18 @@ mod copying;
 pub(crate) mod placement;
 mod strong;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::failure::Failure;
-use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next};
+use vnode_cluster::{failpoint, fails};
 use vnode_ring::{MapChange, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::transfer::Amount;
-use vnode_runtime::scheduler::vnodes;
+use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_store::data_dir::DataDirError;
 
 use self::placement::cells_of_ring;
@@ -53,6 +53,8 @@ pub struct Resizing {
     /// The ring size for which this node last verified that it stores no rows of any other ring.
     /// The node verifies this only while no resize is in progress.
     settled: Option<RingSize>,
+    /// How many services had been installed then. The rows of later ones were not checked.
+    settled_services: usize,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
     /// The rows and bytes to copy, as measured when the resize began.
@@ -61,6 +63,12 @@ pub struct Resizing {
     pub moved: Amount,
     /// Why the resize is blocked, if it is.
     pub reason: Option<String>,
+}
+
+impl Resizing {
+    fn is_settled(&self, size: RingSize, services: usize) -> bool {
+        self.settled == Some(size) && self.settled_services == services
+    }
 }
 
 /// Carries out this node's part of every resize until the node stops.
@@ -74,12 +82,7 @@ async fn wake_filling_cells(resizer: Arc<Resizer>) {
     worker::run((), async move || {
         let (size, scheduler) = (resizer.runtime.ring_size(), &resizer.runtime.scheduler);
         if resizer.resizing().settled != Some(size) {
-            for number in size.partitions().flat_map(|one| scheduler.cells_of(one)) {
-                let cell = scheduler.cells().lock(number);
-                if cell.is_some_and(|cell| cell.is_filling()) {
-                    scheduler.wake(number);
-                }
-            }
+            placement::filling_cells(&resizer.runtime, size).for_each(|cell| scheduler.wake(cell));
         }
         Ok(Next::After(POLL_INTERVAL))
     })
@@ -94,7 +97,9 @@ async fn follow(resizer: Arc<Resizer>) {
             None => {
                 // Forget the last resize's id. If this node joins another cluster, a different
                 // resize may have the same id.
-                resizer.resizing().id = 0;
+                let has_ended = std::mem::take(&mut resizer.resizing().id) != 0;
+                // A node that was restored from an older copy may have missed the cleanup.
+                resizer.resizing().settled.take_if(|_| has_ended);
                 resizer.settle(view.ring().size()).await
             }
         };
@@ -150,7 +155,8 @@ impl Resizer {
                 }
                 if view.map().transfers().is_empty() && self.can_proceed(resize) {
                     let filled = self.fill(resize, &split).await;
-                    if !resize.has_filled(&me) && self.is_filled(resize) {
+                    if !resize.has_filled(&me) && self.is_filled(resize) && !fails("resize-reports")
+                    {
                         failpoint("resize-filled");
                         self.propose_step(ResizeEvent::Filled { id, node: me })
                             .await;
@@ -158,29 +164,44 @@ impl Resizer {
                     filled?;
                 }
             }
-            ResizeStage::Cleaning { .. } if resize.is_left(&me) => {
+            ResizeStage::Cleaning { .. } => {
+                // A node that has reported its cleanup may since have been restored.
                 if !self.resizing().cleaned {
-                    let flipped = view.ring().size() == resize.to;
-                    match flipped {
-                        true => {
-                            self.persist_ring_size(resize.to)?;
-                            self.inherit((resize.from, resize.to), &split).await?;
-                        }
-                        false => self.forget_copies(resize).await?,
-                    }
-                    let gone = if flipped { resize.from } else { resize.to };
-                    self.runtime.scheduler.cells().retire(gone);
-                    {
-                        let mut resizing = self.resizing();
-                        (resizing.cleaned, resizing.reason) = (true, None);
-                    }
+                    self.clean(view, resize, &split).await?;
                     failpoint("resize-cleaned");
                 }
-                self.propose_step(ResizeEvent::Cleaned { id, node: me })
-                    .await;
+                if resize.is_left(&me) {
+                    self.propose_step(ResizeEvent::Cleaned { id, node: me })
+                        .await;
+                }
             }
-            ResizeStage::Cleaning { .. } => {}
         }
+        Ok(())
+    }
+
+    /// Empties the ring that the resize has left unused. After the flip, fails until the node runs
+    /// every service, but lets the others serve meanwhile.
+    async fn clean(&self, view: &View, resize: &Resize, split: &Split) -> Result<(), Failure> {
+        let unused = if view.ring().size() == resize.to {
+            // Check first, since a service that is installed from now on misses this round.
+            let missing = self.runtime.registry.pending(view.map());
+            self.persist_ring_size(resize.to)?;
+            self.inherit((resize.from, resize.to), split).await?;
+            if let Some(service) = missing.first() {
+                return Err(Failure::Usage(format!(
+                    "{} cannot move its rows of {service} without that service's guest; if no \
+                     member has it, restart the node with `--vnode FILE`",
+                    view.me()
+                )));
+            }
+            resize.from
+        } else {
+            self.forget_copies(resize).await?;
+            resize.to
+        };
+        self.runtime.scheduler.cells().retire(unused);
+        let mut resizing = self.resizing();
+        (resizing.cleaned, resizing.reason) = (true, None);
         Ok(())
     }
 
@@ -188,55 +209,36 @@ impl Resizer {
     /// Such rows exist if this node joined a cluster with a different ring, or was removed from a
     /// cluster during a resize.
     async fn settle(&self, size: RingSize) -> Result<(), Failure> {
-        if self.resizing().settled == Some(size) {
+        let services = self.runtime.registry.all().count();
+        if self.resizing().is_settled(size, services) {
             return Ok(());
         }
         self.persist_ring_size(size)?;
-        while let Some((from, split)) = self.leftover_ring(size) {
+        loop {
+            let view = self.runtime.view();
+            if view.ring().size() != size {
+                return Err(Failure::Usage("the ring has changed meanwhile".into()));
+            }
+            let next = view.map().resize().map(|resize| resize.to);
+            let Some((from, split)) = placement::leftover_ring(&self.runtime, size, next) else {
+                break;
+            };
             tracing::info!(%from, to = %size, "moving rows to the current ring's partitions");
             self.inherit((from, size), &split).await?;
             self.runtime.scheduler.cells().retire(from);
         }
-        self.resizing().settled = Some(size);
+        // An outdated map may have made vnodes wait for rows that had already been moved.
+        for number in placement::filling_cells(&self.runtime, size) {
+            placement::start_serving(&self.runtime, number);
+        }
+        let mut resizing = self.resizing();
+        (resizing.settled, resizing.settled_services) = (Some(size), services);
         Ok(())
     }
 
     fn persist_ring_size(&self, size: RingSize) -> Result<(), Failure> {
         let kept = (self.keep_ring)(size);
         kept.map_err(|error| Failure::Usage(error.to_string()))
-    }
-
-    /// Finds an obsolete ring that still has local rows. Returns its size and the mapping from its
-    /// partitions to those of the cluster's ring.
-    fn leftover_ring(&self, size: RingSize) -> Option<(RingSize, Split)> {
-        let known = |name: &str| self.runtime.registry.stored_as(name).is_some();
-        let mut last: BTreeMap<u8, u16> = BTreeMap::new();
-        // Exclude the target ring of a running resize: its rows are new copies, not leftovers.
-        let next = self.runtime.view().map().resize().map(|resize| resize.to);
-        let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
-        for (service, id) in self.runtime.engine.partitions() {
-            let partition = PartitionId::from_id(id);
-            let generation = partition.generation();
-            if known(&service) && !in_use.contains(&Some(generation)) {
-                let last = last.entry(generation).or_default();
-                *last = partition.number().max(*last);
-            }
-        }
-        let stored = last.into_iter().filter_map(|(generation, last)| {
-            // The highest stored partition number gives the ring's size, because all partitions of
-            // a ring are created together and the highest is removed last.
-            let count = (u32::from(last) + 1).next_power_of_two();
-            RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
-        });
-        let n = self.runtime.services().map(|service| service.n()).max()?;
-        let closed = self
-            .runtime
-            .scheduler
-            .cells()
-            .closed()
-            .filter(|ring| *ring != size);
-        let mut rings = closed.chain(stored);
-        rings.find_map(|from| Some((from, Split::new(from, size, n)?)))
     }
 
     async fn propose_step(&self, event: ResizeEvent) {
@@ -329,15 +331,17 @@ impl Resizer {
         (from, to): (RingSize, RingSize),
         split: &Split,
     ) -> Result<(), Failure> {
+        // A service that is installed later may have no vnodes on the old ring yet.
+        let services = Vec::from_iter(self.runtime.services());
         placement::place_vnodes(&self.runtime, to)?;
-        placement::place_closed(&self.runtime, from)?;
+        placement::place_closed(&self.runtime, from, &services)?;
         let view = self.runtime.view();
         let (owned, others): (Vec<_>, Vec<_>) =
             to.partitions().partition(|successor| view.owns(*successor));
         failpoint("resize-inherits");
         let mut done = BTreeSet::new();
         for successor in owned.into_iter().chain(others) {
-            for service in self.runtime.services() {
+            for service in &services {
                 if service.is_strong() {
                     self.inherit_range(service, (from, to), successor, &mut done)
                         .await?;
@@ -364,9 +368,12 @@ impl Resizer {
             }
         }
         failpoint("resize-inherited");
-        for (number, source) in cells_of_ring(&self.runtime, from) {
-            if !self.runtime.scheduler.cells().is_vacant(number) {
-                self.remove_source(number, source, split).await?;
+        for source in from.partitions() {
+            for service in &services {
+                let number = self.runtime.scheduler.cell(service.index.into(), source);
+                if !self.runtime.scheduler.cells().is_vacant(number) {
+                    self.remove_source(number, source, split).await?;
+                }
             }
         }
         Ok(())
@@ -377,12 +384,20 @@ impl Resizer {
         for (number, _) in cells_of_ring(&self.runtime, resize.from) {
             vnodes::with_vnode(&self.runtime, number, Vnode::ignore_changes).await?;
         }
-        placement::place_closed(&self.runtime, resize.to)?;
+        let services = Vec::from_iter(self.runtime.services());
+        placement::place_closed(&self.runtime, resize.to, &services)?;
         for (number, partition) in cells_of_ring(&self.runtime, resize.to) {
             if !self.runtime.scheduler.cells().is_vacant(number) {
                 self.remove_vnode(number, partition).await?;
             }
         }
-        Ok(())
+        // Services that this node does not run have no vnodes. Their rows are copies only if they
+        // also have partitions on the current ring.
+        let stored = BTreeSet::from_iter(self.runtime.engine.partitions());
+        let is_copy = |name: &str, one: PartitionId| {
+            resize.to.contains(one) && stored.contains(&(name.into(), resize.from.at(0).id()))
+        };
+        let deleted = partitions::delete(&self.runtime.engine, is_copy).await;
+        deleted.map_err(Failure::Usage)
     }
 }

@@ -8,16 +8,17 @@
 use std::sync::Arc;
 
 use vnode::service::Service;
-use vnode_ring::{ObjectRef, PartitionId};
+use vnode_ring::{ObjectRef, PartitionId, RingSize, View};
 use vnode_runtime::peer::rpc;
 use vnode_runtime::peer::rpc::messages::Verify;
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
-use vnode_runtime::scheduler::vnodes;
+use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_store::{Batch, Change, Changes, RowKey};
 
 use crate::HandoffManager;
-use crate::rows::{discard, group_by, make_durable};
+use crate::resize::placement;
+use crate::rows::{discard, group_by, make_durable, wait_for_disk};
 use crate::sending::Stop;
 use crate::survey::survey;
 
@@ -41,15 +42,52 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     }
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
-    let size = survey.view.ring().size();
-    if runtime.scheduler.cells().closed().any(|ring| ring != size) {
+    let mut views = runtime.router.views();
+    let dropped = tokio::select! {
+        biased;
+        // A resize may then remove the vnodes that the purge would wait for.
+        _ = views.wait_for(|now| rings_of(now) != rings_of(&survey.view)) => {
+            return Err("the ring is being resized".into());
+        }
+        dropped = purge_services(handoff, &survey, before_ms) => dropped?,
+    };
+    tracing::info!(
+        dropped,
+        "removed outdated rows from the restored data directory"
+    );
+    runtime.replica_state.lift_quarantine(era);
+    Ok(())
+}
+
+/// The current ring, and the ring that a resize is filling.
+fn rings_of(view: &View) -> (RingSize, Option<RingSize>) {
+    let resize = view.map().resize().filter(|one| one.is_filling());
+    (view.ring().size(), resize.map(|one| one.to))
+}
+
+/// Returns the number of rows removed from the current ring.
+async fn purge_services(
+    handoff: &HandoffManager,
+    survey: &Survey,
+    before_ms: u64,
+) -> Result<usize, String> {
+    let (runtime, (size, next)) = (&handoff.runtime, rings_of(&survey.view));
+    if runtime.scheduler.cells().closed().any(|ring| ring != size)
+        || placement::leftover_ring(runtime, size, next).is_some()
+    {
         return Err("rows are still being moved to the resized ring".into());
     }
+    // A cancelled doubling has the same generation as a later halving, but more partitions.
+    partitions::delete(&runtime.engine, |_, one| {
+        let mut rings = next.into_iter().chain([size]);
+        rings.any(|ring| ring.generation() == one.generation() && !ring.contains(one))
+    })
+    .await?;
     let mut dropped = 0;
     for service in runtime.causal_services() {
         let purge = Purge {
             handoff,
-            survey: &survey,
+            survey,
             service,
             before_ms,
         };
@@ -62,17 +100,9 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
                 before_ms,
             )?;
         }
-        for partition in size.partitions() {
-            let purged = purge.partition(partition).await;
-            dropped += purged.map_err(|stop| stop.to_string())?;
-        }
+        dropped += purge.run().await.map_err(|stop| stop.to_string())?;
     }
-    tracing::info!(
-        dropped,
-        "removed outdated rows from the restored data directory"
-    );
-    runtime.replica_state.lift_quarantine(era);
-    Ok(())
+    Ok(dropped)
 }
 
 /// The state for removing one service's outdated rows from a restored data directory.
@@ -84,10 +114,45 @@ struct Purge<'a> {
 }
 
 impl Purge<'_> {
-    /// Removes the outdated rows of one partition. Returns the number of rows removed.
-    async fn partition(&self, partition: PartitionId) -> Result<usize, Stop> {
+    /// Returns the number of rows removed from the current ring.
+    async fn run(&self) -> Result<usize, Stop> {
         let (runtime, service) = (&*self.handoff.runtime, self.service);
-        let (mut pages, mut dropped) = (RowPages::new(runtime, service, partition), 0);
+        let ((size, next), mut dropped) = (rings_of(&self.survey.view), 0);
+        if let Some(next) = next {
+            self.resize_targets(next).await?;
+        }
+        for partition in size.partitions() {
+            let pages = RowPages::new(runtime, service, partition);
+            dropped += self.partition(partition, pages).await?;
+            make_durable(runtime, service, partition).await?;
+        }
+        Ok(dropped)
+    }
+
+    /// Purges the next ring, in which the directory may have the rows of a cancelled resize.
+    async fn resize_targets(&self, size: RingSize) -> Result<(), Stop> {
+        let runtime = &*self.handoff.runtime;
+        placement::place_vnodes(runtime, size)?;
+        for partition in size.partitions() {
+            let cell = runtime.scheduler.cell(self.service.index.into(), partition);
+            self.partition(partition, RowPages::of_cell(runtime, cell))
+                .await?;
+            // A merge without rows returns the vnode's last commit.
+            let merged = vnodes::with_vnode(runtime, cell, |vnode| vnode.take_in(&Batch::new()));
+            if let Some(commit) = merged.await?? {
+                wait_for_disk(runtime, commit).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the outdated rows of one partition. Returns the number of rows removed.
+    async fn partition(
+        &self,
+        partition: PartitionId,
+        mut pages: RowPages<'_>,
+    ) -> Result<usize, Stop> {
+        let (runtime, service, mut dropped) = (&*self.handoff.runtime, self.service, 0);
         while let Some(rows) = pages.next().await? {
             let is_old = |object: ObjectRef<'_>| object.hlc().millis() < self.before_ms;
             let old = Changes::new(&rows).filter(|change| parse(change).is_some_and(is_old));
@@ -98,7 +163,6 @@ impl Purge<'_> {
                 dropped += outdated.len();
             }
         }
-        make_durable(runtime, service, partition).await?;
         Ok(dropped)
     }
 

@@ -10,7 +10,7 @@ use vnode_ring::PartitionId;
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::scheduler::vnodes;
-use vnode_store::{Batch, Change};
+use vnode_store::{Batch, Change, Commit, Verdict};
 
 /// Returns `false` only if the local vnode of `partition` is known to be empty.
 pub(crate) fn may_have_rows(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
@@ -62,4 +62,19 @@ pub(crate) async fn make_durable_at(
 ) -> Result<(), Failure> {
     let confirmed = replicas::confirm(runtime, service, range, vnode, CommandArgs::default());
     confirmed.await.map(drop)
+}
+
+/// Waits until a commit is on disk.
+pub(crate) async fn wait_for_disk(runtime: &Runtime, commit: Commit) -> Result<(), Failure> {
+    let mut disk = runtime.acknowledge.clone();
+    loop {
+        match disk.verdict_for(commit, true) {
+            Verdict::Now => return Ok(()),
+            Verdict::Failed => return Err(Failure::NotDurable),
+            Verdict::Wait => {
+                disk.hurry();
+                disk.disk_changed().await;
+            }
+        }
+    }
 }

@@ -1,7 +1,8 @@
 //! What the repair of a damaged store needs to know about rows.
 
 use vnode_ring::strong::Position;
-use vnode_ring::{Merged, ObjectRef, PartitionId, RingSize, merge_encoded};
+use vnode_ring::{Merged, ObjectRef, PartitionId, Resize, RingSize, merge_encoded};
+use vnode_store::damage::Hashes;
 use vnode_store::{Batch, Engine, Liveness, RowKey, Store, StoreError};
 
 use crate::rows::RowStore;
@@ -50,13 +51,23 @@ pub fn keep_latest(
 }
 
 /// Records that a strong copy has no log position, so that it is overwritten by catch-up.
+///
+/// A resize copies rows only into partitions without a position row. Such a partition therefore
+/// stays without one, unless it may have had one among its `lost` rows.
 pub fn clear_position(
-    store: Box<dyn Store>,
+    (store, lost): (Box<dyn Store>, &Hashes),
     (size, partition): (RingSize, PartitionId),
-    cluster: u64,
+    (cluster, resize): (u64, Option<&Resize>),
 ) -> Result<(), StoreError> {
     let mut rows = RowStore::new(size, partition, 1, store)?;
-    log::stage_position(&mut rows, cluster, None)?;
+    let row = rows.position_row();
+    let is_lost = lost.first_in((row.hash, row.hash)).is_some();
+    let awaits_rows = resize.is_some_and(|one| one.to == size && (one.is_filling() || !is_lost))
+        && !matches!(rows.get(row), Ok(Some(_)));
+    match awaits_rows {
+        true => rows.staged_mut().remove(row, false)?,
+        false => log::stage_position(&mut rows, cluster, None)?,
+    }
     let batch = std::mem::take(rows.staged_mut());
     rows.backend_mut().apply(&batch).map(drop)
 }

@@ -4,7 +4,7 @@
 //! All state is derived from the current map. A node that missed changes, because it was down,
 //! partitioned or not yet a member, therefore reaches the same state as the other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,19 +14,14 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_ring::service::Entry;
 use vnode_ring::{ClusterMap, RingSize, Versions, View};
 use vnode_runtime::blocking::run_blocking;
-use vnode_runtime::scheduler::vnodes;
+use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_runtime::{Runtime, registry, strong};
-use vnode_store::{Engine, Page, StoreError};
 
 use crate::{RolloutManager, versions};
 
 /// The pause before a failed step is retried. Also the interval between cleanups of unused
 /// components.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Number of rows that a purge removes in one batch.
-const PURGE_ROWS: usize = 1024;
-/// How long a purge pauses while the store has a backlog of writes.
-const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Installs services and keeps their guest versions in sync with the cluster map, until the node
 /// stops.
@@ -205,40 +200,9 @@ async fn delete_purged_rows(runtime: &Runtime, view: &View) -> Result<(), String
     let Some(member) = view.map().members().get(view.me()) else {
         return Ok(());
     };
-    let mut purged = BTreeMap::<String, Vec<u16>>::new();
-    for (name, partition) in runtime.engine.partitions() {
-        let members = view.map().services().purged_on(&name);
-        if members.is_some_and(|members| members.contains(&member.card.number)) {
-            purged.entry(name).or_default().push(partition);
-        }
-    }
-    for (name, partitions) in purged {
-        loop {
-            let (engine, name, partitions) = (
-                Arc::clone(&runtime.engine),
-                name.clone(),
-                partitions.clone(),
-            );
-            let deleted = run_blocking(move || delete(&engine, &name, &partitions));
-            let deleted = worker::unmonitored(deleted).await;
-            match deleted.map_err(|error| error.to_string())? {
-                Err(StoreError::Busy { .. }) => tokio::time::sleep(PURGE_PAUSE).await,
-                outcome => break outcome.map_err(|error| error.to_string())?,
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Deletes these partitions of a service. This function blocks.
-fn delete(engine: &Engine, name: &str, partitions: &[u16]) -> Result<(), StoreError> {
-    let wanted: Vec<_> = partitions
-        .iter()
-        .map(|partition| (name, *partition))
-        .collect();
-    for mut store in engine.open_all(&wanted)? {
-        while store.drop_rows(PURGE_ROWS)? == Page::More {}
-        failpoint("service-purging");
-    }
-    engine.forget_all(name, partitions)
+    partitions::delete(&runtime.engine, |name, _| {
+        let members = view.map().services().purged_on(name);
+        members.is_some_and(|members| members.contains(&member.card.number))
+    })
+    .await
 }

@@ -67,10 +67,10 @@ fn expired_by(runtime: &Runtime, service: &Service) -> u64 {
 }
 
 async fn sweep_partition(runtime: &Arc<Runtime>, service: &Service, partition: PartitionId) {
-    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let index = service.index;
     loop {
         let (now_ms, shared) = (expired_by(runtime, service), Arc::clone(runtime));
-        let stepped = run_blocking(move || step(&shared, cell, now_ms)).await;
+        let stepped = run_blocking(move || step(&shared, (index, partition), now_ms)).await;
         let (page, took) = stepped.unwrap_or_default();
         sleep(took * PAUSE_FACTOR).await;
         match page {
@@ -89,7 +89,16 @@ async fn sweep_partition(runtime: &Arc<Runtime>, service: &Service, partition: P
 
 /// Removes the expired rows from one page of a vnode's rows. Returns the result and the time taken.
 /// Blocks the thread.
-fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration) {
+fn step(
+    runtime: &Runtime,
+    (service, partition): (u16, PartitionId),
+    now_ms: u64,
+) -> (Option<Page>, Duration) {
+    // A sweep could start the log of a resize's target before it has received its last rows.
+    if !runtime.view().ring().size().contains(partition) {
+        return (None, Duration::ZERO);
+    }
+    let cell = runtime.scheduler.cell(service.into(), partition);
     let (begun, mut replies) = (Instant::now(), Replies::default());
     let cells = runtime.scheduler.cells();
     let page = cells.with_unreserved(cell, |vnode| {

@@ -8,6 +8,7 @@ use vnode_ring::RingSize;
 
 use crate::Runtime;
 use crate::registry::{follow, refresh_commands};
+use crate::scheduler::vnodes::awaits_resized_rows;
 
 /// Starts to serve a service, with one vnode for each partition of a ring of `size`. The service
 /// must have the [next index](crate::registry::ServiceRegistry::next_index). Returns false if the
@@ -29,9 +30,12 @@ pub fn install(
     for (partition, vnode) in size.partitions().zip(vnodes) {
         let number = cells.number(index, partition);
         cells.place(number, vnode);
-        if let Some(mut cell) = cells.lock(number).filter(|_| view.owns(partition)) {
-            cell.own();
-            cell.set_frozen(topology.is_frozen(partition));
+        if let Some(mut cell) = cells.lock(number) {
+            if view.owns(partition) {
+                cell.own();
+                cell.set_frozen(topology.is_frozen(partition));
+            }
+            cell.set_filling(awaits_resized_rows(&view));
         }
     }
     cells.add_service(index);

@@ -13,6 +13,8 @@ pub mod executor {
 pub mod idle;
 pub mod inbox;
 pub mod load;
+#[doc(hidden)]
+pub mod partitions;
 pub mod restart;
 pub mod row_loads;
 pub mod vnodes;

@@ -166,21 +166,6 @@ fn stage(node: &Node, partitions: u16) {
     node.must(&["cluster", "plan"]);
 }
 
-/// Waits until every node has a ring of this size, with no resize or transfer in progress.
-fn settled(cluster: &Cluster, partitions: u16) {
-    eventually(&format!("a ring of {partitions}"), || {
-        let is = |node: &Node| {
-            let view = node.json("/v1/cluster");
-            view["ring_size"] == json!(partitions)
-                && view["resize"] == Value::Null
-                && view["ready"] == json!(true)
-                && node.json("/v1/transfers")["transfers"] == json!([])
-        };
-        cluster.nodes().all(is).then_some(())
-    });
-    cluster.agree();
-}
-
 #[test]
 fn one_node_doubles_and_halves_its_ring_with_restarts_in_between() {
     let mut cluster = Cluster::apart(1, FLAGS);
@@ -189,7 +174,7 @@ fn one_node_doubles_and_halves_its_ring_with_restarts_in_between() {
         let seen = under_load(&mut cluster, 1, |cluster| {
             stage(cluster.node(1), partitions);
             cluster.node(1).must(&["cluster", "commit"]);
-            settled(cluster, partitions);
+            cluster.await_resized(partitions);
         });
         assert!(seen.refused.is_empty(), "{:?}", seen.refused);
         assert_consistent(&cluster, &seen);
@@ -210,7 +195,7 @@ fn three_nodes_resize_their_ring_without_client_errors() {
         for partitions in [32, 16] {
             stage(cluster.node(3), partitions);
             cluster.node(3).must(&["cluster", "commit"]);
-            settled(cluster, partitions);
+            cluster.await_resized(partitions);
         }
     });
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
@@ -239,7 +224,7 @@ fn a_cancelled_resize_leaves_owners_and_data_unchanged() {
         stage(node, 16);
         node.must(&["cluster", "commit"]);
         node.must(&["transfers", "resume"]);
-        settled(cluster, 16);
+        cluster.await_resized(16);
     });
     let after = cluster.node(1).json("/v1/ring")["owners"].clone();
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
@@ -249,7 +234,7 @@ fn a_cancelled_resize_leaves_owners_and_data_unchanged() {
     let seen = under_load(&mut cluster, 3, |cluster| {
         stage(cluster.node(1), 8);
         cluster.node(1).must(&["cluster", "commit"]);
-        settled(cluster, 8);
+        cluster.await_resized(8);
     });
     assert_consistent(&cluster, &seen);
     assert_all_keys(&cluster);
@@ -282,7 +267,7 @@ fn a_resize_needs_all_nodes_up_and_survives_a_node_restart() {
         cluster.kill(3);
         cluster.restart(3);
         cluster.node(1).must(&["transfers", "resume"]);
-        settled(cluster, 32);
+        cluster.await_resized(32);
     });
     assert_consistent(&cluster, &seen);
     assert_all_keys(&cluster);
@@ -294,7 +279,7 @@ fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
     cluster.seated();
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
-    settled(&cluster, 32);
+    cluster.await_resized(32);
     let node = cluster.node(1);
     let mut client = node.client();
     let mut seen = BTreeSet::new();
@@ -341,7 +326,7 @@ fn node_removed_after_a_resize_restarts_standalone_with_the_new_ring_size() {
     seed(cluster.node(1));
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
-    settled(&cluster, 32);
+    cluster.await_resized(32);
     // Pause transfers, because the removed node would otherwise hand off its rows before it exits.
     cluster.node(1).must(&["transfers", "pause"]);
     let first = cluster.node(1);
@@ -401,7 +386,7 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
     cluster.join(3);
     cluster.commit();
     cluster.seated();
-    settled(&cluster, 16);
+    cluster.await_resized(16);
     let has_all = |cluster: &Cluster| {
         eventually("the cluster to count the keys of all joined nodes", || {
             let size = retry_until_ok(&mut cluster.node(1).client(), "DBSIZE").int();
@@ -446,7 +431,7 @@ fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
     });
     cluster.restart(2);
     cluster.agree();
-    settled(&cluster, 16);
+    cluster.await_resized(16);
     assert_all_keys(&cluster);
 }
 
@@ -458,7 +443,7 @@ fn a_ring_resize_retries_its_store_writes_when_they_fail() {
     let seen = under_load(cluster, 1, |cluster| {
         stage(cluster.node(1), 32);
         cluster.node(1).must(&["cluster", "commit"]);
-        settled(cluster, 32);
+        cluster.await_resized(32);
     });
     assert_eq!(cluster.failures_left(1, "resize-changes"), 0);
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
@@ -480,8 +465,8 @@ fn commands_time_out_if_a_resize_cannot_copy_their_rows_from_the_old_ring() {
             let late = |n| client.run(&format!("GET k{n}")).is_error("TIMEOUT");
             (0..KEYS).any(late).then_some(())
         });
-        cluster.fail_at(1, "resize-changes", 0);
-        settled(cluster, 32);
+        cluster.stop_failing(1, "resize-changes");
+        cluster.await_resized(32);
     });
     assert!(
         // Every error must be a timeout. Some commands time out waiting for rows from the old ring,
@@ -511,9 +496,8 @@ fn the_status_reports_a_worker_while_it_keeps_failing() {
     for part in ["worker_failing", "failure injected by a failpoint"] {
         assert!(problems.contains(part), "{problems}");
     }
+    cluster.stop_failing(1, "resize-changes");
     eventually("the worker to recover", || {
-        // The node rewrites this count with each failure, and may overwrite a single reset.
-        cluster.fail_at(1, "resize-changes", 0);
         reported().is_none().then_some(())
     });
 }
@@ -536,7 +520,7 @@ fn a_resize_does_not_delete_the_rows_that_a_former_owner_retains_after_a_handoff
     cluster.join(2);
     cluster.commit();
     cluster.seated();
-    settled(&cluster, 16);
+    cluster.await_resized(16);
     let before = retained(cluster.node(1));
     assert!(
         before > 0,
@@ -544,7 +528,7 @@ fn a_resize_does_not_delete_the_rows_that_a_former_owner_retains_after_a_handoff
     );
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
-    settled(&cluster, 32);
+    cluster.await_resized(32);
     assert_eq!(retained(cluster.node(1)), before);
     assert_all_keys(&cluster);
 }
@@ -582,7 +566,7 @@ fn crash_during_resize(role: Role, (from, to): (u16, u16), place: &str, passes: 
         });
         cluster.restart(number);
         cluster.agree();
-        settled(cluster, to);
+        cluster.await_resized(to);
     });
     assert_consistent(&cluster, &seen);
     assert_all_keys(&cluster);

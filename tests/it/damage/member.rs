@@ -6,7 +6,8 @@ use tests::resp::Reply;
 use tests::{Cluster, arg, eventually};
 
 use super::{
-    Harm, KEYS, await_all_keys, await_status, largest_table, misses, raft_log, value, write,
+    Harm, KEYS, await_all_keys, await_status, damage_throughout, largest_table, misses, raft_log,
+    value, write,
 };
 
 /// A cluster whose keys are all in tables.
@@ -128,13 +129,7 @@ fn a_range_without_another_copy_holds_up_no_other_repair() {
     });
     cluster.stop(2);
     let data = cluster.node(2).data.clone();
-    let (table, mut bytes) = (
-        largest_table(&data),
-        fs::read(largest_table(&data)).unwrap(),
-    );
-    let tenth = bytes.len() / 10;
-    (1..9).for_each(|nth| bytes[nth * tenth] ^= 4);
-    fs::write(table, bytes).unwrap();
+    damage_throughout(&largest_table(&data), 8);
     cluster.restart(2);
     await_status(cluster.node(2), "has repaired damage");
     await_status(cluster.node(2), "no other whole copy");

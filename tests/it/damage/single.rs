@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use tests::{Node, Starter, arg, eventually};
+use tests::{Cluster, Node, Starter, arg, eventually};
 
 use super::{
-    Harm, KEYS, await_all_keys, await_status, errors, files, largest_table, misses, raft_log, write,
+    Harm, KEYS, await_all_keys, await_status, damage_throughout, errors, files, largest_table,
+    misses, raft_log, write,
 };
 
 fn starter(data: &Path) -> Starter {
@@ -180,4 +181,27 @@ fn the_only_copy_is_given_up_only_when_an_operator_accepts_the_loss() {
     write(&node, 0..KEYS);
     await_all_keys(&node);
     assert!(node.must(&["scrub", "--wait"]).contains("clean"));
+}
+
+#[test]
+fn a_resize_copies_the_writes_that_follow_a_repair() {
+    let flags = "--vnode redis --ring-size 8 --sync always";
+    let mut cluster = Cluster::faulty(1, &Vec::from_iter(flags.split(' ')));
+    write(cluster.node(1), 0..KEYS);
+    cluster.hold_resize(1, 16);
+    cluster.stop(1);
+    let data = cluster.node(1).data.clone();
+    damage_throughout(&largest_table(&data), 9);
+    assert!(
+        tests::run(&["scrub", "--accept-loss", arg(&data)])
+            .status
+            .success()
+    );
+    cluster.restart(1);
+    // Damage in the new ring counts against all ranges of the old one.
+    await_status(cluster.node(1), "8 ranges of redis");
+    write(cluster.node(1), 0..2 * KEYS);
+    cluster.stop_failing(1, "resize-reports");
+    cluster.await_resized(16);
+    assert_eq!(misses(cluster.node(1), 0..2 * KEYS), []);
 }

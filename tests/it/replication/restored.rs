@@ -280,3 +280,41 @@ fn a_node_restored_during_a_resize_does_not_resurrect_deleted_keys() {
     assert_eq!(cluster.node(3).json("/v1/ring")["size"], 16);
     assert_nothing_came_back(cluster.node(3));
 }
+
+/// Copies node 3 during a resize, cancels the resize, and then deletes keys.
+fn copy_of_a_cancelled_resize() -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "8"]].concat()).joined();
+    cluster.seated();
+    fill(cluster.node(1));
+    cluster.hold_resize(3, 16);
+    stop(&mut cluster, 3);
+    let backup = back_up(cluster.node(3));
+    cluster.restart(3);
+    cluster.agree();
+    cluster.begin_resize(8);
+    cluster.await_resized(8);
+    delete_and_reap(&cluster, &["gone"]);
+    (cluster, backup)
+}
+
+#[test]
+fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
+    for is_resizing_again in [true, false] {
+        let (mut cluster, backup) = copy_of_a_cancelled_resize();
+        if is_resizing_again {
+            cluster.hold_resize(3, 16);
+        }
+        stop(&mut cluster, 3);
+        replace(&cluster.node(3).data, &backup);
+        cluster.stop_failing(3, "resize-reports");
+        cluster.restart(3);
+        if !is_resizing_again {
+            await_ready(cluster.node(3));
+            await_settled(&cluster);
+            cluster.begin_resize(16);
+        }
+        cluster.await_resized(16);
+        await_settled(&cluster);
+        assert_nothing_came_back(cluster.node(1));
+    }
+}

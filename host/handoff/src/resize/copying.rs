@@ -7,10 +7,10 @@ use vnode_ring::strong::Page;
 use vnode_ring::{PartitionId, Split};
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::scheduler::vnodes;
-use vnode_store::{Changes, Commit, Verdict};
+use vnode_store::{Changes, Commit};
 
 use crate::resize::Resizer;
-use crate::rows::group_by;
+use crate::rows::{group_by, wait_for_disk};
 
 /// Maximum number of pages of changes copied in one call from a vnode that still accepts writes.
 /// Without a limit, a high write rate could keep the copy from ever ending.
@@ -146,7 +146,7 @@ impl Resizer {
         }
         let last = self.copy_all(number, source, split).await?;
         if let Some(commit) = last {
-            self.wait_for_disk(commit).await?;
+            wait_for_disk(&self.runtime, commit).await?;
         }
         self.remove_vnode(number, source).await
     }
@@ -168,19 +168,5 @@ impl Resizer {
             .unwrap_or_default();
         let forgotten = runtime.engine.forget(name, partition.id());
         forgotten.map_err(|error| Failure::of_store(&error, partition))
-    }
-
-    async fn wait_for_disk(&self, commit: Commit) -> Result<(), Failure> {
-        let mut disk = self.runtime.acknowledge.clone();
-        loop {
-            match disk.verdict_for(commit, true) {
-                Verdict::Now => return Ok(()),
-                Verdict::Failed => return Err(Failure::NotDurable),
-                Verdict::Wait => {
-                    disk.hurry();
-                    disk.disk_changed().await;
-                }
-            }
-        }
     }
 }

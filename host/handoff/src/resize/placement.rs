@@ -1,7 +1,11 @@
 //! Opens and closes the vnodes of the old and the new ring during a resize.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use vnode::failure::Failure;
-use vnode_ring::{PartitionId, RingSize};
+use vnode::service::Service;
+use vnode_ring::{PartitionId, RingSize, Split};
 use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::vnodes;
 
@@ -12,6 +16,12 @@ pub(crate) fn cells_of_ring(
 ) -> impl Iterator<Item = (usize, PartitionId)> {
     let cells = move |one| runtime.scheduler.cells_of(one).map(move |cell| (cell, one));
     size.partitions().flat_map(cells)
+}
+
+/// The cells of a ring whose vnodes still wait for their rows.
+pub(crate) fn filling_cells(runtime: &Runtime, size: RingSize) -> impl Iterator<Item = usize> {
+    let (cells, numbers) = (runtime.scheduler.cells(), cells_of_ring(runtime, size));
+    numbers.filter_map(|(number, _)| cells.lock(number)?.is_filling().then_some(number))
 }
 
 /// Creates the missing vnodes of the ring of this size.
@@ -26,8 +36,12 @@ pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Fail
 }
 
 /// Stops the vnodes of a ring that is no longer in use from accepting commands. Also opens a vnode
-/// for each of that ring's partitions that exists in the store, so that its rows can be moved.
-pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+/// for each partition that `services` have stored on that ring, so that its rows can be moved.
+pub(crate) fn place_closed(
+    runtime: &Runtime,
+    size: RingSize,
+    services: &[&Arc<Service>],
+) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     for (number, _) in cells_of_ring(runtime, size) {
         if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
@@ -36,9 +50,10 @@ pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Fail
     }
     let known = runtime.engine.partitions().into_iter();
     let places = known.filter_map(|(name, partition)| {
-        let service = runtime.registry.stored_as(&name)?.index.into();
+        let service = services.iter().find(|one| one.storage_name() == name)?;
         let partition = PartitionId::from_id(partition);
-        size.contains(partition).then_some((service, partition))
+        size.contains(partition)
+            .then_some((service.index.into(), partition))
     });
     place_at(runtime, size, places.collect())
 }
@@ -104,4 +119,38 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
         cell.set_filling(false);
     }
     runtime.scheduler.wake(number);
+}
+
+/// Finds an obsolete ring that still has local rows. Returns its size and the mapping from its
+/// partitions to those of the cluster's ring. The ring `next`, which a resize fills, is in use.
+pub(crate) fn leftover_ring(
+    runtime: &Runtime,
+    size: RingSize,
+    next: Option<RingSize>,
+) -> Option<(RingSize, Split)> {
+    let known = |name: &str| runtime.registry.stored_as(name).is_some();
+    let mut last: BTreeMap<u8, u16> = BTreeMap::new();
+    let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
+    for (service, id) in runtime.engine.partitions() {
+        let partition = PartitionId::from_id(id);
+        let generation = partition.generation();
+        if known(&service) && !in_use.contains(&Some(generation)) {
+            let last = last.entry(generation).or_default();
+            *last = partition.number().max(*last);
+        }
+    }
+    let stored = last.into_iter().filter_map(|(generation, last)| {
+        // The highest stored partition number gives the ring's size, because all partitions of
+        // a ring are created together and the highest is removed last.
+        let count = (u32::from(last) + 1).next_power_of_two();
+        RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
+    });
+    let n = runtime.services().map(|service| service.n()).max()?;
+    let closed = runtime
+        .scheduler
+        .cells()
+        .closed()
+        .filter(|ring| *ring != size);
+    let mut rings = closed.chain(stored);
+    rings.find_map(|from| Some((from, Split::new(from, size, n)?)))
 }

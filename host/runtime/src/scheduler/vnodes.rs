@@ -8,7 +8,7 @@ use vnode::guard::{Assignment, Guard};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_ring::service::Guarding;
-use vnode_ring::{ClusterMap, NodeName, PartitionId, Release, RingSize, Versions};
+use vnode_ring::{ClusterMap, NodeName, PartitionId, Release, RingSize, Versions, View};
 use vnode_store::{Store, StoreError};
 use vnode_wasm::{Values, VnodeState};
 
@@ -170,13 +170,17 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     ))
 }
 
+/// Whether some of this node's rows may still be stored under the partitions of the previous ring.
+pub(crate) fn awaits_resized_rows(view: &View) -> bool {
+    let resize = view.map().resize();
+    resize.is_some_and(|one| one.to == view.ring().size() && one.is_left(view.me()))
+}
+
 /// Marks the cells of the partitions that this node owns at startup as owned. The cells have no
 /// vnodes yet.
 pub(crate) fn take_up_ownership(runtime: &Runtime) {
     let view = runtime.view();
-    let resize = view.map().resize();
-    // Some rows may still be stored under the partitions of the previous ring.
-    let filling = resize.is_some_and(|one| one.to == view.ring().size() && one.is_left(view.me()));
+    let filling = awaits_resized_rows(&view);
     for partition in view.ring().size().partitions() {
         let owned = view.owns(partition);
         for mut cell in runtime

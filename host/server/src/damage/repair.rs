@@ -148,13 +148,14 @@ pub(crate) fn mark_incomplete(
     ReplicaState::record_incomplete(engine, lost)?;
     let resized = map.resize().into_iter().flat_map(|one| [one.from, one.to]);
     let sizes = Vec::from_iter(resized.chain([map.ring().size()]));
-    for (service, id) in lost.keys() {
+    let cluster = Identity::cluster_of(map);
+    for ((service, id), hashes) in lost {
         let partition = PartitionId::from_id(*id);
         if is_strong(map, service)
             && let Some(size) = sizes.iter().find(|size| size.contains(partition))
         {
             let store = engine.open(service, *id)?;
-            salvage::clear_position(store, (*size, partition), Identity::cluster_of(map))?;
+            salvage::clear_position((store, hashes), (*size, partition), (cluster, map.resize()))?;
         }
     }
     Ok(())

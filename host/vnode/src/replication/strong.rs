@@ -173,9 +173,7 @@ impl Strong {
 
     /// Deletes a page of rows that this node no longer needs.
     pub(super) fn discard_rows(&mut self, replica: &mut Replica) {
-        // After a conversion from causal to strong, the old causal replicas are deleted only once
-        // every range has enough strong copies.
-        let is_done = match self.layout.is_replicated {
+        let is_done = match self.layout.allows_discards() {
             true if self.machine.discard() => replica.discard_copy().unwrap_or(false),
             true if replica.has_surplus() => {
                 replica.discard_surplus().is_ok() && !replica.has_surplus()

@@ -77,6 +77,14 @@ impl Layout {
         self.group(range).is_some_and(Group::awaits_rows)
     }
 
+    /// Whether surplus rows may be deleted. The causal replicas of a converted service stay until
+    /// every range has enough strong copies. The copies of a resized ring stay until the old ring
+    /// is gone, or they could be filled again from its partly deleted rows.
+    pub(crate) fn allows_discards(&self) -> bool {
+        let size = self.map.ring().size();
+        self.is_replicated && self.map.resize().is_none_or(|resize| resize.to != size)
+    }
+
     /// Builds the context for a range's replication state machine. Returns `None` if the range
     /// belongs to another ring, or if its rows must first be copied from the causal replicas after
     /// a conversion to strong.
