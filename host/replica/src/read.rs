@@ -88,13 +88,17 @@ pub(crate) fn tag(
         max_rows: usize::MAX,
         max_bytes,
     };
-    let mut rows = Batch::new();
+    let (mut rows, mut fits) = (Batch::new(), true);
     let page = store.scan(&scan, &mut |row, object| {
+        // A scan visits its first row whatever its size.
+        fits = object.len() <= max_bytes;
+        if !fits {
+            return ControlFlow::Break(());
+        }
         rows.pass_on(row, object);
         ControlFlow::Continue(())
     })?;
-    // A scan visits its first row whatever its size.
-    Ok((page == Page::Last && rows.as_bytes().len() <= max_bytes).then_some(rows))
+    Ok((fits && page == Page::Last).then_some(rows))
 }
 
 /// Lists one page of the tombstones in `range`.

@@ -280,6 +280,13 @@ impl Tree {
         (leaf < LEAVES.into()).then_some(leaf)
     }
 
+    /// The number of the leaf that covers a hash prefix; `None` outside the tree's range.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leaf_number(&self, hash: u64) -> Option<u16> {
+        self.leaf_of(hash)?.try_into().ok()
+    }
+
     /// The leaf that an update with this hash prefix will change, so that callers can prefetch it.
     #[must_use]
     pub fn leaf(&self, hash: u64) -> Option<&u64> {

@@ -8,11 +8,13 @@ pub mod anti_entropy;
 pub mod hints;
 pub mod lineage;
 pub(crate) mod quorum;
+pub(crate) mod range_sync;
 pub mod repair_metrics;
 pub mod replicas;
 #[doc(hidden)]
 pub mod row_pages;
 pub mod state;
+pub(crate) mod tag_sync;
 pub mod throttle;
 pub mod tombstone_gc;
 pub mod transfer {

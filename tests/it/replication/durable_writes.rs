@@ -199,6 +199,34 @@ fn a_write_reaches_every_disk_even_if_it_repeats_a_weaker_write() {
 }
 
 #[test]
+fn a_write_that_changes_nothing_meets_its_quorum_for_a_tag_of_any_size() {
+    let mut cluster = unrepaired_pair();
+    // Several pages of rows that sort before the tag's bare key and after it.
+    let value = "v".repeat(20_000);
+    for row in 0..8 {
+        let prefix = ["!", "~"][row % 2];
+        let command = format!("VNODE.WITH DW 2 -- SET {prefix}{{{{}}}}:{row} {value}");
+        on_each_key(&cluster, &command);
+    }
+    // The second round compares the hash trees that the first has built.
+    for (weak, kept) in [("SET {} v", 2 * KEYS), ("DEL {}", 0)] {
+        on_each_key(&cluster, &format!("VNODE.WITH N 1 -- {weak}"));
+        on_each_key(&cluster, "VNODE.WITH R 1 DW 2 -- DEL {{}}:other");
+        assert_eq!(copies(&cluster), kept, "after {weak}");
+    }
+    on_each_key(&cluster, "VNODE.WITH W 2 -- SET {} v");
+    on_each_key(&cluster, "VNODE.WITH R 1 DW 2 -- DEL {{}}:other");
+    crash(&mut cluster);
+    assert_eq!(copies(&cluster), 2 * KEYS);
+
+    cluster.kill(2);
+    seen_down(&cluster, &[2]);
+    // A fallback counts for `dw`.
+    on_each_key(&cluster, "VNODE.WITH R 1 DW 2 -- DEL {{}}:other");
+    assert_eq!(copies(&cluster), 2 * KEYS);
+}
+
+#[test]
 fn a_coverage_command_has_the_quorums_of_its_request_on_every_node() {
     let cluster = unrepaired_pair();
     let node = cluster.node(1);

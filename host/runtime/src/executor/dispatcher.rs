@@ -2,10 +2,11 @@
 //!
 //! The steps call each other: a replicated write is a request for another vnode, and a new view
 //! reroutes requests. One type therefore owns all the state that the steps use. This file has the
-//! local steps, `forward` carries out the router's decisions, and `quorum_port` implements the
-//! replicator's `Port`.
+//! local steps, `forward` carries out the router's decisions, `large_tags` runs tag syncs, and
+//! `quorum_port` implements the replicator's `Port`.
 
 mod forward;
+mod large_tags;
 mod quorum_port;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use crate::Runtime;
 use crate::observe::overloads::Cause;
 use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
+use crate::replication::tag_sync::TagSyncs;
 use crate::router::deferred::Deferred;
 use crate::router::reply::encode;
 use crate::router::routes::Routes;
@@ -48,6 +50,7 @@ pub(crate) struct Dispatcher {
     routes: Routes,
     witnesses: Witnesses,
     laggards: Laggards,
+    tag_syncs: TagSyncs,
     // The next four fields hold waiting requests. In field order, they wait for a view, for a
     // primary, for an earlier command, and for their vnode to be scheduled.
     deferred: Deferred,
@@ -72,6 +75,7 @@ impl Dispatcher {
             routes: Routes::new(runtime, index),
             witnesses: Witnesses::default(),
             laggards: Laggards::default(),
+            tag_syncs: TagSyncs::default(),
             deferred: Deferred::default(),
             leaderless: Leaderless::default(),
             postponed: Postponed::default(),
@@ -269,6 +273,9 @@ impl Dispatcher {
         for written in std::mem::take(&mut replies.written) {
             Replicator::on_write_committed(self, written);
         }
+        while let Some((written, hash)) = replies.in_large_tags.pop() {
+            self.replicate_after_tag(written, hash);
+        }
         for (exchange, message) in replies.to_followers.drain(..) {
             let (followers, network) = self.followers();
             followers.send(network, exchange, message);
@@ -370,6 +377,7 @@ impl Dispatcher {
             || !self.delivery.outbound.idle()
             || !self.delivery.replicator.is_idle()
             || !self.leaderless.is_empty()
+            || !self.tag_syncs.is_empty()
     }
 
     /// Whether few clients are active, both here and on the peers that this node works with.

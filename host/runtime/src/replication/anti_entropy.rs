@@ -19,7 +19,7 @@ use vnode::request::Work;
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Stop};
 use vnode_replica::{Digests, cursor};
-use vnode_ring::{Holder, Leaves, PartitionId};
+use vnode_ring::{Holder, Leaves, PartitionId, RingSize, Tree};
 use vnode_store::Batch;
 
 use crate::replication::activity::Activity;
@@ -41,6 +41,9 @@ const CONCURRENT_RANGES: usize = 8;
 /// How many times anti-entropy polls a replica whose hash tree is still being built. After that,
 /// the comparison is postponed to the next round.
 const POLLS_MAX: usize = 16_000;
+/// How often the sync of a tag polls unfinished trees for each page. They then grow faster than the
+/// tag is listed.
+const POLLS_PER_PAGE: usize = 32;
 /// Anti-entropy stops repairing a multi-page hash tree leaf after this many consecutive failures,
 /// and tries again in its next round.
 const PAGE_FAILURES_MAX: u32 = 3;
@@ -209,6 +212,37 @@ impl Pair<'_> {
         Ok(())
     }
 
+    /// Sends `other` the rows of one tag that only `first` has.
+    ///
+    /// The tag's leaf is compared before each page, since it usually differs only by writes in
+    /// flight.
+    pub(crate) async fn push_tag(&self, size: RingSize, hash: u64) -> Result<(), Failure> {
+        let leaf = Tree::new(size, self.range).leaf_number(hash);
+        let leaf = leaf.ok_or(Failure::Resized)?;
+        let mut push = Push {
+            pair: self,
+            leaves: vec![leaf].into_iter(),
+            place: None,
+        };
+        while !self.is_known_equal(leaf).await? && push.next().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Whether both hash trees agree in this leaf. Builds only a part of an unfinished tree, since
+    /// listing the leaf may take less time.
+    async fn is_known_equal(&self, leaf: u16) -> Result<bool, Failure> {
+        for _ in 0..POLLS_PER_PAGE {
+            let polled = tokio::try_join!(
+                self.poll_leaves(self.first, b""),
+                self.poll_leaves(self.other, b""),
+            )?;
+            if let (Summed::Leaves(own), Summed::Leaves(other)) = polled {
+                return Ok(!own.differing(&other).contains(&leaf));
+            }
+        }
+        Ok(false)
+    }
+
     /// Repairs the hash tree leaves that differ between the two replicas and still differ after the
     /// delay `settle`. Returns how many rows the first replica received.
     pub(crate) async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
@@ -243,21 +277,23 @@ impl Pair<'_> {
         let mut turns = Turns::default();
         for _ in 0..POLLS_MAX {
             let begun = Instant::now();
-            let answer = self
-                .call(of, Work::Leaves, CommandArgs::copy([root]))
-                .await?;
-            match leaves(&answer) {
-                Some(Summed::Leaves(leaves)) => return Ok(Some(leaves)),
-                Some(Summed::Same) => return Ok(None),
+            match self.poll_leaves(of, root).await? {
+                Summed::Leaves(leaves) => return Ok(Some(leaves)),
+                Summed::Same => return Ok(None),
                 // The hash tree is still being built. Poll again, since each request builds another
                 // part of it.
-                Some(Summed::NotYet) => turns.after(begun.elapsed()).await,
-                None => return Err(Failure::of_answer(&answer)),
+                Summed::NotYet => turns.after(begun.elapsed()).await,
             }
         }
         Err(Failure::Unanswered(
             "a replica's hash tree is still being built".into(),
         ))
+    }
+
+    async fn poll_leaves(&self, of: To<'_>, root: &[u8]) -> Result<Summed, Failure> {
+        let words = CommandArgs::copy([root]);
+        let answer = self.call(of, Work::Leaves, words).await?;
+        leaves(&answer).ok_or_else(|| Failure::of_answer(&answer))
     }
 
     /// Merges the differing rows of one leaf, in both directions. Returns how many rows the first

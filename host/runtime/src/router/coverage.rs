@@ -4,7 +4,6 @@
 //! bounded by a window of pages and by the limits on the whole reply.
 
 mod quorums;
-mod range_sync;
 mod serve;
 
 use std::collections::VecDeque;
@@ -28,10 +27,10 @@ use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
 use self::quorums::Quorums;
-use self::range_sync::Access;
 use self::serve::local_page;
 pub use self::serve::{answer_page, serve_page};
 use crate::Runtime;
+use crate::replication::range_sync::{Access, MOVES_WITHIN, RETRY_EVERY};
 use crate::replication::replicas;
 use crate::router::aggregation::Aggregation;
 use crate::router::atomic::{Ranges, Reservation};
@@ -43,10 +42,6 @@ use crate::router::{remote_coverage, route, scan_cursor, slots, trace};
 /// When a `SCAN` reply reaches the end of a range with fewer items than this, it continues into the
 /// next range.
 const PAGE_ITEMS_MIN: usize = 10;
-/// How long a page is retried while its range is moving, before the command fails.
-const MOVES_WITHIN: Duration = Duration::from_secs(5);
-/// How long a coverage command waits before it retries a page whose range is moving.
-const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// The number of ranges that are read concurrently.
 const WINDOW: usize = 8;
 /// The suffix of the error that an incomplete replica returns. It is matched as text, since the

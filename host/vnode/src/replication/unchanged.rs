@@ -15,7 +15,7 @@ use crate::op::codec::Annotated;
 use crate::request::{Replies, Request};
 use crate::runner::GuestRunner;
 
-/// A larger tag is left to anti-entropy, so that a write's cost does not grow with its tag.
+/// A larger tag is compared by hash tree, and only the rows that differ are sent.
 const TAG_BYTES_MAX: usize = 64 << 10;
 
 /// Whether the command is a strict write. One that goes on blocking acknowledges nothing yet.
@@ -34,26 +34,30 @@ pub(super) fn replicate(
     reply: &[u8],
     replies: &mut Replies,
 ) {
-    let rows = match rows_of(runner, &request) {
-        Ok(rows) => rows.as_bytes().to_vec(),
+    let (rows, has_tag) = match rows_of(runner, &request) {
+        Ok((rows, has_tag)) => (rows.as_bytes().to_vec(), has_tag),
         Err(failure) => return replies.refuse(request, &failure),
     };
     let commit = runner.last_commit().unwrap_or(Commit::NONE);
     let mut written = begin_written(runner, &request, commit, rows);
     written.replies.add(request.reply_to, reply);
     written.trace = request.trace;
-    replies.push_written(written);
+    match has_tag {
+        true => replies.push_written(written),
+        false => replies.in_large_tags.push((written, request.hash)),
+    }
 }
 
-fn rows_of(runner: &mut GuestRunner, request: &Request) -> Result<Batch, Failure> {
+/// The rows to replicate again, and whether they include those of the request's tag.
+fn rows_of(runner: &mut GuestRunner, request: &Request) -> Result<(Batch, bool), Failure> {
     let (site, replica) = runner.split();
     let replica = replica.ok_or(Failure::Draining)?;
     let tag = replica.tag_rows(request.hash, TAG_BYTES_MAX)?;
-    let included = tag.is_some().then_some(request.hash);
+    let has_tag = tag.is_some();
     let (mut rows, mut keys) = (tag.unwrap_or_default(), BTreeSet::new());
     for row in site
         .declared_rows(request)
-        .filter(|row| Some(row.hash) != included)
+        .filter(|row| row.hash != request.hash)
     {
         // The digest 0 stands for no object, so any stored object differs from it.
         if keys.insert(row.key)
@@ -62,5 +66,5 @@ fn rows_of(runner: &mut GuestRunner, request: &Request) -> Result<Batch, Failure
             rows.pass_on(row, object);
         }
     }
-    Ok(rows)
+    Ok((rows, has_tag))
 }

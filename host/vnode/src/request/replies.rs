@@ -21,6 +21,9 @@ pub struct Replies {
     entries: Vec<Reply>,
     /// Local writes that must reach other replicas before their replies are sent.
     pub written: Vec<Written>,
+    /// Writes whose quorum must first get all rows of the tag with this hash.
+    #[doc(hidden)]
+    pub in_large_tags: Vec<(Written, u64)>,
     /// Commands that wait for a quorum read before they run.
     pub looked: Vec<Looked>,
     /// For each command in `looked`, the digest of its tag; `None` if the command reads only the
@@ -355,6 +358,7 @@ impl Replies {
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
             && self.written.is_empty()
+            && self.in_large_tags.is_empty()
             && self.looked.is_empty()
             && self.unstored.is_empty()
             && self.behind_unstored.is_empty()

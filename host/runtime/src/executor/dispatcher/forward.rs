@@ -456,6 +456,7 @@ impl Dispatcher {
     pub(crate) fn refuse_overdue(&mut self) {
         let now = Instant::now();
         Replicator::expire_requests(self, now);
+        self.expire_tag_writes(now);
         self.delivery.outbound.reconnect();
         Replicator::recheck_replicas(self, now);
         self.retry_primaries();

@@ -88,11 +88,10 @@ impl Replicator {
     /// quorum is met.
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
         let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
-        let vnode = (written.service, written.partition, written.range);
         // Check whether the other replicas share this vnode's rows only after the commit. Otherwise
         // a replica that has just started to store its own rows could miss this write.
         if written.trace.is_none()
-            && aliases::is_sole(port, vnode, &written.consistency)
+            && Self::is_sole_copy(port, &written)
             && port.durability(commit, on_disk) == Verdict::Now
         {
             return written.replies.each(|to, reply, _| port.reply(to, reply));
@@ -119,6 +118,13 @@ impl Replicator {
             }
         }
         Self::decide(port, id);
+    }
+
+    /// Whether the vnode that has run a write meets its quorum alone.
+    #[inline]
+    pub(crate) fn is_sole_copy(port: &impl Port, written: &Written) -> bool {
+        let vnode = (written.service, written.partition, written.range);
+        aliases::is_sole(port, vnode, &written.consistency)
     }
 
     /// Starts a quorum request and sends a copy of `request` to every other replica of its range.

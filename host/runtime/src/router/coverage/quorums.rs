@@ -11,8 +11,8 @@ use vnode::request::Consistency;
 use vnode_protocol::resp::catalog::GuestCommand;
 
 use super::Covered;
-use super::range_sync::{Access, RangeSync};
 use crate::replication::anti_entropy;
+use crate::replication::range_sync::{Access, RangeSync};
 use crate::router::options::RequestOptions;
 use crate::{Runtime, join_all};
 
@@ -104,7 +104,9 @@ impl Quorums {
         (is_strict && !service.is_strong()).then_some(RangeSync {
             runtime,
             service,
-            source,
+            range: source.range,
+            source: (&source.node, source.partition),
+            tag: None,
             wanted,
             access,
         })

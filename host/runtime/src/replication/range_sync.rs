@@ -1,6 +1,7 @@
-//! Meets a quorum for a whole range, by anti-entropy between one owner and the other replicas.
+//! Meets a quorum for a range or a tag, by anti-entropy between one replica and the others.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
@@ -9,39 +10,47 @@ use vnode::replica::INCOMPLETE;
 use vnode::request::{Consistency, Work};
 use vnode::service::Service;
 use vnode_ring::quorum::{Answer, Collector, Outcome, Quorum};
-use vnode_ring::{Holder, View};
+use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::RowKey;
 
-use super::{Covered, MOVES_WITHIN, RETRY_EVERY};
 use crate::Runtime;
 use crate::replication::anti_entropy::Pair;
 use crate::replication::quorum::{describe_replica, why_unreachable};
 use crate::replication::replicas::{self, To};
 
+/// How long a request is retried while its range is moving.
+pub(crate) const MOVES_WITHIN: Duration = Duration::from_secs(5);
+/// The pause before each of those retries.
+pub(crate) const RETRY_EVERY: Duration = Duration::from_millis(20);
+
 /// Which quorum is met.
 #[derive(Clone, Copy)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// The source gets the rows of a read quorum.
     Read,
     /// A write quorum gets the rows of the source.
     Write,
 }
 
-pub(super) struct RangeSync<'a> {
-    pub(super) runtime: &'a Runtime,
-    pub(super) service: &'a Arc<Service>,
-    pub(super) source: &'a Covered,
-    pub(super) wanted: Consistency,
-    pub(super) access: Access,
+pub(crate) struct RangeSync<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) service: &'a Arc<Service>,
+    pub(crate) range: PartitionId,
+    /// The vnode that runs the command.
+    pub(crate) source: (&'a NodeName, PartitionId),
+    /// The hash of the only tag that must be synchronized, if not the whole range.
+    pub(crate) tag: Option<u64>,
+    pub(crate) wanted: Consistency,
+    pub(crate) access: Access,
 }
 
 impl RangeSync<'_> {
     /// Meets the quorum. Retries for a while, since a replica may be moving to another node.
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(crate) async fn run(&self) -> Result<(), Failure> {
         let (begun, mut has_failed) = (Instant::now(), false);
         loop {
             let view = self.runtime.view();
-            if !view.ring().size().contains(self.source.range) {
+            if !view.ring().size().contains(self.range) {
                 return match self.access {
                     // The caller notices the resize after the next page.
                     Access::Read => Ok(()),
@@ -59,25 +68,31 @@ impl RangeSync<'_> {
     }
 
     /// Fails if the replicas that are up cannot meet the quorum.
-    pub(super) fn check(&self, view: &View) -> Result<(), Failure> {
-        let holders = view.holders(self.source.range, self.wanted.n.into());
+    pub(crate) fn check(&self, view: &View) -> Result<(), Failure> {
+        let holders = view.holders(self.range, self.wanted.n.into());
         why_unreachable(view, self.quorum(), holders)
             .map_or(Ok(()), |why| Err(self.shortfall(&why)))
     }
 
-    /// The current owner of the source's partition, if it is up.
+    /// The current owner of the source's partition, if it is up. A tag must come from the local
+    /// vnode, owner or fallback.
     fn source(&self, view: &View) -> Result<Holder, Failure> {
-        let mut all = view.holders(self.source.range, self.service.n()).iter();
-        let owner = all.find(|one| one.is_primary() && one.partition == self.source.partition);
+        let mut all = view.holders(self.range, self.service.n()).iter();
+        let (node, partition) = self.source;
+        let has_rows = |one: &Holder| match self.tag {
+            Some(_) => view.is_here(one),
+            None => one.is_primary(),
+        };
+        let owner = all.find(|one| one.partition == partition && has_rows(one));
         owner.copied().ok_or_else(|| Failure::Unreachable {
-            node: self.source.node.to_string(),
+            node: node.to_string(),
         })
     }
 
     /// The replicas to count. Fallbacks are used only if the owners do not suffice, because a write
     /// has to send them the whole range.
     fn choose(&self, view: &View, has_failed: bool) -> Vec<Holder> {
-        let holders = view.holders(self.source.range, self.wanted.n.into());
+        let holders = view.holders(self.range, self.wanted.n.into());
         let owners = Vec::from_iter(holders.iter().copied().filter(Holder::is_primary));
         let mut quorum = self.quorum();
         if quorum.spread {
@@ -118,7 +133,7 @@ impl RangeSync<'_> {
     }
 
     async fn copy(&self, view: &View, source: Holder, replica: Holder) -> Result<Answer, Failure> {
-        let (runtime, service, range) = (self.runtime, self.service, self.source.range);
+        let (runtime, service, range) = (self.runtime, self.service, self.range);
         // Name the node, so that no fallback answers for an owner.
         let vnode = |holder: Holder| {
             let node = view.nodes().get(usize::from(holder.node));
@@ -133,10 +148,10 @@ impl RangeSync<'_> {
                 first,
                 other,
             };
-            if from == to {
-                Ok(())
-            } else {
-                pair.push_all().await
+            match self.tag {
+                _ if from == to => Ok(()),
+                Some(hash) => pair.push_tag(view.ring().size(), hash).await,
+                None => pair.push_all().await,
             }
         };
         match self.access {
@@ -155,7 +170,7 @@ impl RangeSync<'_> {
 
     /// Fails if the owner may have lost rows, which it says in reply to the fetch of any row.
     async fn require_complete(&self, view: &View, owner: To<'_>) -> Result<(), Failure> {
-        let (runtime, service, range) = (self.runtime, self.service, self.source.range);
+        let (runtime, service, range) = (self.runtime, self.service, self.range);
         let (hash, _) = view.ring().size().hash_range(range);
         let any_row = replicas::held_words(std::iter::once((RowKey { hash, key: b"k" }, 0)));
         let answer =
@@ -169,7 +184,7 @@ impl RangeSync<'_> {
     /// Waits until the replica's commits are as durable as `dw` and its `sync` setting demand, by
     /// a merge without rows.
     async fn await_commits(&self, replica: To<'_>) -> Result<Answer, Failure> {
-        let (runtime, service, range) = (self.runtime, self.service, self.source.range);
+        let (runtime, service, range) = (self.runtime, self.service, self.range);
         if self.wanted.dw > 0 {
             replicas::merge_durably(runtime, service, range, replica, &[]).await?;
             return Ok(Answer::Durable);
@@ -191,7 +206,7 @@ impl RangeSync<'_> {
             Access::Read => self.wanted.read_words(),
             Access::Write => self.wanted.write_words(),
         };
-        let range = self.source.range;
+        let range = self.range;
         Failure::NoReplicas(format!(
             "wanted {wanted} for partition {range}, but {why} (see `host status`)"
         ))
