@@ -84,7 +84,7 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
     standing.era = now_ms.max(standing.era + LEAP_MIN);
     StandingFile::replace_in(directory, &standing)?;
     let log = standing.log_in(directory);
-    let voter = force_new_cluster(&log, standing.number, me, standing.era)?;
+    let voter = force_new_cluster(&log, standing.number, me, standing.era, standing.hearsay)?;
     Ok(Recovered::Voter(voter))
 }
 
@@ -110,5 +110,11 @@ fn rewrite_log(cluster: &Cluster, epoch: u64) -> Result<Voter, RecoveryError> {
     file.change(|standing| standing.era = standing.era.max(epoch) + LEAP_MIN)?;
     let standing = file.now();
     let log = standing.log_in(&cluster.directory);
-    Ok(force_new_cluster(&log, standing.number, me, standing.era)?)
+    Ok(force_new_cluster(
+        &log,
+        standing.number,
+        me,
+        standing.era,
+        standing.hearsay.clone(),
+    )?)
 }

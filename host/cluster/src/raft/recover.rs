@@ -4,14 +4,15 @@
 use super::log::{Content, Log, LogError};
 use super::snapshots::{Snapshot, SnapshotError, Snapshots};
 use super::state::State;
-use super::{Entry, LogId, Peer, Proposal, Vote};
-use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, Membership};
+use super::{Entry, LogId, Peer, Proposal, SnapshotMeta, Vote};
+use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, Membership, StoredMembership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use thiserror::Error;
-use vnode_ring::MapEvent;
+use vnode_ring::{ClusterMap, MapEvent};
 
-/// Why the recovery failed. The directory is unchanged.
+/// Why the recovery failed. The cluster map is unchanged.
 #[derive(Debug, Error)]
 pub enum RecoverError {
     /// The Raft log cannot be used.
@@ -39,7 +40,7 @@ pub struct Recovered {
 }
 
 /// Makes the node the only voter of a new Raft group, which starts from the node's latest cluster
-/// map. The node must be stopped.
+/// map: that of its log, or `hearsay` from a peer. The node must be stopped.
 ///
 /// Committed entries that this node never received are lost. The map epoch advances to the new
 /// [recovery epoch](super::era), which is higher than the epoch of any lost entry.
@@ -51,27 +52,35 @@ pub(crate) fn force_new_cluster(
     id: u64,
     me: Peer,
     era: u64,
+    hearsay: Option<Arc<ClusterMap>>,
 ) -> Result<Recovered, RecoverError> {
     let nothing = || RecoverError::Nothing {
         path: directory.to_path_buf(),
     };
     let log = Log::open(directory)?.ok_or_else(nothing)?;
-    let snapshot = Snapshots::open(directory, log.purged())?.newest();
+    let snapshots = Snapshots::open(directory, log.purged())?;
     let mut content = log.content();
-    let recovered = take_over(&mut content, snapshot, id, me, era).ok_or_else(nothing)?;
+    let (recovered, snapshot) =
+        take_over(&mut content, (snapshots.newest(), hearsay), id, me, era).ok_or_else(nothing)?;
     log.replace(content)?;
+    if let Some(snapshot) = snapshot {
+        snapshots.save(snapshot)?;
+    }
     Ok(recovered)
 }
 
 /// Appends the Raft log entries that make this node the only voter and advance the epoch. Returns
 /// `None` if the node has no cluster map.
+///
+/// No entry can lead to a newer `hearsay`. A snapshot is then returned in place of the entries, and
+/// supersedes the log when that is next opened.
 fn take_over(
     content: &mut Content,
-    snapshot: Option<Snapshot>,
+    (snapshot, hearsay): (Option<Snapshot>, Option<Arc<ClusterMap>>),
     id: u64,
     me: Peer,
     era: u64,
-) -> Option<Recovered> {
+) -> Option<(Recovered, Option<Snapshot>)> {
     let included = snapshot
         .as_ref()
         .and_then(|snapshot| snapshot.meta.last_log_id);
@@ -80,6 +89,10 @@ fn take_over(
         content.catch_up(included);
     }
     let mut state = snapshot.map_or_else(State::default, |snapshot| snapshot.state);
+    let known = content.committed.max(included);
+    let mut hearsay = hearsay.filter(|map| {
+        map.epoch() > state.epoch() && map.members().values().any(|one| one.card.number == id)
+    });
     for entry in content
         .entries
         .range(included.next_index()..)
@@ -90,8 +103,12 @@ fn take_over(
             // node replays the log at startup.
             drop(state.take(proposal));
         }
+        // Uncommitted entries supersede the peer's map only if they pass through it.
+        hearsay.take_if(|map| match Some(entry.log_id) <= known {
+            true => map.epoch() <= state.epoch(),
+            false => state.map.as_ref() == Some(map),
+        });
     }
-    let known = content.committed.max(included);
     let voted = content.vote.map_or(0, |vote| vote.leader_id().get_term());
     let term = last.leader_id.term.max(voted) + 1;
     let only = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, me)]));
@@ -101,16 +118,28 @@ fn take_over(
         id: !(id ^ last.index),
         event: MapEvent::Recovered(era),
     };
-    let epoch = state.take(&leap).ok()?;
+    state.map = hearsay.clone().or(state.map);
+    let recovered = Recovered {
+        epoch: state.take(&leap).ok()?,
+        uncertain: (last.index + 1).saturating_sub(known.next_index()),
+    };
+    content.vote = Some(Vote::new(term, id));
+    let log_id = |index| LogId::new(CommittedLeaderId::new(term, id), index);
+    if hearsay.is_some() {
+        let next = log_id(last.index + 1);
+        let meta = SnapshotMeta {
+            last_log_id: Some(next),
+            last_membership: StoredMembership::new(Some(next), only),
+            snapshot_id: next.to_string(),
+        };
+        return Some((recovered, Some(Snapshot { meta, state })));
+    }
     let payloads = [EntryPayload::Membership(only), EntryPayload::Normal(leap)];
-    for (index, payload) in (last.index + 1..).zip(payloads) {
-        let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
-        content.entries.insert(index, Entry { log_id, payload });
+    for (log_id, payload) in (last.index + 1..).map(log_id).zip(payloads) {
+        content
+            .entries
+            .insert(log_id.index, Entry { log_id, payload });
         content.committed = Some(log_id);
     }
-    content.vote = Some(Vote::new(term, id));
-    Some(Recovered {
-        epoch,
-        uncertain: (last.index + 1).saturating_sub(known.next_index()),
-    })
+    Some((recovered, None))
 }

@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{EntryPayload, Membership, RaftSnapshotBuilder};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use vnode_ring::ClusterMap;
 
 use super::{entries, id, network, peers, proposal};
 use crate::raft::log::Log;
 use crate::raft::recover::{RecoverError, Recovered, force_new_cluster};
+use crate::raft::state::State;
 use crate::raft::{Consensus, Peer, Raft, Vote, machine};
 use crate::standing::Standing;
 
@@ -29,31 +32,59 @@ async fn written(directory: &Path, with_snapshot: bool) {
     }
 }
 
+fn map_after(count: u64) -> Option<Arc<ClusterMap>> {
+    let mut state = State::default();
+    for entry in entries(0, count) {
+        if let EntryPayload::Normal(proposal) = entry.payload {
+            state.take(&proposal).unwrap();
+        }
+    }
+    state.map
+}
+
 #[tokio::test]
 async fn forcing_a_new_cluster_makes_the_node_the_only_voter_and_keeps_its_cluster_map() {
-    for with_snapshot in [false, true] {
+    // A peer has told the node the map after the first `heard` entries.
+    let cases = [
+        (false, 0),
+        (true, 0),
+        (false, 5),
+        (false, 9),
+        (false, 14),
+        (true, 14),
+    ]
+    .into_iter();
+    for ((with_snapshot, heard), is_repeated) in cases.flat_map(|one| [(one, false), (one, true)]) {
         let directory = tempfile::tempdir().unwrap();
         written(directory.path(), with_snapshot).await;
-        let recovered = force_new_cluster(directory.path(), 2, Peer::default(), 1000).unwrap();
-        let (epoch, uncertain) = (1000, 3);
+        let recovered =
+            force_new_cluster(directory.path(), 1, Peer::default(), 1000, map_after(heard))
+                .unwrap();
+        let (mut epoch, mut uncertain) = (1000, 3);
         assert_eq!(recovered, Recovered { epoch, uncertain });
         // Repeating the recovery only advances the epoch again.
-        let again = force_new_cluster(directory.path(), 2, Peer::default(), 2000).unwrap();
-        let (epoch, uncertain) = (2000, 0);
-        assert_eq!(again, Recovered { epoch, uncertain });
+        if is_repeated {
+            let again =
+                force_new_cluster(directory.path(), 1, Peer::default(), 2000, map_after(heard));
+            (epoch, uncertain) = (2000, 0);
+            assert_eq!(again.unwrap(), Recovered { epoch, uncertain });
+        }
 
         let (log, machine) = machine::open(directory.path()).unwrap();
-        let config = crate::raft::config("one").unwrap();
-        let raft = Raft::new(2, config, network(), log, machine).await.unwrap();
+        let (maps, config) = (machine.maps(), crate::raft::config("one").unwrap());
+        let raft = Raft::new(1, config, network(), log, machine).await.unwrap();
         raft.wait(None)
-            .current_leader(2, "the node is elected")
+            .current_leader(1, "the node is elected")
             .await
             .unwrap();
+        raft.ensure_linearizable().await.unwrap();
+        let (map, newest) = (maps.borrow().clone(), map_after(heard.max(10)));
+        assert_eq!(map.unwrap().staged(), newest.unwrap().staged(), "{heard}");
         let written = raft.client_write(proposal(10)).await.unwrap();
         assert_eq!(written.data, Ok(epoch + 1));
         let metrics = raft.metrics().borrow().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        assert_eq!(voters, BTreeSet::from([2]));
+        assert_eq!(voters, BTreeSet::from([1]));
         raft.shutdown().await.unwrap();
     }
 }
@@ -61,11 +92,11 @@ async fn forcing_a_new_cluster_makes_the_node_the_only_voter_and_keeps_its_clust
 #[test]
 fn recovery_refuses_a_directory_without_a_cluster_map_and_leaves_it_unchanged() {
     let directory = tempfile::tempdir().unwrap();
-    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
+    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000, None);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
     assert!(Log::open(directory.path()).unwrap().is_none());
     drop(machine::open(directory.path()).unwrap());
-    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
+    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000, None);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
 }
 
