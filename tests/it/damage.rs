@@ -70,9 +70,13 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
+fn tables(data: &Path) -> Vec<PathBuf> {
+    files(&data.join("store/tables/keyspaces/1/tables"))
+}
+
 fn largest_table(data: &Path) -> PathBuf {
-    let tables = files(&data.join("store/tables/keyspaces/1/tables")).into_iter();
-    tables
+    tables(data)
+        .into_iter()
         .max_by_key(|table| table.metadata().unwrap().len())
         .unwrap()
 }

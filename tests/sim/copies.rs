@@ -23,7 +23,7 @@ pub(crate) fn assert_equal(size: RingSize, disks: &BTreeMap<&'static str, disk::
                 continue;
             }
             let hashes = size.hash_range(range);
-            let Some(position) = position(rows, hashes) else {
+            let Some(position) = position(rows, size, range) else {
                 continue;
             };
             let Some((other, theirs)) = seen.insert((place, position), (node, rows)) else {
@@ -44,10 +44,9 @@ pub(crate) fn assert_equal(size: RingSize, disks: &BTreeMap<&'static str, disk::
 }
 
 /// The cluster and log position of a copy, if it has one.
-fn position(rows: &Rows, (first, _): (u64, u64)) -> Option<(u64, Position)> {
-    let object = rows
-        .rows
-        .get(&(first ^ (1 << 63), b"\xffhost:position".to_vec()))?;
+fn position(rows: &Rows, size: RingSize, range: PartitionId) -> Option<(u64, Position)> {
+    let row = vnode_replica::salvage::position_row(size, range);
+    let object = rows.rows.get(&(row.hash, row.key.to_vec()))?;
     let value = ObjectRef::parse(object).unwrap().single()?.value?;
     let (cluster, position) = decode::<(u64, Option<Position>)>(value).unwrap();
     Some((cluster, position?))

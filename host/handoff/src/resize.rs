@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::failure::Failure;
+use vnode::service::Service;
 use vnode_cluster::worker::{self, Next};
 use vnode_cluster::{failpoint, fails};
 use vnode_ring::{MapChange, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
@@ -50,11 +51,9 @@ pub struct Resizing {
     copied: BTreeSet<usize>,
     /// Whether this node has deleted all its rows of the ring that the resize discarded.
     cleaned: bool,
-    /// The ring size for which this node last verified that it stores no rows of any other ring.
-    /// The node verifies this only while no resize is in progress.
-    settled: Option<RingSize>,
-    /// How many services had been installed then. The rows of later ones were not checked.
-    settled_services: usize,
+    /// The ring size for which this node last verified that it stores no rows of an obsolete ring,
+    /// and how many services it had installed then. The rows of later ones were not checked.
+    settled: Option<(RingSize, usize)>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
     /// The rows and bytes to copy, as measured when the resize began.
@@ -63,12 +62,6 @@ pub struct Resizing {
     pub moved: Amount,
     /// Why the resize is blocked, if it is.
     pub reason: Option<String>,
-}
-
-impl Resizing {
-    fn is_settled(&self, size: RingSize, services: usize) -> bool {
-        self.settled == Some(size) && self.settled_services == services
-    }
 }
 
 /// Carries out this node's part of every resize until the node stops.
@@ -81,7 +74,8 @@ pub async fn tend(resizer: Arc<Resizer>) {
 async fn wake_filling_cells(resizer: Arc<Resizer>) {
     worker::run((), async move || {
         let (size, scheduler) = (resizer.runtime.ring_size(), &resizer.runtime.scheduler);
-        if resizer.resizing().settled != Some(size) {
+        let settled = resizer.resizing().settled;
+        if settled.is_none_or(|(ring, _)| ring != size) {
             placement::filling_cells(&resizer.runtime, size).for_each(|cell| scheduler.wake(cell));
         }
         Ok(Next::After(POLL_INTERVAL))
@@ -90,23 +84,35 @@ async fn wake_filling_cells(resizer: Arc<Resizer>) {
 }
 
 async fn follow(resizer: Arc<Resizer>) {
+    let mut cleared = Vec::new();
     worker::run(resizer.runtime.router.views(), async move || {
-        let view = resizer.runtime.view();
-        let done = match view.map().resize() {
-            Some(resize) => resizer.advance_resize(&view, resize).await,
-            None => {
-                // Forget the last resize's id. If this node joins another cluster, a different
-                // resize may have the same id.
-                let has_ended = std::mem::take(&mut resizer.resizing().id) != 0;
-                // A node that was restored from an older copy may have missed the cleanup.
-                resizer.resizing().settled.take_if(|_| has_ended);
-                resizer.settle(view.ring().size()).await
+        let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
+        let rings = rings_of(&view);
+        if cleared != rings {
+            for ring in &rings {
+                placement::remove_clashing(&resizer.runtime, *ring).await?;
             }
+            cleared.clone_from(&rings);
+        }
+        let clashes = |ring: &RingSize| rings.iter().any(|one| one.clashes_with(*ring));
+        let done = tokio::select! {
+            biased;
+            // The view of a restored node may skip the end of the resize that it works on.
+            _ = views.wait_for(|now| rings_of(now).iter().any(clashes)) => Ok(()),
+            done = resizer.step(&view) => done,
         };
         done.inspect_err(|why| resizer.resizing().reason = Some(why.to_string()))?;
         Ok(Next::Within(POLL_INTERVAL))
     })
     .await;
+}
+
+/// Both rings of a resize, or the only one.
+fn rings_of(view: &View) -> Vec<RingSize> {
+    match view.map().resize() {
+        Some(resize) => vec![resize.from, resize.to],
+        None => vec![view.ring().size()],
+    }
 }
 
 /// Tracks this node's progress in a ring resize.
@@ -132,6 +138,18 @@ impl Resizer {
     pub fn resizing(&self) -> MutexGuard<'_, Resizing> {
         let resizing = self.resizing.lock();
         resizing.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn step(&self, view: &View) -> Result<(), Failure> {
+        if let Some(resize) = view.map().resize() {
+            return self.advance_resize(view, resize).await;
+        }
+        // Forget the last resize's id. If this node joins another cluster, a different resize may
+        // have the same id.
+        let has_ended = std::mem::take(&mut self.resizing().id) != 0;
+        // A node that was restored from an older copy may have missed the cleanup.
+        self.resizing().settled.take_if(|_| has_ended);
+        self.settle(view.ring().size()).await
     }
 
     async fn advance_resize(&self, view: &View, resize: &Resize) -> Result<(), Failure> {
@@ -167,7 +185,7 @@ impl Resizer {
             ResizeStage::Cleaning { .. } => {
                 // A node that has reported its cleanup may since have been restored.
                 if !self.resizing().cleaned {
-                    self.clean(view, resize, &split).await?;
+                    self.clean(view, resize).await?;
                     failpoint("resize-cleaned");
                 }
                 if resize.is_left(&me) {
@@ -181,12 +199,13 @@ impl Resizer {
 
     /// Empties the ring that the resize has left unused. After the flip, fails until the node runs
     /// every service, but lets the others serve meanwhile.
-    async fn clean(&self, view: &View, resize: &Resize, split: &Split) -> Result<(), Failure> {
-        let unused = if view.ring().size() == resize.to {
+    async fn clean(&self, view: &View, resize: &Resize) -> Result<(), Failure> {
+        let unused = if view.map().flipped_resize().is_some() {
             // Check first, since a service that is installed from now on misses this round.
             let missing = self.runtime.registry.pending(view.map());
             self.persist_ring_size(resize.to)?;
-            self.inherit((resize.from, resize.to), split).await?;
+            self.inherit((resize.from, resize.to), Some(resize.n))
+                .await?;
             if let Some(service) = missing.first() {
                 return Err(Failure::Usage(format!(
                     "{} cannot move its rows of {service} without that service's guest; if no \
@@ -206,33 +225,33 @@ impl Resizer {
     }
 
     /// Moves any local rows that belong to another ring into the partitions of the cluster's ring.
-    /// Such rows exist if this node joined a cluster with a different ring, or was removed from a
-    /// cluster during a resize.
+    /// Such rows exist if this node joined a cluster with a different ring, was removed from a
+    /// cluster during a resize, or was restored from a copy that predates some resizes.
     async fn settle(&self, size: RingSize) -> Result<(), Failure> {
-        let services = self.runtime.registry.all().count();
-        if self.resizing().is_settled(size, services) {
+        let settled = Some((size, self.runtime.registry.all().count()));
+        if self.resizing().settled == settled {
             return Ok(());
         }
         self.persist_ring_size(size)?;
         loop {
             let view = self.runtime.view();
             if view.ring().size() != size {
-                return Err(Failure::Usage("the ring has changed meanwhile".into()));
+                let why = "the ring has changed meanwhile; the node retries by itself";
+                return Err(Failure::Usage(why.into()));
             }
             let next = view.map().resize().map(|resize| resize.to);
-            let Some((from, split)) = placement::leftover_ring(&self.runtime, size, next) else {
+            let Some(from) = placement::leftover_ring(&self.runtime, size, next) else {
                 break;
             };
             tracing::info!(%from, to = %size, "moving rows to the current ring's partitions");
-            self.inherit((from, size), &split).await?;
+            self.inherit((from, size), None).await?;
             self.runtime.scheduler.cells().retire(from);
         }
         // An outdated map may have made vnodes wait for rows that had already been moved.
         for number in placement::filling_cells(&self.runtime, size) {
             placement::start_serving(&self.runtime, number);
         }
-        let mut resizing = self.resizing();
-        (resizing.settled, resizing.settled_services) = (Some(size), services);
+        self.resizing().settled = settled;
         Ok(())
     }
 
@@ -325,12 +344,13 @@ impl Resizer {
     }
 
     /// Copies the old ring's remaining rows to the resize targets, lets the targets serve, and
-    /// removes the old vnodes.
+    /// removes the old vnodes. Without the `n` of a resize, each service's own applies.
     async fn inherit(
         &self,
         (from, to): (RingSize, RingSize),
-        split: &Split,
+        n: Option<u16>,
     ) -> Result<(), Failure> {
+        let split_of = |service: &Service| Split::between(from, to, n.unwrap_or(service.n()));
         // A service that is installed later may have no vnodes on the old ring yet.
         let services = Vec::from_iter(self.runtime.services());
         placement::place_vnodes(&self.runtime, to)?;
@@ -347,7 +367,7 @@ impl Resizer {
                         .await?;
                     continue;
                 }
-                let service = usize::from(service.index);
+                let (split, service) = (&split_of(service), usize::from(service.index));
                 for source in split.sources(successor) {
                     let number = self.runtime.scheduler.cell(service, source);
                     if !done.insert(number) || self.runtime.scheduler.cells().is_vacant(number) {
@@ -372,7 +392,8 @@ impl Resizer {
             for service in &services {
                 let number = self.runtime.scheduler.cell(service.index.into(), source);
                 if !self.runtime.scheduler.cells().is_vacant(number) {
-                    self.remove_source(number, source, split).await?;
+                    self.remove_source(number, source, &split_of(service))
+                        .await?;
                 }
             }
         }

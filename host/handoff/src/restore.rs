@@ -13,7 +13,7 @@ use vnode_runtime::peer::rpc;
 use vnode_runtime::peer::rpc::messages::Verify;
 use vnode_runtime::replication::row_pages::RowPages;
 use vnode_runtime::replication::state::Survey;
-use vnode_runtime::scheduler::{partitions, vnodes};
+use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Batch, Change, Changes, RowKey};
 
 use crate::HandoffManager;
@@ -47,7 +47,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
         biased;
         // A resize may then remove the vnodes that the purge would wait for.
         _ = views.wait_for(|now| rings_of(now) != rings_of(&survey.view)) => {
-            return Err("the ring is being resized".into());
+            return Err("the ring is being resized; the node retries by itself".into());
         }
         dropped = purge_services(handoff, &survey, before_ms) => dropped?,
     };
@@ -72,17 +72,9 @@ async fn purge_services(
     before_ms: u64,
 ) -> Result<usize, String> {
     let (runtime, (size, next)) = (&handoff.runtime, rings_of(&survey.view));
-    if runtime.scheduler.cells().closed().any(|ring| ring != size)
-        || placement::leftover_ring(runtime, size, next).is_some()
-    {
+    if placement::leftover_ring(runtime, size, next).is_some() {
         return Err("rows are still being moved to the resized ring".into());
     }
-    // A cancelled doubling has the same generation as a later halving, but more partitions.
-    partitions::delete(&runtime.engine, |_, one| {
-        let mut rings = next.into_iter().chain([size]);
-        rings.any(|ring| ring.generation() == one.generation() && !ring.contains(one))
-    })
-    .await?;
     let mut dropped = 0;
     for service in runtime.causal_services() {
         let purge = Purge {

@@ -51,11 +51,20 @@ pub fn is_workflow_head(key: &[u8]) -> bool {
 
 /// The row that stores a strong replica's log position. Its hash is outside the replica's range, so
 /// the row is not replicated.
-pub(crate) fn position_row(size: RingSize, partition: PartitionId) -> RowKey<'static> {
+pub fn position_row(size: RingSize, partition: PartitionId) -> RowKey<'static> {
     let (first, _) = size.hash_range(partition);
     RowKey {
         hash: first ^ (1 << 63),
         key: b"\xffhost:position",
+    }
+}
+
+/// The row that marks a strong replica of an old ring as copied to its resize targets. It sorts
+/// after the position row, so it is deleted later.
+pub(crate) fn copied_row(size: RingSize, partition: PartitionId) -> RowKey<'static> {
+    RowKey {
+        key: b"\xffhost:position:copied",
+        ..position_row(size, partition)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use vnode_ring::strong::{self, Position};
 use vnode_ring::{Actor, Dot, Hlc};
-use vnode_store::{Commit, StoreError};
+use vnode_store::{Commit, RowKey, StoreError};
 
 use crate::memo::{LegacyMemos, Memo, Sweep};
 use crate::rows::{Observer, RowStore};
@@ -164,13 +164,18 @@ pub(crate) fn stage_position(
         length > 0,
         "the encoded log position must fit in the buffer"
     );
+    stage_local(store, store.position_row(), buffer.split_at(length).0)
+}
+
+/// Stages a row that is never replicated.
+pub(crate) fn stage_local(
+    store: &mut RowStore,
+    row: RowKey<'_>,
+    value: &[u8],
+) -> Result<(), StoreError> {
     let dot = Dot {
         actor: Actor(1),
         seq: 1,
     };
-    store.stage_internal(
-        store.position_row(),
-        (dot, Hlc::default()),
-        buffer.split_at(length).0,
-    )
+    store.stage_internal(row, (dot, Hlc::default()), value)
 }

@@ -97,6 +97,10 @@ impl RowStore {
         internal::position_row(self.ring_size, self.partition)
     }
 
+    pub(crate) fn copied_row(&self) -> RowKey<'static> {
+        internal::copied_row(self.ring_size, self.partition)
+    }
+
     pub(crate) fn is_strong(&self) -> bool {
         self.is_strong
     }

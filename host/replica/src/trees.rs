@@ -291,6 +291,15 @@ mod tests {
         batch
     }
 
+    #[test]
+    fn the_digests_of_an_internal_row_are_stable() {
+        let page = page(&[(1, 2)]);
+        let object = page.changes().next().unwrap().object.unwrap();
+        let digests = [Hashing::Causal, Hashing::Strong]
+            .map(|hashing| hashing.of_bytes(b"\xffhost:k", object).unwrap().digest);
+        assert_eq!(digests, [0xe2d2_2ece_dc70_220c, 0xc36a_9506_5a30_5419]);
+    }
+
     /// Generates rows whose hashes lie in several ranges, including at both boundaries of the range
     /// under test.
     fn row() -> impl Strategy<Value = (u64, u8)> {

@@ -292,6 +292,13 @@ impl ClusterMap {
         self.resize.as_ref()
     }
 
+    /// The resize in progress, if the ring already has its new size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flipped_resize(&self) -> Option<&Resize> {
+        self.resize().filter(|one| one.to == self.ring.size())
+    }
+
     /// The guest version assigned to a partition of a service. `None` before the first rollout,
     /// when each node runs the guest that it was started with.
     #[must_use]

@@ -27,6 +27,8 @@ pub struct Split {
     from: RingSize,
     to: RingSize,
     n: u16,
+    /// False only for a mapping of [`Split::between`] that keeps no row on its nodes.
+    is_aligned: bool,
 }
 
 impl Split {
@@ -34,10 +36,23 @@ impl Split {
     /// equal, or differ by a factor of two with `n` odd and no larger than the smaller ring.
     #[must_use]
     pub fn new(from: RingSize, to: RingSize, n: u16) -> Option<Split> {
+        Some(Split::between(from, to, n)).filter(|split| split.is_aligned)
+    }
+
+    /// The mapping between any two rings. Where [`Split::new`] has none, each row moves to the
+    /// first replica of its new range, and any partition may be its source.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn between(from: RingSize, to: RingSize, n: u16) -> Split {
         let (small, large) = (from.get().min(to.get()), from.get().max(to.get()));
         let divides = large == small * 2 && n % 2 == 1 && n <= small;
-        let fits = divides || large == small;
-        fits.then_some(Split { from, to, n })
+        let is_aligned = divides || large == small;
+        Split {
+            from,
+            to,
+            n,
+            is_aligned,
+        }
     }
 
     /// Creates the mapping from old to new partitions for vnodes that hold one range each, as in
@@ -66,6 +81,7 @@ impl Split {
     pub fn sources(&self, target: PartitionId) -> Vec<PartitionId> {
         let number = target.number();
         match self.to.get().cmp(&self.from.get()) {
+            _ if !self.is_aligned => self.from.partitions().collect(),
             Ordering::Greater => vec![self.from.at(self.whole(number))],
             Ordering::Equal => vec![self.from.at(number)],
             Ordering::Less => self.parts(number).map(|part| self.from.at(part)).to_vec(),
@@ -78,6 +94,7 @@ impl Split {
     pub fn targets(&self, source: PartitionId) -> Vec<PartitionId> {
         let number = source.number();
         match self.to.get().cmp(&self.from.get()) {
+            _ if !self.is_aligned => self.to.partitions().collect(),
             Ordering::Greater => self.parts(number).map(|part| self.to.at(part)).to_vec(),
             Ordering::Equal => vec![self.to.at(number)],
             Ordering::Less => vec![self.to.at(self.whole(number))],
@@ -108,6 +125,9 @@ impl Split {
     /// new ring.
     #[must_use]
     pub fn target_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
+        if !self.is_aligned {
+            return range;
+        }
         let behind = |target: PartitionId| {
             let steps = target.number().wrapping_sub(range.number());
             steps & (self.to.get() - 1)
@@ -336,6 +356,20 @@ mod tests {
             None,
             "partitions that merge must have the same owner"
         );
+    }
+
+    #[test]
+    fn between_unaligned_rings_a_row_moves_to_its_first_replica() {
+        for (from, to, n) in [(16, 64, 3), (64, 8, 1), (16, 32, 2), (16, 8, 9)] {
+            let split = Split::between(size(from), size(to), n);
+            for source in split.from.partitions() {
+                for range in split.to.partitions() {
+                    assert_eq!(split.target_of_range(source, range), range);
+                    assert!(split.sources(range).contains(&source));
+                    assert!(split.targets(source).contains(&range));
+                }
+            }
+        }
     }
 
     #[test]

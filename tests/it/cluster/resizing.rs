@@ -172,8 +172,7 @@ fn one_node_doubles_and_halves_its_ring_with_restarts_in_between() {
     seed(cluster.node(1));
     for partitions in [32, 16, 8] {
         let seen = under_load(&mut cluster, 1, |cluster| {
-            stage(cluster.node(1), partitions);
-            cluster.node(1).must(&["cluster", "commit"]);
+            cluster.begin_resize(partitions);
             cluster.await_resized(partitions);
         });
         assert!(seen.refused.is_empty(), "{:?}", seen.refused);
@@ -232,8 +231,7 @@ fn a_cancelled_resize_leaves_owners_and_data_unchanged() {
     assert_consistent(&cluster, &seen);
     assert_all_keys(&cluster);
     let seen = under_load(&mut cluster, 3, |cluster| {
-        stage(cluster.node(1), 8);
-        cluster.node(1).must(&["cluster", "commit"]);
+        cluster.begin_resize(8);
         cluster.await_resized(8);
     });
     assert_consistent(&cluster, &seen);
@@ -277,8 +275,7 @@ fn a_resize_needs_all_nodes_up_and_survives_a_node_restart() {
 fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
     let cluster = Cluster::of(3, FLAGS);
     cluster.seated();
-    stage(cluster.node(1), 32);
-    cluster.node(1).must(&["cluster", "commit"]);
+    cluster.begin_resize(32);
     cluster.await_resized(32);
     let node = cluster.node(1);
     let mut client = node.client();
@@ -324,8 +321,7 @@ fn node_removed_after_a_resize_restarts_standalone_with_the_new_ring_size() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
-    stage(cluster.node(1), 32);
-    cluster.node(1).must(&["cluster", "commit"]);
+    cluster.begin_resize(32);
     cluster.await_resized(32);
     // Pause transfers, because the removed node would otherwise hand off its rows before it exits.
     cluster.node(1).must(&["transfers", "pause"]);
@@ -369,8 +365,7 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
     let mut cluster = Cluster::apart(3, FLAGS);
     seed(cluster.node(1));
     for partitions in [32, 16] {
-        stage(cluster.node(1), partitions);
-        cluster.node(1).must(&["cluster", "commit"]);
+        cluster.begin_resize(partitions);
         eventually(&format!("a ring of {partitions}"), || {
             let view = cluster.node(1).json("/v1/cluster");
             (view["ring_size"] == json!(partitions) && view["resize"] == Value::Null).then_some(())
@@ -441,8 +436,7 @@ fn a_ring_resize_retries_its_store_writes_when_they_fail() {
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", 3);
     let seen = under_load(cluster, 1, |cluster| {
-        stage(cluster.node(1), 32);
-        cluster.node(1).must(&["cluster", "commit"]);
+        cluster.begin_resize(32);
         cluster.await_resized(32);
     });
     assert_eq!(cluster.failures_left(1, "resize-changes"), 0);
@@ -458,8 +452,7 @@ fn commands_time_out_if_a_resize_cannot_copy_their_rows_from_the_old_ring() {
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", usize::MAX);
     let seen = under_load(cluster, 1, |cluster| {
-        stage(cluster.node(1), 32);
-        cluster.node(1).must(&["cluster", "commit"]);
+        cluster.begin_resize(32);
         let mut client = cluster.node(1).client();
         eventually("a command to be refused", || {
             let late = |n| client.run(&format!("GET k{n}")).is_error("TIMEOUT");
@@ -486,8 +479,7 @@ fn the_status_reports_a_worker_while_it_keeps_failing() {
     let cluster = &mut Cluster::faulty(1, FLAGS);
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", usize::MAX);
-    stage(cluster.node(1), 32);
-    cluster.node(1).must(&["cluster", "commit"]);
+    cluster.begin_resize(32);
     let reported = || {
         let problems = cluster.node(1).json("/v1/status")["problems"].to_string();
         Some(problems).filter(|all| all.contains("the ring resize task keeps failing"))
@@ -526,8 +518,7 @@ fn a_resize_does_not_delete_the_rows_that_a_former_owner_retains_after_a_handoff
         before > 0,
         "node1 should retain the rows that it handed off"
     );
-    stage(cluster.node(1), 32);
-    cluster.node(1).must(&["cluster", "commit"]);
+    cluster.begin_resize(32);
     cluster.await_resized(32);
     assert_eq!(retained(cluster.node(1)), before);
     assert_all_keys(&cluster);

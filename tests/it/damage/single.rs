@@ -3,12 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, arg, eventually};
 
 use super::{
     Harm, KEYS, await_all_keys, await_status, damage_throughout, errors, files, largest_table,
-    misses, raft_log, write,
+    misses, raft_log, tables, value, write,
 };
+use crate::strong::{deploy, retry};
 
 fn starter(data: &Path) -> Starter {
     tests::bring_guest(data, &tests::guest("redis"));
@@ -204,4 +206,55 @@ fn a_resize_copies_the_writes_that_follow_a_repair() {
     cluster.stop_failing(1, "resize-reports");
     cluster.await_resized(16);
     assert_eq!(misses(cluster.node(1), 0..2 * KEYS), []);
+}
+
+#[test]
+fn a_repair_after_the_flip_of_a_resize_uses_the_old_ring_only_until_the_new_one_serves() {
+    for (failpoint, serves) in [("resize-changes", false), ("resize-removes", true)] {
+        let flags = "--ring-size 8 --sync always --drain-timeout 1s";
+        let mut cluster = Cluster::faulty(1, &Vec::from_iter(flags.split(' ')));
+        deploy(cluster.node(1), "redis", &["--placement", "sharded"]);
+        let set = |node: &Node, offset: usize| {
+            for n in 0..KEYS {
+                let command = format!("redis.SET k{n} {}", value(n + offset));
+                assert_eq!(retry(node, &command), Reply::ok());
+            }
+        };
+        set(cluster.node(1), 0);
+        cluster.stop(1);
+        let data = cluster.node(1).data.clone();
+        let of_old_ring = tables(&data);
+        cluster.restart(1);
+        cluster.fail_at(1, failpoint, usize::MAX);
+        cluster.begin_resize(16);
+        eventually("the flip", || {
+            (cluster.node(1).json("/v1/cluster")["ring_size"] == 16).then_some(())
+        });
+        if serves {
+            set(cluster.node(1), KEYS);
+        }
+        cluster.stop(1);
+        for table in tables(&data)
+            .iter()
+            .filter(|one| !of_old_ring.contains(one))
+        {
+            damage_throughout(table, 8);
+        }
+        let accepted = tests::run(&["scrub", "--accept-loss", arg(&data)]);
+        assert!(accepted.status.success());
+        cluster.stop_failing(1, failpoint);
+        cluster.restart(1);
+        await_status(cluster.node(1), "ranges of redis");
+        cluster.await_resized(16);
+        let mut kept = 0;
+        for n in 0..KEYS {
+            let reply = retry(cluster.node(1), &format!("redis.GET k{n}"));
+            if reply != Reply::Nil {
+                assert_eq!(reply.text(), value(if serves { n + KEYS } else { n }));
+                kept += 1;
+            }
+        }
+        let expected = if serves { 1..=KEYS - 1 } else { KEYS..=KEYS };
+        assert!(expected.contains(&kept), "{kept} keys with {failpoint}");
+    }
 }

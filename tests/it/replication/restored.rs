@@ -9,6 +9,7 @@ use super::operator::{
     assert_stored, await_ready, await_settled, back_up, expect, for_each, problem, replace, stop,
 };
 use super::seen_down;
+use crate::strong::retry;
 
 const KEYS: usize = 300;
 const NO_GRACE: &[&str] = &["--tombstone-grace", "1ms"];
@@ -281,39 +282,81 @@ fn a_node_restored_during_a_resize_does_not_resurrect_deleted_keys() {
     assert_nothing_came_back(cluster.node(3));
 }
 
-/// Copies node 3 during a resize, cancels the resize, and then deletes keys.
-fn copy_of_a_cancelled_resize() -> (Cluster, PathBuf) {
-    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "8"]].concat()).joined();
+#[test]
+fn a_copy_from_before_several_resizes_is_refilled() {
+    let flags = ["--ring-size", "8", "--vnode", "redis"];
+    let mut cluster = Cluster::of(3, &[NO_GRACE, &flags].concat());
     cluster.seated();
     fill(cluster.node(1));
-    cluster.hold_resize(3, 16);
+    let add = |node: &Node, sum: i64| {
+        for key in 0..KEYS {
+            assert_eq!(retry(node, &format!("redis.INCR s{key}")), sum.into());
+        }
+    };
+    add(cluster.node(1), 1);
+    let backup = copy_of_third(&mut cluster);
+    delete_and_reap(&cluster, &["gone"]);
+    add(cluster.node(1), 2);
+    for size in [16, 32] {
+        cluster.begin_resize(size);
+        cluster.await_resized(size);
+    }
+    stop(&mut cluster, 3);
+
+    // With the old cluster state alone, the node would take its rows for obsolete ones.
+    let (data, port) = (cluster.node(3).data.clone(), cluster.node(3).resp.port());
+    replace(&data.join("cluster"), &backup.join("cluster"));
+    cluster.spawn(3, port, &[]);
+    let printed = cluster.take(3).ended().printed;
+    assert!(printed.contains("the rows of redis are newer"), "{printed}");
+
+    replace(&data, &backup);
+    cluster.spawn(3, port, &[]).await_banner();
+    cluster.await_resized(32);
+    await_ready(cluster.node(3));
+    await_settled(&cluster);
+    assert_nothing_came_back(cluster.node(3));
+    add(cluster.node(3), 3);
+}
+
+/// Copies node 3 during a resize, cancels the resize, and then deletes keys.
+fn copy_of_a_cancelled_resize() -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "16"]].concat()).joined();
+    cluster.seated();
+    fill(cluster.node(1));
+    cluster.hold_resize(3, 32);
     stop(&mut cluster, 3);
     let backup = back_up(cluster.node(3));
     cluster.restart(3);
     cluster.agree();
-    cluster.begin_resize(8);
-    cluster.await_resized(8);
+    cluster.begin_resize(16);
+    cluster.await_resized(16);
     delete_and_reap(&cluster, &["gone"]);
     (cluster, backup)
 }
 
 #[test]
 fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
-    for is_resizing_again in [true, false] {
+    // The directory is restored before, during or after the next resize.
+    for (when, size) in [("before", 32), ("during", 32), ("during", 8), ("after", 8)] {
         let (mut cluster, backup) = copy_of_a_cancelled_resize();
-        if is_resizing_again {
-            cluster.hold_resize(3, 16);
+        if when != "before" {
+            cluster.hold_resize(3, size);
+        }
+        if when == "after" {
+            cluster.fail_at(3, "resize-reports", 0);
+            cluster.await_resized(size);
         }
         stop(&mut cluster, 3);
         replace(&cluster.node(3).data, &backup);
         cluster.stop_failing(3, "resize-reports");
         cluster.restart(3);
-        if !is_resizing_again {
+        if when == "before" {
             await_ready(cluster.node(3));
             await_settled(&cluster);
-            cluster.begin_resize(16);
+            cluster.begin_resize(size);
         }
-        cluster.await_resized(16);
+        cluster.await_resized(size);
         await_settled(&cluster);
         assert_nothing_came_back(cluster.node(1));
     }

@@ -77,12 +77,7 @@ impl Resizer {
             let Some((rows, all)) = changed else {
                 return Ok(false);
             };
-            if fails("resize-changes") {
-                return Err(Failure::Store {
-                    partition: source,
-                    why: "failure injected by a failpoint".into(),
-                });
-            }
+            inject_failure("resize-changes", source)?;
             if !rows.is_empty() {
                 self.merge_into_targets(number, source, split, rows.as_bytes())
                     .await?;
@@ -138,6 +133,7 @@ impl Resizer {
         source: PartitionId,
         split: &Split,
     ) -> Result<(), Failure> {
+        inject_failure("resize-removes", source)?;
         if self.is_strong(number) {
             // No fsync is needed: the journal records the resize targets' log positions before the
             // removal of the source vnode. If the removal survives a crash, so do the positions.
@@ -169,4 +165,12 @@ impl Resizer {
         let forgotten = runtime.engine.forget(name, partition.id());
         forgotten.map_err(|error| Failure::of_store(&error, partition))
     }
+}
+
+fn inject_failure(failpoint: &'static str, partition: PartitionId) -> Result<(), Failure> {
+    if fails(failpoint) {
+        let why = "failure injected by a failpoint".into();
+        return Err(Failure::Store { partition, why });
+    }
+    Ok(())
 }

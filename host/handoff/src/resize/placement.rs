@@ -1,13 +1,13 @@
 //! Opens and closes the vnodes of the old and the new ring during a resize.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_ring::{PartitionId, RingSize, Split};
+use vnode_ring::{PartitionId, RingSize};
 use vnode_runtime::Runtime;
-use vnode_runtime::scheduler::vnodes;
+use vnode_runtime::scheduler::{partitions, vnodes};
 
 /// The cells of a ring, for all services, each with its partition.
 pub(crate) fn cells_of_ring(
@@ -121,13 +121,30 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     runtime.scheduler.wake(number);
 }
 
-/// Finds an obsolete ring that still has local rows. Returns its size and the mapping from its
-/// partitions to those of the cluster's ring. The ring `next`, which a resize fills, is in use.
+/// Clears the way for a ring if a cancelled resize has left partitions with the same ids, as in a
+/// restored data directory. Those that also exist in this ring keep their rows, as surplus.
+pub(crate) async fn remove_clashing(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+    if !runtime.scheduler.cells().remove_clashing(size) {
+        let why = "a vnode of a cancelled resize is still in use; the node retries by itself";
+        return Err(Failure::Usage(why.into()));
+    }
+    // Rows are copies only if their service also has partitions on another ring.
+    let mut others = runtime.engine.partitions();
+    others.retain(|(_, id)| PartitionId::from_id(*id).generation() != size.generation());
+    let copied = BTreeSet::from_iter(others.into_iter().map(|(service, _)| service));
+    let deleted = partitions::delete(&runtime.engine, |service, one| {
+        one.generation() == size.generation() && !size.contains(one) && copied.contains(service)
+    });
+    deleted.await.map_err(Failure::Usage)
+}
+
+/// Finds an obsolete ring that still has local rows. The ring `next`, which a resize fills, is in
+/// use.
 pub(crate) fn leftover_ring(
     runtime: &Runtime,
     size: RingSize,
     next: Option<RingSize>,
-) -> Option<(RingSize, Split)> {
+) -> Option<RingSize> {
     let known = |name: &str| runtime.registry.stored_as(name).is_some();
     let mut last: BTreeMap<u8, u16> = BTreeMap::new();
     let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
@@ -145,12 +162,10 @@ pub(crate) fn leftover_ring(
         let count = (u32::from(last) + 1).next_power_of_two();
         RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
     });
-    let n = runtime.services().map(|service| service.n()).max()?;
     let closed = runtime
         .scheduler
         .cells()
         .closed()
         .filter(|ring| *ring != size);
-    let mut rings = closed.chain(stored);
-    rings.find_map(|from| Some((from, Split::new(from, size, n)?)))
+    closed.chain(stored).next()
 }

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use tokio::time::Instant;
+use vnode::Vnode;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::strong::Event;
@@ -89,6 +90,7 @@ impl Resizer {
                 if !runtime.scheduler.cells().is_vacant(cell) {
                     if done.insert(cell) {
                         self.copy_to_targets(cell, source, &split).await?;
+                        with_vnode(runtime, cell, Vnode::mark_copied).await??;
                     }
                     position = with_vnode(runtime, cell, |vnode| vnode.position(cluster)).await??;
                 }

@@ -76,6 +76,18 @@ impl Replica {
         log::stage_position(&mut self.rows, cluster, position)
     }
 
+    /// Records that the resize targets have all rows, for [`salvage`](crate::salvage).
+    #[doc(hidden)]
+    pub fn mark_copied(&mut self) -> Result<(), StoreError> {
+        let (position, marker) = (self.rows.position_row(), self.rows.copied_row());
+        if self.rows.get(position)?.is_some() && !matches!(self.rows.get(marker), Ok(Some(_))) {
+            self.roll_back();
+            log::stage_local(&mut self.rows, marker, b"")?;
+            self.commit_locally()?;
+        }
+        Ok(())
+    }
+
     /// Sets the term in which commands commit. With `None`, commands cannot commit.
     pub fn set_term(&mut self, term: Option<u64>) {
         self.log.set_term(term);

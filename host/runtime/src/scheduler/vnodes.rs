@@ -172,8 +172,8 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
 
 /// Whether some of this node's rows may still be stored under the partitions of the previous ring.
 pub(crate) fn awaits_resized_rows(view: &View) -> bool {
-    let resize = view.map().resize();
-    resize.is_some_and(|one| one.to == view.ring().size() && one.is_left(view.me()))
+    let resize = view.map().flipped_resize();
+    resize.is_some_and(|one| one.is_left(view.me()))
 }
 
 /// Marks the cells of the partitions that this node owns at startup as owned. The cells have no

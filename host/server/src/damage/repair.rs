@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use vnode::strong::coordination::Identity;
-use vnode_cluster::{directory, fails};
-use vnode_replica::salvage;
+use vnode_cluster::{FeatureLevel, directory, fails};
+use vnode_replica::salvage::{self, ResizeRole};
 use vnode_ring::service::Mode;
-use vnode_ring::{ClusterMap, PartitionId};
+use vnode_ring::{ClusterMap, PartitionId, Resize, RingSize, Split};
 use vnode_runtime::replication::state::ReplicaState;
 use vnode_store::damage::{Damage, Partitions};
 use vnode_store::data_dir::DataDir;
@@ -69,7 +69,7 @@ pub(crate) fn has_room(engine: &Engine) -> bool {
 pub(crate) fn give_up(
     (damage, verdict): (&Damage, &Verdict),
     (data_dir, settings): (&DataDir, DiskSettings),
-    map: &ClusterMap,
+    (map, level): (&ClusterMap, FeatureLevel),
 ) -> Result<(), StoreError> {
     let (data, store, lost) = (data_dir.path(), data_dir.store_path(), &verdict.given_up);
     Flag::NeedsRepair.set(data, true)?;
@@ -77,7 +77,7 @@ pub(crate) fn give_up(
         reports::add(data, &verdict.report(damage))?;
     }
     if damage.partitions.is_some() {
-        let mark = |engine: &Engine| mark_incomplete(engine, lost, map);
+        let mark = |engine: &Engine| mark_incomplete(engine, (damage, lost), (map, level));
         return Engine::salvage((&store, settings), (damage, lost), salvage::is_live, mark);
     }
     let successor = data.join(RESCUED);
@@ -142,8 +142,8 @@ fn make_empty(path: &Path) -> io::Result<()> {
 /// strong copies lose their log position.
 pub(crate) fn mark_incomplete(
     engine: &Engine,
-    lost: &Partitions,
-    map: &ClusterMap,
+    (damage, lost): (&Damage, &Partitions),
+    (map, level): (&ClusterMap, FeatureLevel),
 ) -> Result<(), StoreError> {
     ReplicaState::record_incomplete(engine, lost)?;
     let resized = map.resize().into_iter().flat_map(|one| [one.from, one.to]);
@@ -154,11 +154,37 @@ pub(crate) fn mark_incomplete(
         if is_strong(map, service)
             && let Some(size) = sizes.iter().find(|size| size.contains(partition))
         {
+            let is_uncopied = |source| {
+                level >= FeatureLevel::V4 && salvage::is_uncopied((engine, service), source, damage)
+            };
+            let role = resize_role(map, partition, is_uncopied);
             let store = engine.open(service, *id)?;
-            salvage::clear_position((store, hashes), (*size, partition), (cluster, map.resize()))?;
+            salvage::clear_position((store, hashes), (*size, partition), (cluster, role))?;
         }
     }
     Ok(())
+}
+
+fn resize_role(
+    map: &ClusterMap,
+    partition: PartitionId,
+    is_uncopied: impl Fn((RingSize, PartitionId)) -> bool,
+) -> ResizeRole {
+    let is_target = map.resize().is_some_and(|one| one.to.contains(partition));
+    let awaits_rows = |resize: &Resize| {
+        let sources = Split::between(resize.from, resize.to, 1).sources(partition);
+        sources
+            .into_iter()
+            .any(|one| is_uncopied((resize.from, one)))
+    };
+    match (map.flipped_resize(), is_target) {
+        (None, false) => ResizeRole::Serving,
+        (Some(resize), false) => ResizeRole::Retired {
+            is_copied: !is_uncopied((resize.from, partition)),
+        },
+        (Some(resize), true) if !awaits_rows(resize) => ResizeRole::Flipped,
+        (_, true) => ResizeRole::Filling,
+    }
 }
 
 fn set_aside(data_dir: &DataDir, successor: &Path) -> io::Result<()> {

@@ -51,7 +51,11 @@ impl FaultyDisk {
             return Ok(false);
         };
         let (verdict, _) = survey((cluster, view), Some(engine), &damage).await;
-        mark_incomplete(engine, &verdict.given_up, view.map())?;
+        mark_incomplete(
+            engine,
+            (&damage, &verdict.given_up),
+            (view.map(), cluster.feature_level()),
+        )?;
         (self.salvage)(&verdict.given_up);
         Ok(!verdict.repairs_all())
     }

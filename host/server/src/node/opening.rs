@@ -28,6 +28,8 @@ use crate::damage::{reports, with_causes};
 const CLUSTER_REMEDY: &str = "in a cluster, start the other members and then this node, which \
     repairs itself, or start it with --join on an empty directory; on a single node, put an intact \
     copy of the file back, or run `host backup restore` against a node with an empty directory";
+const OLD_LOG_REMEDY: &str = "put the current copy of that directory back; without one, start \
+    the node with --join on an empty directory, or run `host backup restore` against a new node";
 
 /// A node's open data directory.
 pub(super) struct Opened {
@@ -64,10 +66,11 @@ pub(super) async fn open(
     let (engine, is_damaged) = settle(found, (config, data_dir), &membership, frontends).await?;
     if let Some(service) = ahead_of_map(&engine, size, membership.first_view().map()) {
         let log = data_dir.cluster_path();
-        return Err(cluster_refusal(&format!(
+        let what = format!(
             "the Raft log in {} is cut short: the rows of {service} are newer",
             log.display()
-        )));
+        );
+        return Err(refusal(&what, OLD_LOG_REMEDY));
     }
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
@@ -189,7 +192,8 @@ async fn settle(
     }
     drop(engine);
     let store = (data_dir, settings_on_disk(config));
-    repair::give_up((&damage, &verdict), store, view.map())?;
+    let level = membership.cluster().feature_level();
+    repair::give_up((&damage, &verdict), store, (view.map(), level))?;
     Ok((open_store(config, data_dir)?, !verdict.repairs_all()))
 }
 
@@ -219,10 +223,14 @@ async fn open_cluster(
     }
 }
 
-/// Finds a service whose strong rows were written in a term that the map of a single node has not
-/// reached. That shows a shortened Raft log even if the log has no watermark.
+/// Finds a service whose strong rows were written in a term that the map has not reached. That
+/// shows a shortened Raft log even if the log has no watermark.
+///
+/// A member's map may lag behind its rows, but not by a whole resize: the node would delete the
+/// rows as those of an obsolete ring.
 fn ahead_of_map(engine: &Engine, size: RingSize, map: &ClusterMap) -> Option<String> {
-    if map.members().len() > 1 {
+    let knows_ring = map.ring().size() == size || map.resize().is_some_and(|one| one.to == size);
+    if map.members().len() > 1 && knows_ring {
         return None;
     }
     let cluster = Identity::cluster_of(map);

@@ -81,8 +81,7 @@ impl Layout {
     /// every range has enough strong copies. The copies of a resized ring stay until the old ring
     /// is gone, or they could be filled again from its partly deleted rows.
     pub(crate) fn allows_discards(&self) -> bool {
-        let size = self.map.ring().size();
-        self.is_replicated && self.map.resize().is_none_or(|resize| resize.to != size)
+        self.is_replicated && self.map.flipped_resize().is_none()
     }
 
     /// Builds the context for a range's replication state machine. Returns `None` if the range

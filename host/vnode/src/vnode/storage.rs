@@ -136,6 +136,15 @@ impl Vnode {
         Ok(stored.map_err(refusal)?.flatten())
     }
 
+    /// Records that the resize targets have all rows of this strong vnode, and may serve.
+    ///
+    /// # Errors
+    /// If the store rejects the write.
+    #[doc(hidden)]
+    pub fn mark_copied(&mut self) -> Result<(), Failure> {
+        self.runner.try_replica()?.mark_copied().map_err(refusal)
+    }
+
     /// Finishes the copy by storing the rows' replication position.
     ///
     /// # Errors

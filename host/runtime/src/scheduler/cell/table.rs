@@ -145,7 +145,9 @@ impl VnodeTable {
     /// Retires the ring of this size, so that its partitions no longer map to cells. The cells are
     /// not freed. A later ring gets new cells, even if it reuses the generation number.
     pub fn retire(&self, size: RingSize) {
-        if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
+        if self.has(size)
+            && let Some(known) = self.by_generation.get(usize::from(size.generation()))
+        {
             known.store(NO_RING, Ordering::Release);
         }
     }
@@ -165,6 +167,20 @@ impl VnodeTable {
         })
     }
 
+    /// Removes the vnodes of the rings that [clash](RingSize::clashes_with) with this one. Returns
+    /// false if one of them is in use.
+    #[doc(hidden)]
+    pub fn remove_clashing(&self, size: RingSize) -> bool {
+        let rings = self.rings.iter().map_while(OnceLock::get).enumerate();
+        let mut clashing = rings.filter(|(_, ring)| ring.size.clashes_with(size));
+        clashing.all(|(index, ring)| {
+            self.retire(ring.size);
+            (0..self.count(index).unwrap_or(0))
+                .map(|at| VnodeTable::number_of(index, at))
+                .all(|number| self.remove(number).is_some() || self.is_vacant(number))
+        })
+    }
+
     /// Whether cells exist for the ring of this size.
     pub(crate) fn has(&self, size: RingSize) -> bool {
         let ring = self.ring_of(size.at(0));
@@ -181,7 +197,9 @@ impl VnodeTable {
 
     /// The number of the cell for a partition of a service, or [`NO_CELL`].
     pub(crate) fn number(&self, service: usize, partition: PartitionId) -> usize {
-        let Some((number, ring)) = self.ring_of(partition) else {
+        let ring = self.ring_of(partition);
+        let Some((number, ring)) = ring.filter(|(_, ring)| partition.number() < ring.size.get())
+        else {
             return NO_CELL;
         };
         let at = service * usize::from(ring.size.get()) + usize::from(partition.number());
