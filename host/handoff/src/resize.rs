@@ -84,21 +84,18 @@ async fn wake_filling_cells(resizer: Arc<Resizer>) {
 }
 
 async fn follow(resizer: Arc<Resizer>) {
-    let mut cleared = Vec::new();
+    // The ring that the last step's resize leads to.
+    let mut target = None;
     worker::run(resizer.runtime.router.views(), async move || {
         let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
-        let rings = rings_of(&view);
-        if cleared != rings {
-            for ring in &rings {
-                placement::remove_clashing(&resizer.runtime, *ring).await?;
-            }
-            cleared.clone_from(&rings);
+        if let Some(ring) = clashing_ring(&view, target) {
+            let removed = placement::remove_clashing(&resizer.runtime, ring).await;
+            removed.map_err(Failure::Usage)?;
         }
-        let clashes = |ring: &RingSize| rings.iter().any(|one| one.clashes_with(*ring));
+        target = view.map().resize().map(|resize| resize.to);
         let done = tokio::select! {
             biased;
-            // The view of a restored node may skip the end of the resize that it works on.
-            _ = views.wait_for(|now| rings_of(now).iter().any(clashes)) => Ok(()),
+            _ = views.wait_for(|now| clashing_ring(now, target).is_some()) => Ok(()),
             done = resizer.step(&view) => done,
         };
         done.inspect_err(|why| resizer.resizing().reason = Some(why.to_string()))?;
@@ -107,12 +104,13 @@ async fn follow(resizer: Arc<Resizer>) {
     .await;
 }
 
-/// Both rings of a resize, or the only one.
-fn rings_of(view: &View) -> Vec<RingSize> {
-    match view.map().resize() {
-        Some(resize) => vec![resize.from, resize.to],
-        None => vec![view.ring().size()],
-    }
+/// The ring of `view` that reuses the partition ids of `target`. A restored node finds one if its
+/// view skips from a cancelled resize to a later one.
+fn clashing_ring(view: &View, target: Option<RingSize>) -> Option<RingSize> {
+    let (target, resize) = (target?, view.map().resize());
+    let resized = resize.into_iter().flat_map(|one| [one.from, one.to]);
+    let mut rings = resized.chain([view.ring().size()]);
+    rings.find(|ring| ring.clashes_with(target))
 }
 
 /// Tracks this node's progress in a ring resize.

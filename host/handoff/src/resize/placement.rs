@@ -1,6 +1,6 @@
 //! Opens and closes the vnodes of the old and the new ring during a resize.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vnode::failure::Failure;
@@ -121,21 +121,16 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     runtime.scheduler.wake(number);
 }
 
-/// Clears the way for a ring if a cancelled resize has left partitions with the same ids, as in a
-/// restored data directory. Those that also exist in this ring keep their rows, as surplus.
-pub(crate) async fn remove_clashing(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+/// Clears the way for a ring in a restored data directory, in which a cancelled resize may have
+/// left partitions with the same ids. Those that also exist in this ring keep their rows.
+pub(crate) async fn remove_clashing(runtime: &Runtime, size: RingSize) -> Result<(), String> {
     if !runtime.scheduler.cells().remove_clashing(size) {
-        let why = "a vnode of a cancelled resize is still in use; the node retries by itself";
-        return Err(Failure::Usage(why.into()));
+        return Err("a vnode of a cancelled resize is in use; the node retries by itself".into());
     }
-    // Rows are copies only if their service also has partitions on another ring.
-    let mut others = runtime.engine.partitions();
-    others.retain(|(_, id)| PartitionId::from_id(*id).generation() != size.generation());
-    let copied = BTreeSet::from_iter(others.into_iter().map(|(service, _)| service));
-    let deleted = partitions::delete(&runtime.engine, |service, one| {
-        one.generation() == size.generation() && !size.contains(one) && copied.contains(service)
-    });
-    deleted.await.map_err(Failure::Usage)
+    partitions::delete(&runtime.engine, |_, one| {
+        one.generation() == size.generation() && !size.contains(one)
+    })
+    .await
 }
 
 /// Finds an obsolete ring that still has local rows. The ring `next`, which a resize fills, is in

@@ -212,19 +212,19 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Sends `other` the rows of one tag that only `first` has.
+    /// Merges the differing rows of one tag in both directions, so that the next call is cheap.
     ///
     /// The tag's leaf is compared before each page, since it usually differs only by writes in
     /// flight.
-    pub(crate) async fn push_tag(&self, size: RingSize, hash: u64) -> Result<(), Failure> {
+    pub(crate) async fn repair_tag(&self, size: RingSize, hash: u64) -> Result<(), Failure> {
         let leaf = Tree::new(size, self.range).leaf_number(hash);
         let leaf = leaf.ok_or(Failure::Resized)?;
-        let mut push = Push {
-            pair: self,
-            leaves: vec![leaf].into_iter(),
-            place: None,
-        };
-        while !self.is_known_equal(leaf).await? && push.next().await?.is_some() {}
+        let mut next = Some(Vec::new());
+        while let Some(from) = next
+            && !self.is_known_equal(leaf).await?
+        {
+            (_, next) = self.repair_page(leaf, &from).await?;
+        }
         Ok(())
     }
 

@@ -150,7 +150,7 @@ impl RangeSync<'_> {
             };
             match self.tag {
                 _ if from == to => Ok(()),
-                Some(hash) => pair.push_tag(view.ring().size(), hash).await,
+                Some(hash) => pair.repair_tag(view.ring().size(), hash).await,
                 None => pair.push_all().await,
             }
         };

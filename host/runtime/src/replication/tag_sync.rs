@@ -29,7 +29,11 @@ impl Tag {
             partition: written.partition,
             range: written.range,
             hash,
-            wanted: written.consistency,
+            // Writes share a sync whatever their timeouts.
+            wanted: Consistency {
+                timeout_ms: 0,
+                ..written.consistency
+            },
         }
     }
 
@@ -170,11 +174,15 @@ mod tests {
         syncs.push(tag, written(2));
         assert!(syncs.take_late(before).is_empty() && !syncs.is_empty());
         assert_eq!(
-            syncs.take_late(Instant::now() + tag.wanted.within()).len(),
+            syncs
+                .take_late(Instant::now() + Duration::from_secs(1))
+                .len(),
             2
         );
         assert!(syncs.is_empty());
-        syncs.push(tag, written(3));
+        let mut retry = written(3);
+        retry.consistency.timeout_ms /= 2;
+        syncs.push(Tag::of(&retry, 1), retry);
         assert!(!syncs.start(tag));
         assert!(syncs.finish(tag).is_empty() && syncs.start(tag));
     }
