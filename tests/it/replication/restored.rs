@@ -290,7 +290,10 @@ fn a_copy_from_before_several_resizes_is_refilled() {
     fill(cluster.node(1));
     let add = |node: &Node, sum: i64| {
         for key in 0..KEYS {
-            assert_eq!(retry(node, &format!("redis.INCR s{key}")), sum.into());
+            // Both commands are safe to retry after a failover.
+            let added = retry(node, &format!("redis.SADD s{key} {sum}"));
+            assert!(!matches!(added, Reply::Error(_)), "{added:?}");
+            assert_eq!(retry(node, &format!("redis.SCARD s{key}")), sum.into());
         }
     };
     add(cluster.node(1), 1);
@@ -344,12 +347,14 @@ fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
             cluster.hold_resize(3, size);
         }
         if when == "after" {
-            cluster.fail_at(3, "resize-reports", 0);
+            cluster.stop_failing(3, "resize-reports");
             cluster.await_resized(size);
         }
         stop(&mut cluster, 3);
         replace(&cluster.node(3).data, &backup);
-        cluster.stop_failing(3, "resize-reports");
+        if when != "after" {
+            cluster.stop_failing(3, "resize-reports");
+        }
         cluster.restart(3);
         if when == "before" {
             await_ready(cluster.node(3));
