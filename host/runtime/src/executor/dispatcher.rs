@@ -273,7 +273,7 @@ impl Dispatcher {
         for written in std::mem::take(&mut replies.written) {
             Replicator::on_write_committed(self, written);
         }
-        while let Some((written, hash)) = replies.in_large_tags.pop() {
+        for (written, hash) in replies.in_large_tags.drain(..) {
             self.replicate_after_tag(written, hash);
         }
         for (exchange, message) in replies.to_followers.drain(..) {

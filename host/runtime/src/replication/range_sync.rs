@@ -84,8 +84,11 @@ impl RangeSync<'_> {
             None => one.is_primary(),
         };
         let owner = all.find(|one| one.partition == partition && has_rows(one));
-        owner.copied().ok_or_else(|| Failure::Unreachable {
-            node: node.to_string(),
+        owner.copied().ok_or_else(|| match self.tag {
+            Some(_) => self.shortfall(&format!("{node} has just handed it off; retry")),
+            None => Failure::Unreachable {
+                node: node.to_string(),
+            },
         })
     }
 

@@ -27,8 +27,10 @@ impl Dispatcher {
     pub(super) fn expire_tag_writes(&mut self, now: Instant) {
         for written in self.tag_syncs.take_late(now) {
             let failure = Failure::NoReplicas(format!(
-                "wanted {}, but the replicas are still comparing the rows of this tag; retry",
-                written.consistency.write_words()
+                "wanted {} for partition {}, but too few replicas have confirmed the rows of this \
+                 tag so far; retry, or see `host status`",
+                written.consistency.write_words(),
+                written.range
             ));
             written.replies.each(|to, _, _| self.fail(to, &failure));
         }
