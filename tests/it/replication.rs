@@ -14,7 +14,7 @@ mod faults;
 mod healing;
 pub(crate) mod nemesis;
 mod operations;
-mod operator;
+pub(crate) mod operator;
 mod placement;
 mod quorums;
 mod repair;

@@ -31,6 +31,7 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_runtime::{Runtime, join_all};
 use vnode_wasm::Hook;
 
+use crate::resize::placement;
 use crate::rows::make_durable_at;
 use crate::sending::{Sending, Stop};
 use crate::transfers::Phase;
@@ -58,6 +59,9 @@ pub(crate) struct HandoffProgress {
     copied: BTreeMap<PartitionId, NodeName>,
     /// The next owner of each partition whose guests have agreed to the handoff.
     agreed: BTreeMap<PartitionId, NodeName>,
+    /// The next owner of each partition whose final step has failed. Even an empty one then waits
+    /// for a slot at that node, so that it is not frozen again and again.
+    failed: BTreeMap<PartitionId, NodeName>,
 }
 
 /// Runs outgoing ownership handoffs until the node stops.
@@ -147,7 +151,9 @@ impl HandoffManager {
             .any(|service| service.has_lifecycle());
         let needs_copy =
             holds || has_hooks || vnodes::came_with_other_versions(&self.runtime, to, partition);
-        !needs_copy || self.carried.lock().copied.get(&partition) == Some(to)
+        let carried = self.carried.lock();
+        let has_failed = carried.failed.get(&partition) == Some(to);
+        !(needs_copy || has_failed) || carried.copied.get(&partition) == Some(to)
     }
 
     /// Forgets handoffs that are no longer in the cluster map, so that a later handoff copies the
@@ -162,6 +168,7 @@ impl HandoffManager {
         let stay: Vec<_> = {
             let mut carried = self.carried.lock();
             carried.copied.retain(|partition, to| goes(partition, to));
+            carried.failed.retain(|partition, to| goes(partition, to));
             let agreed = &mut carried.agreed;
             agreed.extract_if(.., |one, to| !goes(one, to)).collect()
         };
@@ -317,8 +324,15 @@ impl HandoffManager {
         // Mark the partition as not copied, so that the next attempt repeats the background copy,
         // during which the partition keeps serving commands.
         self.carried.lock().copied.remove(&partition);
+        self.carried.lock().failed.insert(partition, to.clone());
         self.stopped(which, Stop::Failed(failed));
         false
+    }
+
+    /// Handles [`Expect`]. Returns false if this node cannot take the partition over yet.
+    #[doc(hidden)]
+    pub fn accept_manifest(&self, manifest: Manifest) -> bool {
+        !placement::is_renumbering(&self.runtime) && self.runtime.replica_state.expect(manifest)
     }
 
     /// Sends the next owner the list of the partition's replicas that are complete.

@@ -84,33 +84,24 @@ async fn wake_filling_cells(resizer: Arc<Resizer>) {
 }
 
 async fn follow(resizer: Arc<Resizer>) {
-    // The ring that the last step's resize leads to.
-    let mut target = None;
+    let mut last_size = None;
     worker::run(resizer.runtime.router.views(), async move || {
         let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
-        if let Some(ring) = clashing_ring(&view, target) {
-            let removed = placement::remove_clashing(&resizer.runtime, ring).await;
-            removed.map_err(Failure::Usage)?;
+        let size = view.ring().size();
+        if last_size != Some(size) {
+            placement::remove_abandoned(&resizer.runtime, view.map()).await?;
+            last_size = Some(size);
         }
-        target = view.map().resize().map(|resize| resize.to);
         let done = tokio::select! {
             biased;
-            _ = views.wait_for(|now| clashing_ring(now, target).is_some()) => Ok(()),
+            // On a restored node, the new ring may reuse the partition ids that the step works on.
+            _ = views.wait_for(|now| now.ring().size() != size) => Ok(()),
             done = resizer.step(&view) => done,
         };
         done.inspect_err(|why| resizer.resizing().reason = Some(why.to_string()))?;
         Ok(Next::Within(POLL_INTERVAL))
     })
     .await;
-}
-
-/// The ring of `view` that reuses the partition ids of `target`. A restored node finds one if its
-/// view skips from a cancelled resize to a later one.
-fn clashing_ring(view: &View, target: Option<RingSize>) -> Option<RingSize> {
-    let (target, resize) = (target?, view.map().resize());
-    let resized = resize.into_iter().flat_map(|one| [one.from, one.to]);
-    let mut rings = resized.chain([view.ring().size()]);
-    rings.find(|ring| ring.clashes_with(target))
 }
 
 /// Tracks this node's progress in a ring resize.
@@ -154,10 +145,10 @@ impl Resizer {
         let Some(split) = resize.split() else {
             return Ok(());
         };
+        self.begin_resizing(resize);
         if resize.is_filling() {
             self.settle(resize.from).await?;
         }
-        self.begin_resizing(resize);
         let me = view.me().clone();
         let id = resize.id;
         match &resize.stage {
@@ -190,6 +181,8 @@ impl Resizer {
                     self.propose_step(ResizeEvent::Cleaned { id, node: me })
                         .await;
                 }
+                // Rows of still older rings must not wait for the other members' cleanup.
+                self.settle(view.ring().size()).await?;
             }
         }
         Ok(())
@@ -400,6 +393,11 @@ impl Resizer {
 
     /// Removes the copies made for a cancelled resize.
     async fn forget_copies(&self, resize: &Resize) -> Result<(), Failure> {
+        // The rows that the node has joined with may have the same partition ids as the copies.
+        let leftover = placement::leftover_ring(&self.runtime, resize.from, Some(resize.to));
+        if leftover.is_some_and(|ring| ring != resize.to) {
+            self.settle(resize.from).await?;
+        }
         for (number, _) in cells_of_ring(&self.runtime, resize.from) {
             vnodes::with_vnode(&self.runtime, number, Vnode::ignore_changes).await?;
         }

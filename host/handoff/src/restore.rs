@@ -75,9 +75,6 @@ async fn purge_services(
     if placement::leftover_ring(runtime, size, next).is_some() {
         return Err("rows are still being moved to the resized ring".into());
     }
-    for ring in next.into_iter().chain([size]) {
-        placement::remove_clashing(runtime, ring).await?;
-    }
     let mut dropped = 0;
     for service in runtime.causal_services() {
         let purge = Purge {

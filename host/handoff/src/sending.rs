@@ -21,6 +21,7 @@ use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
 
 use crate::HandoffManager;
+use crate::resize::placement;
 use crate::transfers::Phase;
 
 /// How often the sender renews the transfer slot that it has leased from the receiver.
@@ -142,6 +143,9 @@ impl HandoffManager {
             && let Some(why) = vnodes::lacks_version(&self.runtime, which.partition)
         {
             return Err(why);
+        }
+        if which.kind == Kind::Ownership && placement::is_renumbering(&self.runtime) {
+            return Err("the receiver is still moving its own rows to the cluster's ring".into());
         }
         let slot = self
             .transfers()

@@ -109,14 +109,6 @@ impl RingSize {
         self.generation
     }
 
-    /// Whether two different rings share partition ids, like those of a cancelled doubling and of a
-    /// later halving.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn clashes_with(self, other: RingSize) -> bool {
-        self.generation == other.generation && self != other
-    }
-
     /// The number of partitions.
     #[must_use]
     pub fn get(self) -> u16 {

@@ -27,7 +27,7 @@ pub struct Split {
     from: RingSize,
     to: RingSize,
     n: u16,
-    /// False only for a mapping of [`Split::between`] that keeps no row on its nodes.
+    /// Whether every row can stay on its nodes. Only [`Split::between`] makes other mappings.
     is_aligned: bool,
 }
 

@@ -14,6 +14,7 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_ring::service::Entry;
 use vnode_ring::{ClusterMap, RingSize, Versions, View};
 use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::scheduler::stored_rings::StoredRings;
 use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_runtime::{Runtime, registry, strong};
 
@@ -149,6 +150,13 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
 
 /// Creates the vnodes of a service and installs the service. This function blocks.
 fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(), String> {
+    let abandoned = StoredRings::abandoned(&runtime.engine, runtime.view().map());
+    if abandoned
+        .iter()
+        .any(|(name, _)| name == service.storage_name())
+    {
+        return Err("the copies of a cancelled resize are still being deleted".into());
+    }
     let wanted: Vec<_> = size
         .partitions()
         .map(|one| (service.storage_name(), one.id()))

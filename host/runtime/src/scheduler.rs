@@ -17,6 +17,8 @@ pub mod load;
 pub mod partitions;
 pub mod restart;
 pub mod row_loads;
+#[doc(hidden)]
+pub mod stored_rings;
 pub mod vnodes;
 
 use std::collections::BTreeSet;

@@ -247,7 +247,7 @@ impl Node {
         };
         let opened = opening::open((&config, &data_dir), (local, &guests), &frontends);
         let opened = startup.run(opened)?;
-        let (engine, membership) = (Arc::new(opened.engine), opened.membership);
+        let (engine, membership) = (opened.engine, opened.membership);
         membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
         let data_dir = Arc::new(Mutex::new(data_dir));
         let create = || {

@@ -51,7 +51,7 @@ handlers! {
     gossip::ReportHealth { report } => runtime.peer_health.record(report),
     survey::GetReport {} => survey::report(handoff),
     lineage::Exchange { summary, action } => lineage::answer(runtime, &summary, action).await,
-    ownership::Expect { manifest } => runtime.replica_state.expect(manifest),
+    ownership::Expect { manifest } => handoff.accept_manifest(manifest),
     restore::VerifyRows { rows } => restore::verify(handoff, &rows).await,
     deploy::Prepare { release } => rollouts.prepare(&release).await,
     messages::HasApplied { service, epoch } => rollouts.has_applied(&service, epoch),

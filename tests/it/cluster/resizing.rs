@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use tests::resp::{Client, Reply, line};
-use tests::{Cluster, Node, eventually};
+use tests::{Cluster, Node, eventually, text};
 
 use super::retry_until_ok;
+use crate::replication::operator::assert_stored;
 
 const KEYS: usize = 600;
 const COUNTERS: usize = 16;
@@ -329,7 +330,7 @@ fn node_removed_after_a_resize_restarts_standalone_with_the_new_ring_size() {
     first.must(&["cluster", "force-remove", "node3@test"]);
     eventually("the removal to be committed", || {
         let done = |word| Some(first.cli(&["cluster", word])).filter(|done| done.status.success());
-        let plan = tests::text(&done("plan")?);
+        let plan = text(&done("plan")?);
         assert!(plan.contains("note: node3@test is up"), "{plan}");
         done("commit")
     });
@@ -402,9 +403,9 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
     has_all(&cluster);
 }
 
-#[test]
-fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
-    let mut cluster = Cluster::faulty(0, &["--sync", "always"]);
+/// Two separate nodes with rings of 16. The second has the rows.
+fn nodes_of_different_generations() -> Cluster {
+    let mut cluster = Cluster::faulty(0, &["--sync", "always", "--transfers-retention", "0s"]);
     cluster.add(&["--ring-size", "16"]);
     // Resize node 2's own ring to the cluster's size before it joins. Its ring generation is then
     // one ahead of the cluster's, so its rows could be mistaken for the copies that a resize makes.
@@ -416,6 +417,40 @@ fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
         let view = cluster.node(2).json("/v1/cluster");
         (view["ring_size"] == json!(16) && view["resize"] == Value::Null).then_some(())
     });
+    cluster
+}
+
+#[test]
+fn no_resize_starts_until_a_joining_node_has_renumbered_its_partitions() {
+    let cluster = nodes_of_different_generations();
+    let first = cluster.node(1);
+    cluster.fail_at(2, "resize-removes", usize::MAX);
+    cluster.join(2);
+    for word in ["plan", "commit"] {
+        first.must(&["cluster", word]);
+    }
+    eventually("the transfers to wait for the node", || {
+        let shown = first.must(&["transfers"]);
+        shown.contains("still moving its own rows").then_some(())
+    });
+    let refused =
+        [&["cluster", "resize", "8"][..], &["cluster", "plan"]].map(|args| text(&first.cli(args)));
+    assert!(
+        refused.concat().contains("partitions are moving"),
+        "{refused:?}"
+    );
+    first.must(&["cluster", "clear"]);
+    cluster.stop_failing(2, "resize-removes");
+    cluster.await_resized(16);
+    cluster.begin_resize(8);
+    cluster.await_resized(8);
+    assert_all_keys(&cluster);
+    assert_stored(&cluster, cluster.copies("kv", "k", KEYS));
+}
+
+#[test]
+fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
+    let mut cluster = nodes_of_different_generations();
     cluster.end_at(2, "resize-inherits", 0);
     cluster.join(2);
     for word in ["plan", "commit"] {

@@ -128,7 +128,7 @@ pub(super) fn stored(cluster: &Cluster, service: &str) -> usize {
 
 /// Asserts that `kv` has at least `copies` rows now, and waits until it has exactly that many.
 #[track_caller]
-pub(super) fn assert_stored(cluster: &Cluster, copies: usize) {
+pub(crate) fn assert_stored(cluster: &Cluster, copies: usize) {
     let found = stored(cluster, "kv");
     assert!(found >= copies, "{found} of {copies} rows");
     eventually("the redundant rows to be removed", || {

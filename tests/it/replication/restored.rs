@@ -1,6 +1,6 @@
 //! Tests a node whose data directory is replaced by an older copy.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, eventually};
@@ -322,47 +322,101 @@ fn a_copy_from_before_several_resizes_is_refilled() {
     add(cluster.node(3), 3);
 }
 
-/// Copies node 3 during a resize, cancels the resize, and then deletes keys.
-fn copy_of_a_cancelled_resize() -> (Cluster, PathBuf) {
-    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "16"]].concat()).joined();
+/// Copies node 3 during a resize from 16 partitions to `size`, and cancels the resize.
+fn copy_of_a_cancelled_resize(size: u16) -> (Cluster, PathBuf) {
+    let flags = ["--transfers-retention", "0s", "--ring-size", "16"];
+    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &flags].concat()).joined();
     cluster.seated();
     fill(cluster.node(1));
-    cluster.hold_resize(3, 32);
+    cluster.hold_resize(3, size);
     stop(&mut cluster, 3);
     let backup = back_up(cluster.node(3));
     cluster.restart(3);
     cluster.agree();
     cluster.begin_resize(16);
     cluster.await_resized(16);
-    delete_and_reap(&cluster, &["gone"]);
     (cluster, backup)
+}
+
+/// When a directory is restored, relative to a resize.
+#[derive(Clone, Copy, PartialEq)]
+enum When {
+    Before,
+    During,
+    After,
+    /// The node also crashes as soon as it learns of the new ring.
+    AfterWithCrash,
+}
+
+fn resize_and_restore(cluster: &mut Cluster, backup: &Path, when: When, size: u16) {
+    if when != When::Before {
+        cluster.hold_resize(3, size);
+    }
+    let is_after = matches!(when, When::After | When::AfterWithCrash);
+    if is_after {
+        cluster.stop_failing(3, "resize-reports");
+        cluster.await_resized(size);
+    }
+    stop(cluster, 3);
+    replace(&cluster.node(3).data, backup);
+    if !is_after {
+        cluster.stop_failing(3, "resize-reports");
+    }
+    if when == When::AfterWithCrash {
+        cluster.end_at(3, "resize-flipped", 0);
+        cluster.spawn(3, cluster.node(3).resp.port(), &[]);
+        eventually("the node to exit at its failpoint", || {
+            cluster.node_mut(3).has_ended().then_some(())
+        });
+    }
+    cluster.restart(3);
+    if when == When::Before {
+        await_ready(cluster.node(3));
+        await_settled(cluster);
+        cluster.begin_resize(size);
+    }
+    cluster.await_resized(size);
+    await_settled(cluster);
 }
 
 #[test]
 fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
-    // The directory is restored before, during or after the next resize.
-    for (when, size) in [("before", 32), ("during", 32), ("during", 8), ("after", 8)] {
-        let (mut cluster, backup) = copy_of_a_cancelled_resize();
-        if when != "before" {
-            cluster.hold_resize(3, size);
-        }
-        if when == "after" {
-            cluster.stop_failing(3, "resize-reports");
-            cluster.await_resized(size);
-        }
-        stop(&mut cluster, 3);
-        replace(&cluster.node(3).data, &backup);
-        if when != "after" {
-            cluster.stop_failing(3, "resize-reports");
-        }
-        cluster.restart(3);
-        if when == "before" {
-            await_ready(cluster.node(3));
-            await_settled(&cluster);
-            cluster.begin_resize(size);
-        }
-        cluster.await_resized(size);
-        await_settled(&cluster);
+    for (when, size) in [
+        (When::Before, 32),
+        (When::During, 32),
+        (When::During, 8),
+        (When::After, 8),
+    ] {
+        let (mut cluster, backup) = copy_of_a_cancelled_resize(32);
+        delete_and_reap(&cluster, &["gone"]);
+        resize_and_restore(&mut cluster, &backup, when, size);
         assert_nothing_came_back(cluster.node(1));
     }
+}
+
+/// No key is deleted before the restore, so no purge removes the copies.
+fn assert_no_copy_outlives_the_opposite_resize(when: When, (cancelled, size): (u16, u16)) {
+    let (mut cluster, backup) = copy_of_a_cancelled_resize(cancelled);
+    resize_and_restore(&mut cluster, &backup, when, size);
+    await_ready(cluster.node(3));
+    delete_and_reap(&cluster, &["gone"]);
+    assert_stored(&cluster, cluster.copies("kv", "kept", KEYS));
+    cluster.begin_resize(16);
+    cluster.await_resized(16);
+    assert_nothing_came_back(cluster.node(1));
+}
+
+#[test]
+fn no_copy_of_a_cancelled_doubling_remains_after_a_restore_during_a_halving() {
+    assert_no_copy_outlives_the_opposite_resize(When::During, (32, 8));
+}
+
+#[test]
+fn no_copy_of_a_cancelled_halving_remains_after_a_restore_into_a_doubled_ring() {
+    assert_no_copy_outlives_the_opposite_resize(When::After, (8, 32));
+}
+
+#[test]
+fn no_copy_of_a_cancelled_doubling_remains_after_a_restore_and_a_crash() {
+    assert_no_copy_outlives_the_opposite_resize(When::AfterWithCrash, (32, 8));
 }

@@ -1,13 +1,14 @@
 //! Opens and closes the vnodes of the old and the new ring during a resize.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_ring::{PartitionId, RingSize};
+use vnode_ring::{ClusterMap, PartitionId, RingSize};
 use vnode_runtime::Runtime;
-use vnode_runtime::scheduler::{partitions, vnodes};
+use vnode_runtime::scheduler::stored_rings::StoredRings;
+use vnode_runtime::scheduler::vnodes;
 
 /// The cells of a ring, for all services, each with its partition.
 pub(crate) fn cells_of_ring(
@@ -121,16 +122,24 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     runtime.scheduler.wake(number);
 }
 
-/// Clears the way for a ring in a restored data directory, in which a cancelled resize may have
-/// left partitions with the same ids. Those that also exist in this ring keep their rows.
-pub(crate) async fn remove_clashing(runtime: &Runtime, size: RingSize) -> Result<(), String> {
-    if !runtime.scheduler.cells().remove_clashing(size) {
-        return Err("a vnode of a cancelled resize is in use; the node retries by itself".into());
+/// Removes the vnodes and the rows of the [abandoned](StoredRings::abandoned) rings.
+pub(crate) async fn remove_abandoned(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
+    let cells = runtime.scheduler.cells();
+    let abandoned = StoredRings::abandoned(&runtime.engine, map);
+    abandoned.iter().for_each(|(_, ring)| cells.retire(ring));
+    if !cells.remove_unreachable() {
+        let why = "a vnode of a cancelled resize is in use; the node retries by itself";
+        return Err(Failure::Usage(why.into()));
     }
-    partitions::delete(&runtime.engine, |_, one| {
-        one.generation() == size.generation() && !size.contains(one)
-    })
-    .await
+    let deleted = abandoned.delete(&runtime.engine).await;
+    deleted.map_err(Failure::Usage)
+}
+
+/// Whether the node is moving rows to the current ring, outside a resize. It accepts no partition
+/// meanwhile: the pending transfers hold off a resize, which could reuse those rows' partition ids.
+pub(crate) fn is_renumbering(runtime: &Runtime) -> bool {
+    let (view, mut closed) = (runtime.view(), runtime.scheduler.cells().closed());
+    view.map().resize().is_none() && closed.any(|ring| ring != view.ring().size())
 }
 
 /// Finds an obsolete ring that still has local rows. The ring `next`, which a resize fills, is in
@@ -140,23 +149,12 @@ pub(crate) fn leftover_ring(
     size: RingSize,
     next: Option<RingSize>,
 ) -> Option<RingSize> {
-    let known = |name: &str| runtime.registry.stored_as(name).is_some();
-    let mut last: BTreeMap<u8, u16> = BTreeMap::new();
-    let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
-    for (service, id) in runtime.engine.partitions() {
-        let partition = PartitionId::from_id(id);
-        let generation = partition.generation();
-        if known(&service) && !in_use.contains(&Some(generation)) {
-            let last = last.entry(generation).or_default();
-            *last = partition.number().max(*last);
-        }
-    }
-    let stored = last.into_iter().filter_map(|(generation, last)| {
-        // The highest stored partition number gives the ring's size, because all partitions of
-        // a ring are created together and the highest is removed last.
-        let count = (u32::from(last) + 1).next_power_of_two();
-        RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
+    let rings = StoredRings::read(&runtime.engine);
+    let stored = rings.iter().filter_map(|(name, ring)| {
+        let is_obsolete = ring.generation() != size.generation() && Some(ring) != next;
+        (is_obsolete && runtime.registry.stored_as(name).is_some()).then_some(ring)
     });
+    let stored = stored.min_by_key(|ring| (ring.generation(), Reverse(ring.get())));
     let closed = runtime
         .scheduler
         .cells()

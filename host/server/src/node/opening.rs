@@ -11,6 +11,7 @@ use vnode_cluster::{FeatureLevel, damage as cluster_files};
 use vnode_config::{Config, StorageKind};
 use vnode_replica::salvage;
 use vnode_ring::{ClusterMap, PartitionId, RingSize};
+use vnode_runtime::scheduler::stored_rings::StoredRings;
 use vnode_store::damage::Damage;
 use vnode_store::data_dir::DataDir;
 use vnode_store::{Engine, StoreError};
@@ -33,7 +34,7 @@ const OLD_LOG_REMEDY: &str = "put the current copy of that directory back; witho
 
 /// A node's open data directory.
 pub(super) struct Opened {
-    pub(super) engine: Engine,
+    pub(super) engine: Arc<Engine>,
     pub(super) membership: Membership,
     /// The damage that was repaired.
     pub(super) repaired: Vec<String>,
@@ -72,6 +73,13 @@ pub(super) async fn open(
         );
         return Err(refusal(&what, OLD_LOG_REMEDY));
     }
+    let engine = Arc::new(engine);
+    let abandoned = StoredRings::abandoned(&engine, membership.first_view().map());
+    let deleted = abandoned
+        .delete(&engine)
+        .await
+        .map_err(std::io::Error::other);
+    deleted.map_err(system("delete the copies of a cancelled resize"))?;
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }

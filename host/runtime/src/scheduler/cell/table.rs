@@ -167,14 +167,13 @@ impl VnodeTable {
         })
     }
 
-    /// Removes the vnodes of the rings that [clash](RingSize::clashes_with) with this one. Returns
-    /// false if one of them is in use.
+    /// Removes the vnodes of the rings that are retired, or whose generation another ring has taken
+    /// over. Returns false if one of them is in use.
     #[doc(hidden)]
-    pub fn remove_clashing(&self, size: RingSize) -> bool {
+    pub fn remove_unreachable(&self) -> bool {
         let rings = self.rings.iter().map_while(OnceLock::get).enumerate();
-        let mut clashing = rings.filter(|(_, ring)| ring.size.clashes_with(size));
-        clashing.all(|(index, ring)| {
-            self.retire(ring.size);
+        let mut unreachable = rings.filter(|(_, ring)| !self.has(ring.size));
+        unreachable.all(|(index, _)| {
             (0..self.count(index).unwrap_or(0))
                 .map(|at| VnodeTable::number_of(index, at))
                 .all(|number| self.remove(number).is_some() || self.is_vacant(number))
