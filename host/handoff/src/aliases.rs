@@ -147,7 +147,7 @@ fn has_room(runtime: &Runtime, bytes: u64) -> bool {
 async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
     let (runtime, state) = (&*handoff.runtime, &handoff.runtime.replica_state);
     let (era, size) = (state.era(), state.view().ring().size());
-    if runtime.ring_size() != size || runtime.scheduler.cells().closed().any(|ring| ring != size) {
+    if runtime.ring_size() != size || runtime.scheduler.cells().closed_except(size).is_some() {
         return Err(Stop::Held(
             "rows are still being moved to the resized ring".into(),
         ));

@@ -317,9 +317,10 @@ impl HandoffManager {
         let failed = match tokio::time::timeout(FINAL_SYNC_TIMEOUT, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),
-            Err(_) => {
-                format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}")
-            }
+            Err(_) => format!(
+                "sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}, or \
+                 the receiver is not ready for it"
+            ),
         };
         // Mark the partition as not copied, so that the next attempt repeats the background copy,
         // during which the partition keeps serving commands.

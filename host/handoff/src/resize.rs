@@ -84,21 +84,19 @@ async fn wake_filling_cells(resizer: Arc<Resizer>) {
 }
 
 async fn follow(resizer: Arc<Resizer>) {
-    let mut last_size = None;
     worker::run(resizer.runtime.router.views(), async move || {
         let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
         let size = view.ring().size();
-        if last_size != Some(size) {
-            placement::remove_abandoned(&resizer.runtime, view.map()).await?;
-            last_size = Some(size);
-        }
+        let report = |why: &Failure| resizer.resizing().reason = Some(why.to_string());
+        let cleared = placement::clear_ring(&resizer.runtime, view.map()).await;
+        cleared.inspect_err(report)?;
         let done = tokio::select! {
             biased;
             // On a restored node, the new ring may reuse the partition ids that the step works on.
             _ = views.wait_for(|now| now.ring().size() != size) => Ok(()),
             done = resizer.step(&view) => done,
         };
-        done.inspect_err(|why| resizer.resizing().reason = Some(why.to_string()))?;
+        done.inspect_err(report)?;
         Ok(Next::Within(POLL_INTERVAL))
     })
     .await;
@@ -177,12 +175,12 @@ impl Resizer {
                     self.clean(view, resize).await?;
                     failpoint("resize-cleaned");
                 }
+                // No other resize may start while this node has rows of still older rings.
+                self.settle(view.ring().size()).await?;
                 if resize.is_left(&me) {
                     self.propose_step(ResizeEvent::Cleaned { id, node: me })
                         .await;
                 }
-                // Rows of still older rings must not wait for the other members' cleanup.
-                self.settle(view.ring().size()).await?;
             }
         }
         Ok(())
@@ -234,6 +232,7 @@ impl Resizer {
             let Some(from) = placement::leftover_ring(&self.runtime, size, next) else {
                 break;
             };
+            copying::inject_failure("resize-renumbers", from.at(0))?;
             tracing::info!(%from, to = %size, "moving rows to the current ring's partitions");
             self.inherit((from, size), None).await?;
             self.runtime.scheduler.cells().retire(from);

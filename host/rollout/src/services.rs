@@ -14,7 +14,7 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Subtasks, Worker};
 use vnode_ring::service::Entry;
 use vnode_ring::{ClusterMap, RingSize, Versions, View};
 use vnode_runtime::blocking::run_blocking;
-use vnode_runtime::scheduler::stored_rings::StoredRings;
+use vnode_runtime::scheduler::ring_clashes::Clash;
 use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_runtime::{Runtime, registry, strong};
 
@@ -150,12 +150,10 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
 
 /// Creates the vnodes of a service and installs the service. This function blocks.
 fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(), String> {
-    let abandoned = StoredRings::abandoned(&runtime.engine, runtime.view().map());
-    if abandoned
-        .iter()
-        .any(|(name, _)| name == service.storage_name())
-    {
-        return Err("the copies of a cancelled resize are still being deleted".into());
+    let cleared = runtime.scheduler.cells().cleared_ring();
+    let mut clashes = Clash::find(&runtime.engine, cleared, runtime.view().map()).into_iter();
+    if clashes.any(|clash| clash.service == service.storage_name()) {
+        return Err("the node is still clearing its partitions of another ring's rows".into());
     }
     let wanted: Vec<_> = size
         .partitions()

@@ -16,6 +16,8 @@ pub mod load;
 #[doc(hidden)]
 pub mod partitions;
 pub mod restart;
+#[doc(hidden)]
+pub mod ring_clashes;
 pub mod row_loads;
 #[doc(hidden)]
 pub mod stored_rings;

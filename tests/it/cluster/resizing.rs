@@ -18,6 +18,7 @@ const CLIENTS: usize = 3;
 /// How many times each client increments each counter in one pipeline.
 const ROUNDS: usize = 2;
 const FLAGS: &[&str] = &["--sync", "always", "--ring-size", "16"];
+const NO_RETENTION: &[&str] = &["--transfers-retention", "0s"];
 
 fn seed(node: &Node) {
     let mut client = node.client();
@@ -244,12 +245,7 @@ fn a_resize_needs_all_nodes_up_and_survives_a_node_restart() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
-    cluster.kill(3);
-    let name = "node3@test";
-    eventually("`cluster down` to accept the killed node", || {
-        let down = cluster.node(1).cli(&["cluster", "down", name]);
-        down.status.success().then_some(())
-    });
+    kill_and_mark_down(&mut cluster, 3);
     let seen = under_load(&mut cluster, 1, |cluster| {
         let change = cluster.node(1).cli(&["cluster", "resize", "32"]);
         assert!(change.status.success());
@@ -403,26 +399,87 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
     has_all(&cluster);
 }
 
-/// Two separate nodes with rings of 16. The second has the rows.
-fn nodes_of_different_generations() -> Cluster {
-    let mut cluster = Cluster::faulty(0, &["--sync", "always", "--transfers-retention", "0s"]);
-    cluster.add(&["--ring-size", "16"]);
-    // Resize node 2's own ring to the cluster's size before it joins. Its ring generation is then
-    // one ahead of the cluster's, so its rows could be mistaken for the copies that a resize makes.
-    cluster.add(&["--ring-size", "8"]);
-    seed(cluster.node(2));
-    stage(cluster.node(2), 16);
-    cluster.node(2).must(&["cluster", "commit"]);
+/// A cluster of `members` nodes, and a separate node that has the rows. Both have rings of 16.
+fn nodes_of_different_generations(members: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::faulty(0, &[&["--sync", "always"], flags].concat());
+    for _ in 0..members {
+        cluster.add(&["--ring-size", "16"]);
+    }
+    let mut cluster = cluster.joined();
+    cluster.seated();
+    // Resize the last node's own ring to the cluster's size before it joins. Its ring generation is
+    // then one ahead of the cluster's, so its rows could be mistaken for the copies of a resize.
+    let last = cluster.add(&["--ring-size", "8"]);
+    let last = cluster.node(last);
+    seed(last);
+    stage(last, 16);
+    last.must(&["cluster", "commit"]);
     eventually("a ring of 16", || {
-        let view = cluster.node(2).json("/v1/cluster");
+        let view = last.json("/v1/cluster");
         (view["ring_size"] == json!(16) && view["resize"] == Value::Null).then_some(())
     });
     cluster
 }
 
+fn kill_and_mark_down(cluster: &mut Cluster, number: usize) {
+    cluster.kill(number);
+    let name = format!("node{number}@test");
+    eventually("`cluster down` to accept the killed node", || {
+        let down = cluster.node(1).cli(&["cluster", "down", &name]);
+        down.status.success().then_some(())
+    });
+}
+
+/// A forced replacement gets no transfer, so nothing holds a resize off until it has renumbered.
+fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&str>) {
+    let mut cluster = nodes_of_different_generations(3, NO_RETENTION);
+    let await_ring = |node: &Node| {
+        eventually("a ring of 32", || {
+            (node.json("/v1/cluster")["ring_size"] == 32).then_some(())
+        });
+    };
+    kill_and_mark_down(&mut cluster, 3);
+    cluster.fail_at(4, "resize-renumbers", usize::MAX);
+    cluster.join(4);
+    let first = cluster.node(1);
+    first.must(&["cluster", "force-replace", "node3@test", "node4@test"]);
+    first.must(&["cluster", "plan"]);
+    first.must(&["cluster", "commit"]);
+    cluster.begin_resize(32);
+    kill_and_mark_down(&mut cluster, 4);
+    await_ring(cluster.node(1));
+    if let Some(place) = crash_at {
+        cluster.end_at(4, place, 5);
+        cluster.spawn(4, cluster.node(4).resp.port(), &[]);
+        eventually("the node to exit at its failpoint", || {
+            cluster.node_mut(4).has_ended().then_some(())
+        });
+    }
+    cluster.restart(4);
+    await_ring(cluster.node(4));
+    cluster.stop_failing(4, "resize-renumbers");
+    let mut client = cluster.node(1).client();
+    for n in 0..KEYS {
+        let value = Reply::from(format!("v{n}").as_str());
+        eventually(&format!("k{n} to reach its replicas"), || {
+            (client.run(&format!("GET k{n}")) == value).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_replacement_that_misses_the_flip_keeps_its_rows() {
+    assert_a_replacement_that_misses_the_flip_keeps_its_rows(None);
+}
+
+#[test]
+fn a_replacement_that_misses_the_flip_survives_a_crash_while_it_sets_its_rows_aside() {
+    assert_a_replacement_that_misses_the_flip_keeps_its_rows(Some("partition-set-aside"));
+}
+
 #[test]
 fn no_resize_starts_until_a_joining_node_has_renumbered_its_partitions() {
-    let cluster = nodes_of_different_generations();
+    let cluster = nodes_of_different_generations(1, NO_RETENTION);
     let first = cluster.node(1);
     cluster.fail_at(2, "resize-removes", usize::MAX);
     cluster.join(2);
@@ -433,12 +490,8 @@ fn no_resize_starts_until_a_joining_node_has_renumbered_its_partitions() {
         let shown = first.must(&["transfers"]);
         shown.contains("still moving its own rows").then_some(())
     });
-    let refused =
-        [&["cluster", "resize", "8"][..], &["cluster", "plan"]].map(|args| text(&first.cli(args)));
-    assert!(
-        refused.concat().contains("partitions are moving"),
-        "{refused:?}"
-    );
+    first.must(&["cluster", "resize", "8"]);
+    first.refuses(&["cluster", "plan"], &["partitions are moving"]);
     first.must(&["cluster", "clear"]);
     cluster.stop_failing(2, "resize-removes");
     cluster.await_resized(16);
@@ -450,7 +503,7 @@ fn no_resize_starts_until_a_joining_node_has_renumbered_its_partitions() {
 
 #[test]
 fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
-    let mut cluster = nodes_of_different_generations();
+    let mut cluster = nodes_of_different_generations(1, &[]);
     cluster.end_at(2, "resize-inherits", 0);
     cluster.join(2);
     for word in ["plan", "commit"] {

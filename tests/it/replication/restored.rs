@@ -323,9 +323,9 @@ fn a_copy_from_before_several_resizes_is_refilled() {
 }
 
 /// Copies node 3 during a resize from 16 partitions to `size`, and cancels the resize.
-fn copy_of_a_cancelled_resize(size: u16) -> (Cluster, PathBuf) {
-    let flags = ["--transfers-retention", "0s", "--ring-size", "16"];
-    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &flags].concat()).joined();
+fn copy_of_a_cancelled_resize(size: u16, flags: &[&str]) -> (Cluster, PathBuf) {
+    let flags = [NO_GRACE, flags, &["--ring-size", "16"]].concat();
+    let mut cluster = Cluster::faulty(3, &flags).joined();
     cluster.seated();
     fill(cluster.node(1));
     cluster.hold_resize(3, size);
@@ -387,7 +387,7 @@ fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
         (When::During, 8),
         (When::After, 8),
     ] {
-        let (mut cluster, backup) = copy_of_a_cancelled_resize(32);
+        let (mut cluster, backup) = copy_of_a_cancelled_resize(32, &[]);
         delete_and_reap(&cluster, &["gone"]);
         resize_and_restore(&mut cluster, &backup, when, size);
         assert_nothing_came_back(cluster.node(1));
@@ -396,7 +396,8 @@ fn the_restored_copies_of_a_cancelled_resize_do_not_resurrect_deleted_keys() {
 
 /// No key is deleted before the restore, so no purge removes the copies.
 fn assert_no_copy_outlives_the_opposite_resize(when: When, (cancelled, size): (u16, u16)) {
-    let (mut cluster, backup) = copy_of_a_cancelled_resize(cancelled);
+    let (mut cluster, backup) =
+        copy_of_a_cancelled_resize(cancelled, &["--transfers-retention", "0s"]);
     resize_and_restore(&mut cluster, &backup, when, size);
     await_ready(cluster.node(3));
     delete_and_reap(&cluster, &["gone"]);

@@ -167,7 +167,10 @@ impl Resizer {
     }
 }
 
-fn inject_failure(failpoint: &'static str, partition: PartitionId) -> Result<(), Failure> {
+pub(super) fn inject_failure(
+    failpoint: &'static str,
+    partition: PartitionId,
+) -> Result<(), Failure> {
     if fails(failpoint) {
         let why = "failure injected by a failpoint".into();
         return Err(Failure::Store { partition, why });

@@ -7,6 +7,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_ring::{ClusterMap, PartitionId, RingSize};
 use vnode_runtime::Runtime;
+use vnode_runtime::scheduler::ring_clashes::Clash;
 use vnode_runtime::scheduler::stored_rings::StoredRings;
 use vnode_runtime::scheduler::vnodes;
 
@@ -122,24 +123,34 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     runtime.scheduler.wake(number);
 }
 
-/// Removes the vnodes and the rows of the [abandoned](StoredRings::abandoned) rings.
-pub(crate) async fn remove_abandoned(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
-    let cells = runtime.scheduler.cells();
-    let abandoned = StoredRings::abandoned(&runtime.engine, map);
-    abandoned.iter().for_each(|(_, ring)| cells.retire(ring));
+/// Resolves each [`Clash`] after a change of ring. It must precede any use of the new ring's
+/// stores, and the data directory's record of that ring.
+pub(crate) async fn clear_ring(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
+    let (cells, size) = (runtime.scheduler.cells(), map.ring().size());
+    if cells.cleared_ring() == size {
+        return Ok(());
+    }
+    let clashes = Clash::find(&runtime.engine, cells.cleared_ring(), map);
+    for clash in &clashes {
+        cells.retire(clash.ring);
+    }
     if !cells.remove_unreachable() {
-        let why = "a vnode of a cancelled resize is in use; the node retries by itself";
+        let why = "a vnode of another ring is in use; the node retries by itself";
         return Err(Failure::Usage(why.into()));
     }
-    let deleted = abandoned.delete(&runtime.engine).await;
-    deleted.map_err(Failure::Usage)
+    for clash in clashes {
+        let resolved = clash.resolve(&runtime.engine).await;
+        resolved.map_err(Failure::Usage)?;
+    }
+    cells.set_cleared_ring(size);
+    Ok(())
 }
 
 /// Whether the node is moving rows to the current ring, outside a resize. It accepts no partition
 /// meanwhile: the pending transfers hold off a resize, which could reuse those rows' partition ids.
 pub(crate) fn is_renumbering(runtime: &Runtime) -> bool {
-    let (view, mut closed) = (runtime.view(), runtime.scheduler.cells().closed());
-    view.map().resize().is_none() && closed.any(|ring| ring != view.ring().size())
+    let (view, cells) = (runtime.view(), runtime.scheduler.cells());
+    view.map().resize().is_none() && cells.closed_except(view.ring().size()).is_some()
 }
 
 /// Finds an obsolete ring that still has local rows. The ring `next`, which a resize fills, is in
@@ -155,10 +166,5 @@ pub(crate) fn leftover_ring(
         (is_obsolete && runtime.registry.stored_as(name).is_some()).then_some(ring)
     });
     let stored = stored.min_by_key(|ring| (ring.generation(), Reverse(ring.get())));
-    let closed = runtime
-        .scheduler
-        .cells()
-        .closed()
-        .filter(|ring| *ring != size);
-    closed.chain(stored).next()
+    runtime.scheduler.cells().closed_except(size).or(stored)
 }

@@ -11,7 +11,7 @@ use vnode_cluster::{FeatureLevel, damage as cluster_files};
 use vnode_config::{Config, StorageKind};
 use vnode_replica::salvage;
 use vnode_ring::{ClusterMap, PartitionId, RingSize};
-use vnode_runtime::scheduler::stored_rings::StoredRings;
+use vnode_runtime::scheduler::ring_clashes::Clash;
 use vnode_store::damage::Damage;
 use vnode_store::data_dir::DataDir;
 use vnode_store::{Engine, StoreError};
@@ -74,12 +74,7 @@ pub(super) async fn open(
         return Err(refusal(&what, OLD_LOG_REMEDY));
     }
     let engine = Arc::new(engine);
-    let abandoned = StoredRings::abandoned(&engine, membership.first_view().map());
-    let deleted = abandoned
-        .delete(&engine)
-        .await
-        .map_err(std::io::Error::other);
-    deleted.map_err(system("delete the copies of a cancelled resize"))?;
+    clear_ring(&engine, size, membership.first_view().map(), frontends).await?;
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }
@@ -203,6 +198,25 @@ async fn settle(
     let level = membership.cluster().feature_level();
     repair::give_up((&damage, &verdict), store, (view.map(), level))?;
     Ok((open_store(config, data_dir)?, !verdict.repairs_all()))
+}
+
+/// Resolves each [`Clash`] with a ring that is newer than the data directory's `recorded` one.
+async fn clear_ring(
+    engine: &Arc<Engine>,
+    recorded: RingSize,
+    map: &ClusterMap,
+    frontends: &Frontends,
+) -> Result<(), NodeError> {
+    for clash in Clash::find(engine, recorded, map) {
+        // This may take long, and liveness probes must pass meanwhile.
+        let reason = frontends.answer_loading_for(("joining", "wait for the node to finish"));
+        reason.send_replace("this node is preparing its store for the resized ring".into());
+        clash.resolve(engine).await.map_err(|why| {
+            let why = format!("{why}\n  next: fix the cause, and start the node again");
+            system("prepare the store for the resized ring")(std::io::Error::other(why))
+        })?;
+    }
+    Ok(())
 }
 
 /// Opens the cluster state, and rebuilds it with another member's help if it is damaged. Also

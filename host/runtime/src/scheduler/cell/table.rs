@@ -64,6 +64,7 @@ pub struct VnodeTable {
     rings: [OnceLock<RingCells>; RINGS_MAX],
     /// Maps each ring generation to the index in `rings` at which its cells are stored.
     by_generation: [AtomicU8; GENERATIONS as usize],
+    cleared_ring: Mutex<RingSize>,
 }
 
 impl VnodeTable {
@@ -76,6 +77,7 @@ impl VnodeTable {
                 .collect(),
             rings: [const { OnceLock::new() }; RINGS_MAX],
             by_generation: [const { AtomicU8::new(NO_RING) }; GENERATIONS as usize],
+            cleared_ring: Mutex::new(size),
         };
         cells.open(size);
         cells
@@ -165,6 +167,24 @@ impl VnodeTable {
             let mut cells = firsts.filter_map(|at| self.lock(VnodeTable::number_of(number, at)));
             cells.any(|cell| cell.is_closed()).then_some(ring.size)
         })
+    }
+
+    /// A [closed](Self::closed) ring whose rows have yet to move to the ring `current`.
+    #[doc(hidden)]
+    pub fn closed_except(&self, current: RingSize) -> Option<RingSize> {
+        self.closed().find(|ring| *ring != current)
+    }
+
+    /// The latest ring whose partition ids have been cleared of other rings' rows.
+    #[doc(hidden)]
+    pub fn cleared_ring(&self) -> RingSize {
+        *self.cleared_ring.lock()
+    }
+
+    /// Sets the [cleared ring](Self::cleared_ring).
+    #[doc(hidden)]
+    pub fn set_cleared_ring(&self, size: RingSize) {
+        *self.cleared_ring.lock() = size;
     }
 
     /// Removes the vnodes of the rings that are retired, or whose generation another ring has taken
