@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use vnode_protocol::app::additions::Additions;
 use vnode_wasm::app::{Call, Context, Cursor, Input, Operation, ProcedureInstance, Progress};
-use vnode_wasm::{Budget, GuestError};
+use vnode_wasm::{Budget, GuestError, thread_cpu_time};
 
 pub use self::comparison::Candidate;
 use crate::guest_version::GuestVersion;
@@ -110,6 +110,7 @@ pub struct Execution {
     cursor: Cursor,
     /// Whether a round in an instance of its own has exceeded [`LIGHT_ROUND`].
     is_heavy: bool,
+    slowest_round: Duration,
     /// Whether other procedures have used its private instance before.
     is_in_spare: bool,
 }
@@ -137,6 +138,7 @@ impl Execution {
             place: Place::Nowhere,
             cursor: Cursor::default(),
             is_heavy: false,
+            slowest_round: Duration::ZERO,
             is_in_spare: false,
         }
     }
@@ -177,6 +179,13 @@ impl Execution {
             Place::Private(instance) => Some(instance.memory_bytes()),
             _ => None,
         }
+    }
+
+    /// The CPU time of the slowest round in the last [private step](Self::step_private). Unlike
+    /// the step's duration, it includes neither the start of an instance nor waits for a core.
+    #[doc(hidden)]
+    pub fn slowest_round(&self) -> Duration {
+        self.slowest_round
     }
 
     /// Runs the next round within `budget`, in the shared instance of a slot of the pool. Returns
@@ -243,6 +252,7 @@ impl Execution {
             self.cursor = Cursor::default();
             self.place = spare.map_or(Place::Nowhere, |one| Place::Private(Box::new(one)));
         }
+        self.slowest_round = Duration::ZERO;
         let stepped = self.run_private(log, slot, budget);
         // What earlier procedures have left in a spare instance must not fail this one.
         let has_trapped = !matches!(stepped, Ok(_) | Err(GuestError::Deadline));
@@ -267,10 +277,12 @@ impl Execution {
             }
         };
         let progress = loop {
-            let light = Budget::started(LIGHT_ROUND);
-            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet)?;
-            self.is_heavy |= light.left().is_none();
-            if let Some(progress) = progress {
+            let begun = thread_cpu_time();
+            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet);
+            let used = thread_cpu_time().saturating_sub(begun);
+            self.slowest_round = self.slowest_round.max(used);
+            self.is_heavy |= used >= LIGHT_ROUND;
+            if let Some(progress) = progress? {
                 break progress;
             }
         };

@@ -18,8 +18,9 @@ use crate::memory_budget::{MemoryBudget, Reservation};
 const PRIVATE_MAX: usize = 8;
 /// How long a procedure stays away from the shared instances after it has failed in one.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
-/// The idle instances that are kept for procedures on their own threads.
-const SPARES_MAX: usize = 4;
+/// The idle instances that are kept for procedures on their own threads. All of those may finish
+/// together, so with fewer spares a steady load would keep starting instances.
+const SPARES_MAX: usize = PRIVATE_MAX;
 /// How long a procedure starts on the compute threads after it has needed them.
 const LONG_FOR: Duration = Duration::from_secs(600);
 /// The memory of the instances that long streams and long computations keep to themselves.

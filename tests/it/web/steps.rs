@@ -1,9 +1,10 @@
 //! Long steps and long computations, with the guest `relay`. The tests play the endpoint.
 
 use std::io::{ErrorKind, Write};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tests::peer::{Listener, Peer};
+use tests::resp::line;
 use tests::{Node, eventually, signal};
 
 use super::{assert_has, cluster_of, host, primary_of};
@@ -135,6 +136,40 @@ fn the_attempt_of_a_stalled_primary_does_not_mix_with_the_next() {
     assert_has(&first_head, "idempotency-key");
 }
 
+fn threads_named(node: &Node, name: &str) -> usize {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+    let names = threads
+        .flatten()
+        .flat_map(|one| std::fs::read_to_string(one.path().join("comm")));
+    names.filter(|one| one.trim_end() == name).count()
+}
+
+#[test]
+fn a_procedure_returns_to_the_executors_after_a_slow_call_even_on_a_busy_machine() {
+    const CALLS: usize = 200;
+    let flags = [&in_memory()[..], &["--command-budget", "60s"]].concat();
+    let cluster = cluster_of(1, "relay", &flags);
+    let (node, pid) = (cluster.node(1), cluster.node(1).pid().to_string());
+    let mut client = node.client();
+    // Pauses the node in the middle of light calls, for longer than an executor's budget.
+    let mut is_isolated = || {
+        client.send(&line("SPIN 200000").repeat(CALLS));
+        signal("STOP", &pid);
+        let threads = threads_named(node, "procedure");
+        std::thread::sleep(Duration::from_millis(40));
+        signal("CONT", &pid);
+        (0..CALLS).for_each(|_| assert_eq!(client.reply().text(), "spun"));
+        threads > 0
+    };
+    eventually("a slow call to isolate the procedure", || {
+        assert_eq!(node.client().run("SPIN 200000000").text(), "spun");
+        (0..10).any(|_| is_isolated()).then_some(())
+    });
+    eventually("the isolation to end", || {
+        (0..25).all(|_| !is_isolated()).then_some(())
+    });
+}
+
 #[test]
 fn a_quota_lets_procedures_compute_beside_commands_until_they_are_cancelled() {
     let flags = [&in_memory()[..], &["--command-budget", "40ms"]].concat();
@@ -153,13 +188,7 @@ fn a_quota_lets_procedures_compute_beside_commands_until_they_are_cancelled() {
     assert_has(&host(node, "quota compute relay"), "5m");
     assert_eq!(node.client().run(&format!("SPIN {turns}")).text(), "spun");
 
-    let computing = || {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
-        let names = threads
-            .flatten()
-            .flat_map(|one| std::fs::read(one.path().join("comm")));
-        names.filter(|name| name == b"compute\n").count()
-    };
+    let computing = || threads_named(node, "compute");
     let ids = 0..=std::thread::available_parallelism().unwrap().get().max(8);
     for id in ids.clone() {
         retry(node, &format!("CRUNCH {id} {}", 1_u64 << 50));

@@ -248,7 +248,7 @@ impl<'a> Stepper<'a> {
         let computed = run_on_own_thread(thread, work).await;
         let (done, mut execution) =
             computed.map_err(|error| GuestError::Contract(error.to_string()))?;
-        if done.took > limits.command_budget {
+        if execution.slowest_round() > limits.command_budget {
             pool.note_long(self.number);
         }
         drop(self.instance_memory.take());
@@ -292,10 +292,11 @@ impl<'a> Stepper<'a> {
         if execution.is_concurrent() {
             self.release_permit(execution.private_bytes());
         }
-        self.execution = Some(execution);
-        if done.step.is_err() || done.took > INLINE_BUDGET {
+        // These threads compete for cores, so wall-clock time would keep a busy procedure isolated.
+        if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
             self.version.procedures.isolate(self.number);
         }
+        self.execution = Some(execution);
         Ok(done)
     }
 
