@@ -234,6 +234,13 @@ impl Cluster {
         self.arm_failpoint(number, place, passes);
     }
 
+    /// Waits until node `number` has exited at the failpoint of [`end_at`](Self::end_at).
+    pub fn await_crash(&mut self, number: usize) {
+        eventually("the node to exit at its failpoint", || {
+            self.node_mut(number).has_ended().then_some(())
+        });
+    }
+
     /// Starts a resize to `size` through the first node. Node `number` crashes after copying its
     /// rows, but before reporting that to the cluster. The resize cannot proceed until that node
     /// restarts.

@@ -88,8 +88,8 @@ async fn follow(resizer: Arc<Resizer>) {
         let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
         let size = view.ring().size();
         let report = |why: &Failure| resizer.resizing().reason = Some(why.to_string());
-        let cleared = placement::clear_ring(&resizer.runtime, view.map()).await;
-        cleared.inspect_err(report)?;
+        let resolved = placement::resolve_clashes(&resizer.runtime, view.map()).await;
+        resolved.inspect_err(report)?;
         let done = tokio::select! {
             biased;
             // On a restored node, the new ring may reuse the partition ids that the step works on.

@@ -122,9 +122,7 @@ fn crash_during_transfer(role: Role, place: &str, passes: usize) {
         stop.store(true, Ordering::Relaxed);
         counting.join().expect("the client thread does not panic")
     });
-    eventually("the node to exit at its failpoint", || {
-        cluster.node_mut(number).has_ended().then_some(())
-    });
+    cluster.await_crash(number);
     cluster.restart(number);
     cluster.agree();
     cluster
@@ -179,9 +177,7 @@ fn receiver_crash_before_its_periodic_sync_loses_no_transferred_row() {
     for word in ["plan", "commit"] {
         cluster.node(1).must(&["cluster", word]);
     }
-    eventually("the node to exit at its failpoint", || {
-        cluster.node_mut(2).has_ended().then_some(())
-    });
+    cluster.await_crash(2);
     cluster.restart(2);
     cluster.agree();
     for n in 0..KEYS {
@@ -205,9 +201,7 @@ fn a_clear_command_that_timed_out_during_a_handoff_is_not_applied_later() {
     cluster.join(2);
     cluster.node(1).must(&["cluster", "plan"]);
     cluster.node(1).cli(&["cluster", "commit"]);
-    eventually("the node to exit at its failpoint", || {
-        cluster.node_mut(1).has_ended().then_some(())
-    });
+    cluster.await_crash(1);
     cluster.kill(2);
     cluster.restart(1);
     let refused = cluster.node(1).client().run("CLEAR");

@@ -451,9 +451,7 @@ fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&st
     if let Some(place) = crash_at {
         cluster.end_at(4, place, 5);
         cluster.spawn(4, cluster.node(4).resp.port(), &[]);
-        eventually("the node to exit at its failpoint", || {
-            cluster.node_mut(4).has_ended().then_some(())
-        });
+        cluster.await_crash(4);
     }
     cluster.restart(4);
     await_ring(cluster.node(4));
@@ -465,6 +463,10 @@ fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&st
             (client.run(&format!("GET k{n}")) == value).then_some(())
         });
     }
+    eventually("the resize to end", || {
+        let view = cluster.node(1).json("/v1/cluster");
+        view["resize"].is_null().then_some(())
+    });
 }
 
 #[test]
@@ -509,9 +511,7 @@ fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
     for word in ["plan", "commit"] {
         cluster.node(1).must(&["cluster", word]);
     }
-    eventually("the node to exit at its failpoint", || {
-        cluster.node_mut(2).has_ended().then_some(())
-    });
+    cluster.await_crash(2);
     cluster.restart(2);
     cluster.agree();
     cluster.await_resized(16);

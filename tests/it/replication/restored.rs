@@ -365,9 +365,7 @@ fn resize_and_restore(cluster: &mut Cluster, backup: &Path, when: When, size: u1
     if when == When::AfterWithCrash {
         cluster.end_at(3, "resize-flipped", 0);
         cluster.spawn(3, cluster.node(3).resp.port(), &[]);
-        eventually("the node to exit at its failpoint", || {
-            cluster.node_mut(3).has_ended().then_some(())
-        });
+        cluster.await_crash(3);
     }
     cluster.restart(3);
     if when == When::Before {

@@ -72,9 +72,7 @@ fn conversion_to_strong_rebuilds_a_lost_range_from_its_remaining_causal_replicas
     let _conversion = cluster
         .node(1)
         .begin("PATCH", "/v1/services/carts", request);
-    tests::eventually("the node to exit at its failpoint", || {
-        cluster.node_mut(3).has_ended().then_some(())
-    });
+    cluster.await_crash(3);
 
     cluster.wipe(3);
     cluster.restart(3);

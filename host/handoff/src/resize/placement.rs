@@ -125,7 +125,7 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
 
 /// Resolves each [`Clash`] after a change of ring. It must precede any use of the new ring's
 /// stores, and the data directory's record of that ring.
-pub(crate) async fn clear_ring(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
+pub(crate) async fn resolve_clashes(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
     let (cells, size) = (runtime.scheduler.cells(), map.ring().size());
     if cells.cleared_ring() == size {
         return Ok(());

@@ -2,8 +2,8 @@
 //!
 //! Two rings of one generation share their partition ids. A restored node may have the copies of a
 //! cancelled resize under those ids, and a joining node its own rows. The catalog cannot tell
-//! these apart, so the rows are never deleted. They move to a spare generation, and the resizer
-//! merges them into the current ring like those of any obsolete ring.
+//! these apart, so the rows move to a spare generation. The resizer then treats them like any
+//! obsolete ring: it merges causal rows into the current ring, and discards strong copies.
 
 use std::sync::Arc;
 

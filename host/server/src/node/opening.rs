@@ -74,7 +74,7 @@ pub(super) async fn open(
         return Err(refusal(&what, OLD_LOG_REMEDY));
     }
     let engine = Arc::new(engine);
-    clear_ring(&engine, size, membership.first_view().map(), frontends).await?;
+    resolve_clashes(&engine, size, membership.first_view().map(), frontends).await?;
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }
@@ -201,7 +201,7 @@ async fn settle(
 }
 
 /// Resolves each [`Clash`] with a ring that is newer than the data directory's `recorded` one.
-async fn clear_ring(
+async fn resolve_clashes(
     engine: &Arc<Engine>,
     recorded: RingSize,
     map: &ClusterMap,
