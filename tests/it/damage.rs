@@ -74,7 +74,7 @@ fn tables(data: &Path) -> Vec<PathBuf> {
     files(&data.join("store/tables/keyspaces/1/tables"))
 }
 
-fn largest_table(data: &Path) -> PathBuf {
+pub(crate) fn largest_table(data: &Path) -> PathBuf {
     tables(data)
         .into_iter()
         .max_by_key(|table| table.metadata().unwrap().len())
@@ -82,7 +82,7 @@ fn largest_table(data: &Path) -> PathBuf {
 }
 
 /// Changes a byte at the end of each of a table's first `tenths`.
-fn damage_throughout(table: &Path, tenths: usize) {
+pub(crate) fn damage_throughout(table: &Path, tenths: usize) {
     let mut bytes = fs::read(table).unwrap();
     let tenth = bytes.len() / 10;
     (1..=tenths).for_each(|nth| bytes[nth * tenth] ^= 4);
@@ -134,7 +134,7 @@ fn await_all_keys(node: &Node) {
 }
 
 /// Waits until `host status` says this, also through a restart of the node.
-fn await_status(node: &Node, words: &str) {
+pub(crate) fn await_status(node: &Node, words: &str) {
     eventually(words, || {
         tests::text(&node.cli(&["status"]))
             .contains(words)

@@ -28,6 +28,7 @@ use vnode_cluster::{failpoint, fails};
 use vnode_ring::{MapChange, PartitionId, Resize, ResizeEvent, ResizeStage, RingSize, Split, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::transfer::Amount;
+use vnode_runtime::scheduler::ring_clashes::Clash;
 use vnode_runtime::scheduler::{partitions, vnodes};
 use vnode_store::data_dir::DataDirError;
 
@@ -88,8 +89,7 @@ async fn follow(resizer: Arc<Resizer>) {
         let (view, mut views) = (resizer.runtime.view(), resizer.runtime.router.views());
         let size = view.ring().size();
         let report = |why: &Failure| resizer.resizing().reason = Some(why.to_string());
-        let resolved = placement::resolve_clashes(&resizer.runtime, view.map()).await;
-        resolved.inspect_err(report)?;
+        resizer.resolve_clashes(&view).await.inspect_err(report)?;
         let done = tokio::select! {
             biased;
             // On a restored node, the new ring may reuse the partition ids that the step works on.
@@ -125,6 +125,36 @@ impl Resizer {
     pub fn resizing(&self) -> MutexGuard<'_, Resizing> {
         let resizing = self.resizing.lock();
         resizing.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Resolves each [`Clash`] after a change of ring. It must precede any use of the new ring's
+    /// stores, and the data directory's record of that ring.
+    async fn resolve_clashes(&self, view: &View) -> Result<(), Failure> {
+        let (engine, cells) = (&self.runtime.engine, self.runtime.scheduler.cells());
+        let size = view.ring().size();
+        if cells.cleared_ring() == size {
+            return Ok(());
+        }
+        let clashes = Clash::find(engine, cells.cleared_ring(), view.map());
+        for clash in &clashes {
+            cells.retire(clash.ring);
+        }
+        if !cells.remove_unreachable() {
+            let why = "a vnode of another ring is in use; the node retries by itself";
+            return Err(Failure::Usage(why.into()));
+        }
+        for clash in clashes {
+            let reason = format!(
+                "setting aside the rows of {} on an older ring",
+                clash.service
+            );
+            self.resizing().reason = Some(reason);
+            let failed = |why| Failure::Usage(format!("{why}; the node retries by itself"));
+            clash.resolve(engine).await.map_err(failed)?;
+            self.resizing().reason = None;
+        }
+        cells.set_cleared_ring(size);
+        Ok(())
     }
 
     async fn step(&self, view: &View) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, eventually, text};
 
 use super::retry_until_ok;
+use crate::damage::{await_status, damage_throughout, largest_table};
 use crate::replication::operator::assert_stored;
 
 const KEYS: usize = 600;
@@ -430,14 +431,12 @@ fn kill_and_mark_down(cluster: &mut Cluster, number: usize) {
     });
 }
 
+/// A cluster whose node 4 is down, and has its own rows under the partition ids of the new ring.
 /// A forced replacement gets no transfer, so nothing holds a resize off until it has renumbered.
-fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&str>) {
+fn replacement_that_misses_the_flip() -> Cluster {
     let mut cluster = nodes_of_different_generations(3, NO_RETENTION);
-    let await_ring = |node: &Node| {
-        eventually("a ring of 32", || {
-            (node.json("/v1/cluster")["ring_size"] == 32).then_some(())
-        });
-    };
+    // A scrub flushes the rows to a table.
+    cluster.node(4).must(&["scrub", "--wait"]);
     kill_and_mark_down(&mut cluster, 3);
     cluster.fail_at(4, "resize-renumbers", usize::MAX);
     cluster.join(4);
@@ -447,22 +446,32 @@ fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&st
     first.must(&["cluster", "commit"]);
     cluster.begin_resize(32);
     kill_and_mark_down(&mut cluster, 4);
-    await_ring(cluster.node(1));
-    if let Some(place) = crash_at {
-        cluster.end_at(4, place, 5);
-        cluster.spawn(4, cluster.node(4).resp.port(), &[]);
-        cluster.await_crash(4);
-    }
-    cluster.restart(4);
-    await_ring(cluster.node(4));
+    await_ring_of_32(cluster.node(1));
+    cluster
+}
+
+fn await_ring_of_32(node: &Node) {
+    eventually("a ring of 32", || {
+        (node.json("/v1/cluster")["ring_size"] == 32).then_some(())
+    });
+}
+
+/// Lets node 4 learn the new ring and crash, so that its next start has to set its rows aside.
+fn crash_while_setting_rows_aside(cluster: &mut Cluster) {
+    cluster.end_at(4, "partition-set-aside", 5);
+    cluster.spawn(4, cluster.node(4).resp.port(), &[]);
+    cluster.await_crash(4);
+}
+
+/// Lets node 4 finish the resize, and waits until `count` of its keys are served.
+fn finish_replacement(cluster: &Cluster, count: usize) {
+    await_ring_of_32(cluster.node(4));
     cluster.stop_failing(4, "resize-renumbers");
     let mut client = cluster.node(1).client();
-    for n in 0..KEYS {
-        let value = Reply::from(format!("v{n}").as_str());
-        eventually(&format!("k{n} to reach its replicas"), || {
-            (client.run(&format!("GET k{n}")) == value).then_some(())
-        });
-    }
+    eventually("the keys to reach their replicas", || {
+        let is_served = |n: &usize| client.run(&format!("GET k{n}")) == (&*format!("v{n}")).into();
+        ((0..KEYS).filter(is_served).count() >= count).then_some(())
+    });
     eventually("the resize to end", || {
         let view = cluster.node(1).json("/v1/cluster");
         view["resize"].is_null().then_some(())
@@ -471,12 +480,33 @@ fn assert_a_replacement_that_misses_the_flip_keeps_its_rows(crash_at: Option<&st
 
 #[test]
 fn a_replacement_that_misses_the_flip_keeps_its_rows() {
-    assert_a_replacement_that_misses_the_flip_keeps_its_rows(None);
+    let mut cluster = replacement_that_misses_the_flip();
+    cluster.restart(4);
+    finish_replacement(&cluster, KEYS);
 }
 
 #[test]
 fn a_replacement_that_misses_the_flip_survives_a_crash_while_it_sets_its_rows_aside() {
-    assert_a_replacement_that_misses_the_flip_keeps_its_rows(Some("partition-set-aside"));
+    let mut cluster = replacement_that_misses_the_flip();
+    crash_while_setting_rows_aside(&mut cluster);
+    cluster.restart(4);
+    finish_replacement(&cluster, KEYS);
+}
+
+#[test]
+fn a_replacement_that_misses_the_flip_repairs_the_rows_that_it_sets_aside() {
+    for is_at_startup in [true, false] {
+        let mut cluster = replacement_that_misses_the_flip();
+        let table = largest_table(&cluster.node(4).data);
+        if is_at_startup {
+            crash_while_setting_rows_aside(&mut cluster);
+        }
+        damage_throughout(&table, 3);
+        cluster.restart(4);
+        await_status(cluster.node(1), "node4@test: the node has repaired");
+        await_status(cluster.node(1), "a write to 32 ranges of kv");
+        finish_replacement(&cluster, KEYS / 4);
+    }
 }
 
 #[test]

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_ring::{ClusterMap, PartitionId, RingSize};
+use vnode_ring::{PartitionId, RingSize};
 use vnode_runtime::Runtime;
-use vnode_runtime::scheduler::ring_clashes::Clash;
 use vnode_runtime::scheduler::stored_rings::StoredRings;
 use vnode_runtime::scheduler::vnodes;
 
@@ -121,29 +120,6 @@ pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
         cell.set_filling(false);
     }
     runtime.scheduler.wake(number);
-}
-
-/// Resolves each [`Clash`] after a change of ring. It must precede any use of the new ring's
-/// stores, and the data directory's record of that ring.
-pub(crate) async fn resolve_clashes(runtime: &Runtime, map: &ClusterMap) -> Result<(), Failure> {
-    let (cells, size) = (runtime.scheduler.cells(), map.ring().size());
-    if cells.cleared_ring() == size {
-        return Ok(());
-    }
-    let clashes = Clash::find(&runtime.engine, cells.cleared_ring(), map);
-    for clash in &clashes {
-        cells.retire(clash.ring);
-    }
-    if !cells.remove_unreachable() {
-        let why = "a vnode of another ring is in use; the node retries by itself";
-        return Err(Failure::Usage(why.into()));
-    }
-    for clash in clashes {
-        let resolved = clash.resolve(&runtime.engine).await;
-        resolved.map_err(Failure::Usage)?;
-    }
-    cells.set_cleared_ring(size);
-    Ok(())
 }
 
 /// Whether the node is moving rows to the current ring, outside a resize. It accepts no partition

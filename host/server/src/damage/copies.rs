@@ -9,7 +9,7 @@ use vnode::strong::coordination::Identity;
 use vnode_cluster::Cluster;
 use vnode_cluster::damage::ask_members;
 use vnode_replica::salvage;
-use vnode_ring::{NodeName, PartitionId, View};
+use vnode_ring::{NodeName, PartitionId, RingSize, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::{self, Call};
 use vnode_runtime::scheduler::vnodes::with_vnode;
@@ -51,10 +51,10 @@ pub(crate) struct Members {
 }
 
 /// Asks the other members whether they can replace the damaged rows of the node of `view`. `engine`
-/// is its store, if that opens.
+/// is its store, if that opens, and `opened` the last ring that it has opened.
 pub(crate) async fn survey(
     (cluster, view): (&Cluster, &View),
-    engine: Option<&Engine>,
+    (engine, opened): (Option<&Engine>, RingSize),
     damage: &Damage,
 ) -> (Verdict, Members) {
     let answers = ask_members(cluster, &GetCopies {}.encode()).await;
@@ -87,7 +87,7 @@ pub(crate) async fn survey(
         None => damage.partitions.is_some(),
     };
     (
-        Verdict::new(damage, (map, view.me()), &others, has_position),
+        Verdict::new(damage, (map, view.me(), opened), &others, has_position),
         members,
     )
 }

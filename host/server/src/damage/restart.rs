@@ -66,8 +66,9 @@ pub(crate) async fn act_on(
     let (mut judged, mut members) = (None, Members::default());
     if let Some(damage) = damage {
         let verdict;
-        (verdict, members) =
-            copies::survey((&runtime.cluster, &view), Some(&runtime.engine), damage).await;
+        let opened = runtime.scheduler.cells().cleared_ring();
+        let store = (Some(&*runtime.engine), opened);
+        (verdict, members) = copies::survey((&runtime.cluster, &view), store, damage).await;
         judged = Some((damage.clone(), verdict));
     }
     let is_spared = can_spare(view.me(), &runtime.cluster.voters(), &members.present);

@@ -50,7 +50,8 @@ impl FaultyDisk {
         let Some(damage) = self.damage() else {
             return Ok(false);
         };
-        let (verdict, _) = survey((cluster, view), Some(engine), &damage).await;
+        let store = (Some(engine), view.ring().size());
+        let (verdict, _) = survey((cluster, view), store, &damage).await;
         mark_incomplete(
             engine,
             (&damage, &verdict.given_up),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use vnode_api::text::count;
 use vnode_ring::service::{Mode, storage_name};
-use vnode_ring::{ClusterMap, NodeName, PartitionId};
+use vnode_ring::{ClusterMap, NodeName, PartitionId, RingSize};
 use vnode_store::damage::{Damage, Partitions};
 
 /// The most ranges of one service that a message lists.
@@ -59,10 +59,11 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     /// Judges the damage of node `me`, given the copies of other members. `has_position` tells
-    /// whether the node can still read the position of its copy of a strong range.
+    /// whether the node can still read the position of its copy of a strong range. `opened` is the
+    /// last ring that the node has opened.
     pub(crate) fn new(
         damage: &Damage,
-        (map, me): (&ClusterMap, &NodeName),
+        (map, me, opened): (&ClusterMap, &NodeName, RingSize),
         others: &BTreeMap<NodeName, Whole>,
         has_position: impl Fn(&str, PartitionId) -> bool,
     ) -> Verdict {
@@ -71,7 +72,7 @@ impl Verdict {
             // Below feature level 2, the map does not say what the store has held.
             verdict.outcome = Outcome::OnlyCopy;
         }
-        for (service, ranges) in damaged_ranges(damage, map) {
+        for (service, ranges) in damaged_ranges(damage, (map, opened)) {
             for range in ranges {
                 let holders = holders(map, &service, range).unwrap_or_else(|| vec![me]);
                 let evidence =
@@ -95,7 +96,7 @@ impl Verdict {
         verdict.can_repair = verdict.outcome == Outcome::Repair;
         if let Some(mut lost) = damage.partitions.clone() {
             lost.retain(|(service, id), _| {
-                let ranges = ranges_of(damage, map, (service, *id));
+                let ranges = ranges_of(damage, (map, opened), (service, *id));
                 !ranges.iter().any(|range| verdict.lacks(service, *range))
             });
             // A member also repairs just to get rid of damaged blocks, which stop all merges.
@@ -200,7 +201,7 @@ pub(super) fn is_strong(map: &ClusterMap, stored: &str) -> bool {
 }
 
 /// The ranges that may have lost rows.
-fn damaged_ranges(damage: &Damage, map: &ClusterMap) -> Ranges {
+fn damaged_ranges(damage: &Damage, (map, opened): (&ClusterMap, RingSize)) -> Ranges {
     let (size, services) = (map.ring().size(), map.services());
     let Some(partitions) = &damage.partitions else {
         let hosted = services.hosted().into_iter();
@@ -211,19 +212,24 @@ fn damaged_ranges(damage: &Damage, map: &ClusterMap) -> Ranges {
     };
     let mut all = Ranges::new();
     for (service, id) in partitions.keys() {
-        let ranges = ranges_of(damage, map, (service, *id));
+        let ranges = ranges_of(damage, (map, opened), (service, *id));
         all.entry(service.clone()).or_default().extend(ranges);
     }
     all
 }
 
 /// The ranges that may have lost rows in one damaged partition.
-fn ranges_of(damage: &Damage, map: &ClusterMap, (service, id): (&str, u16)) -> Vec<PartitionId> {
+fn ranges_of(
+    damage: &Damage,
+    (map, opened): (&ClusterMap, RingSize),
+    (service, id): (&str, u16),
+) -> Vec<PartitionId> {
     let (size, partition) = (map.ring().size(), PartitionId::from_id(id));
     match map.services().stored_as(service) {
         None if map.services().purged_on(service).is_some() => Vec::new(),
-        // The partition belongs to the other ring of a resize.
-        _ if !size.contains(partition) => size.partitions().collect(),
+        // The partition belongs to the other ring of a resize. Until the node has opened the
+        // cluster's ring, another ring may also have that ring's partition ids.
+        _ if opened != size || !size.contains(partition) => size.partitions().collect(),
         Some(entry) if entry.settings.mode != Mode::Strong => (0..entry.settings.replicas())
             .map(|steps| size.before(partition, steps))
             .filter(|range| damage.affects(service, id, size.hash_range(*range)))

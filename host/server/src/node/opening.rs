@@ -31,6 +31,8 @@ const CLUSTER_REMEDY: &str = "in a cluster, start the other members and then thi
     copy of the file back, or run `host backup restore` against a node with an empty directory";
 const OLD_LOG_REMEDY: &str = "put the current copy of that directory back; without one, start \
     the node with --join on an empty directory, or run `host backup restore` against a new node";
+const DAMAGED_RING_REMEDY: &str = "start the other members and then this node, which repairs \
+    itself; if it fails again, give the unreadable rows up with `host scrub --accept-loss DIR`";
 
 /// A node's open data directory.
 pub(super) struct Opened {
@@ -64,8 +66,17 @@ pub(super) async fn open(
     let has_served = data_dir.identity().format > FeatureLevel::V1.get().into()
         || !matches!(&found, Found::Whole(engine) if engine.partitions().is_empty());
     let (membership, rebuilt) = open_cluster(config, (local, guests), has_served).await?;
-    let (engine, is_damaged) = settle(found, (config, data_dir), &membership, frontends).await?;
-    if let Some(service) = ahead_of_map(&engine, size, membership.first_view().map()) {
+    let view = membership.first_view();
+    let found = match found {
+        // Moving a ring reads all its rows, so damage would stop every start before a scrub ran.
+        Found::Whole(engine) if !Clash::find(&engine, size, view.map()).is_empty() => {
+            verify(Ok(engine), data_dir, frontends)?
+        }
+        found => found,
+    };
+    let (engine, is_damaged) =
+        settle(found, (config, data_dir, size), &membership, frontends).await?;
+    if let Some(service) = ahead_of_map(&engine, size, view.map()) {
         let log = data_dir.cluster_path();
         let what = format!(
             "the Raft log in {} is cut short: the rows of {service} are newer",
@@ -74,7 +85,7 @@ pub(super) async fn open(
         return Err(refusal(&what, OLD_LOG_REMEDY));
     }
     let engine = Arc::new(engine);
-    resolve_clashes(&engine, size, membership.first_view().map(), frontends).await?;
+    resolve_clashes(&engine, size, view.map(), frontends).await?;
     if config.storage == StorageKind::Disk {
         Flag::HasStore.set(data, true)?;
     }
@@ -109,10 +120,19 @@ fn inspect(
         return Ok(Found::Gone);
     }
     // A read error counts as damage only if it occurs twice.
-    let opened = match open_store(config, data_dir).or_else(|_| open_store(config, data_dir)) {
-        Ok(engine) if !Flag::NeedsRepair.is_set(data) => return Ok(Found::Whole(engine)),
-        opened => opened,
-    };
+    match open_store(config, data_dir).or_else(|_| open_store(config, data_dir)) {
+        Ok(engine) if !Flag::NeedsRepair.is_set(data) => Ok(Found::Whole(engine)),
+        opened => verify(opened, data_dir, frontends),
+    }
+}
+
+/// Scrubs a store, or finds out why it has failed to open.
+fn verify(
+    opened: Result<Engine, StoreError>,
+    data_dir: &DataDir,
+    frontends: &Frontends,
+) -> Result<Found, StoreError> {
+    let store = data_dir.store_path();
     // Reading a large store takes long, and liveness probes must pass meanwhile.
     let reason = frontends.answer_loading_for(("storage_damaged", "wait for the node to finish"));
     reason.send_replace("this node is verifying and repairing its store".into());
@@ -136,7 +156,7 @@ fn is_gone(data: &Path, store: &Path) -> bool {
 /// Repairs the store if it needs that and may be repaired. Also returns whether damage remains.
 async fn settle(
     found: Found,
-    (config, data_dir): (&Config, &DataDir),
+    (config, data_dir, recorded): (&Config, &DataDir, RingSize),
     membership: &Membership,
     frontends: &Frontends,
 ) -> Result<(Engine, bool), NodeError> {
@@ -152,7 +172,7 @@ async fn settle(
             let damage = Damage::total(format!("{} is missing", data_dir.store_path().display()));
             let verdict = Verdict::new(
                 &damage,
-                (view.map(), view.me()),
+                (view.map(), view.me(), recorded),
                 &BTreeMap::new(),
                 |_, _| false,
             );
@@ -168,8 +188,12 @@ async fn settle(
         }
     };
     let verdict = loop {
-        let (mut verdict, _) =
-            survey((membership.cluster(), &view), engine.as_ref(), &damage).await;
+        let (mut verdict, _) = survey(
+            (membership.cluster(), &view),
+            (engine.as_ref(), recorded),
+            &damage,
+        )
+        .await;
         if accepts_loss {
             verdict.accept_loss(&damage);
         }
@@ -212,7 +236,11 @@ async fn resolve_clashes(
         let reason = frontends.answer_loading_for(("joining", "wait for the node to finish"));
         reason.send_replace("this node is preparing its store for the resized ring".into());
         clash.resolve(engine).await.map_err(|why| {
-            let why = format!("{why}\n  next: fix the cause, and start the node again");
+            let remedy = match engine.alarm().is_raised() {
+                true => DAMAGED_RING_REMEDY,
+                false => "fix the cause, and start the node again",
+            };
+            let why = format!("{why}\n  next: {remedy}");
             system("prepare the store for the resized ring")(std::io::Error::other(why))
         })?;
     }
