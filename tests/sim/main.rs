@@ -35,6 +35,8 @@ mod strong;
 mod transactions;
 mod world;
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -62,6 +64,21 @@ impl FormatTime for SimulatedTime {
 /// `make soak`.
 fn is_soak() -> bool {
     std::env::var_os("SIM_SEEDS").is_some()
+}
+
+/// Runs the seeds that the environment selects, or the first `default_count`, on all cores.
+fn for_each_seed(default_count: u64, run: impl Fn(u64) + Sync) {
+    let first = number("SIM_FROM", 1);
+    let (next, end) = (
+        AtomicU64::new(first),
+        first + number("SIM_SEEDS", default_count),
+    );
+    let take = || Some(next.fetch_add(1, Relaxed)).filter(|seed| *seed < end);
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| std::iter::from_fn(take).for_each(&run));
+        }
+    });
 }
 
 /// Parses an environment variable as a number. Returns `otherwise` if it is unset or invalid.

@@ -21,7 +21,7 @@ use crate::deploys::{Goal, components};
 use crate::node::{NODES, RING, Served};
 use crate::transactions::Tellers;
 use crate::world::World;
-use crate::{couriers, number};
+use crate::{couriers, for_each_seed};
 
 const STORM_MS: u64 = 12_000;
 /// The time allowed after the last fault for the cluster to reach the desired state, and for every
@@ -223,20 +223,19 @@ pub(crate) fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
 #[test]
 fn strong_service_stays_linearizable_under_random_faults() {
     let (alone, both) = (served(&["vault"]), served(&["vault", "courier"]));
-    let first = number("SIM_FROM", 1);
-    for seed in first..first + number("SIM_SEEDS", 4) {
+    for_each_seed(4, |seed| {
         // Only 5 of every 44 seeds add the `courier` service, because it makes a run much slower.
         // The five seeds are consecutive, so that they cover each kind of cluster change.
         run(seed, if seed % 44 <= 4 { &both } else { &alone }, true);
-    }
+    });
 }
 
 #[test]
 fn transactions_stay_strictly_serializable_under_random_faults() {
-    let (served, first) = (served(&["vault", "teller"]), number("SIM_FROM", 1));
-    for seed in first..first + number("SIM_SEEDS", 4) {
+    let served = served(&["vault", "teller"]);
+    for_each_seed(4, |seed| {
         run(seed, &served, true);
-    }
+    });
 }
 
 /// Regression test: a restored voter must not help elect a leader that lacks committed map changes.
