@@ -1,7 +1,8 @@
 //! Work that keeps failing or renewing itself leaves healthy work served, and the status names it.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use serde_json::json;
 use tests::resp::Reply;
@@ -139,6 +140,46 @@ fn commands_procedures_and_queries_that_never_end_are_refused_and_named() {
     // A query that the breaker refuses is run again, so its watcher is not left without an answer.
     let answer = Socket::open(&Site::of(node)).watch(1, "desk/FAIL", &json!(["loop"]));
     assert!(answer["error"].is_object(), "{answer}");
+}
+
+#[test]
+fn a_procedure_that_never_ends_is_refused_and_named_even_if_its_callers_give_up_first() {
+    fn over_resp(node: &Node) -> String {
+        let command = "VNODE.WITH TIMEOUT 30 -- desk.FAIL loop";
+        node.client().run(command).text()
+    }
+    fn over_http(node: &Node) -> String {
+        let body = r#"{"args": ["loop"], "timeout_ms": 30}"#;
+        node.post("/v1/services/desk/commands/fail", body).1
+    }
+    fn over_the_web(node: &Node) -> String {
+        let (body, mut answer) = (r#"{"args": ["loop"]}"#, String::new());
+        let request = format!(
+            "POST /_vnode/call/desk/FAIL HTTP/1.1\r\nHost: localhost\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut stream = TcpStream::connect(Site::of(node).address()).unwrap();
+        let patience = Some(Duration::from_millis(30));
+        stream.set_read_timeout(patience).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        drop(stream.read_to_string(&mut answer));
+        answer
+    }
+    for call in [over_resp, over_http, over_the_web] {
+        let cluster = node_with_short_budget();
+        let node = cluster.node(1);
+        deploy(node, "desk", &[]);
+        await_in_sync(&cluster);
+        let named = "commands_failing desk.FAIL";
+        eventually(named, || {
+            let is_refused = call(node).contains("BUSY");
+            let is_named = problems(node).iter().any(|one| one.starts_with(named));
+            (is_refused && is_named).then_some(())
+        });
+        let log = node.must(&["logs", "desk"]);
+        assert!(log.contains("exceeded its time budget"), "{log}");
+    }
 }
 
 #[test]

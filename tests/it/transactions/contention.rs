@@ -46,6 +46,26 @@ fn a_slow_transaction_succeeds_among_writers_that_never_pause() {
 }
 
 #[test]
+fn a_transaction_that_its_timeout_interrupts_is_atomic_and_frees_its_entities() {
+    let cluster = cluster_of(2, "teller", &in_memory());
+    let node = cluster.node(1);
+    let (mut client, mut committed) = (node.client(), Vec::new());
+    for nth in 0..200 {
+        let script = format!("ITEMS a; atomic PUSH a {nth}, PUSH b {nth}, PUSH c {nth}");
+        let ms = (nth % 20).to_string();
+        match client.call(&["VNODE.WITH", "TIMEOUT", &ms, "--", "TRANSACT", &script]) {
+            Reply::Error(error) => assert!(error.starts_with("TIMEOUT"), "{error}"),
+            _ => committed.push(nth),
+        }
+    }
+    transact(node, "atomic PUSH a 200, PUSH b 200, PUSH c 200");
+    committed.push(200);
+    let [a, b, c]: [Vec<u32>; 3] = serde_json::from_str(&items(node, &["a", "b", "c"])).unwrap();
+    assert_eq!((&a, &a), (&b, &c));
+    assert!(committed.iter().all(|nth| a.contains(nth)), "{a:?}");
+}
+
+#[test]
 fn multi_commits_across_tags_in_one_order_and_obeys_watches_of_other_tags() {
     let cluster = cluster_of(2, "teller", &in_memory());
     let client = &mut cluster.node(1).client();

@@ -112,6 +112,22 @@ fn a_procedure_that_fails_does_not_fail_those_that_share_its_instance() {
 }
 
 #[test]
+fn a_procedure_stops_at_the_timeout_of_its_request_and_a_retry_finishes_it() {
+    let (node, _) = desk(&[]);
+    let hold = |ms| format!("VNODE.WITH ID once TIMEOUT {ms} -- HOLD held gate");
+    eventually("the first call to take effect", || {
+        assert_eq!(
+            error(&node, &hold(200)),
+            "TIMEOUT no answer within 200ms (the request's timeout)"
+        );
+        (node.client().run("desk.COUNT held").int() == 1).then_some(())
+    });
+    node.client().run("ADD gate 1");
+    assert_eq!(node.client().run(&hold(60_000)).int(), 1);
+    assert_eq!(node.client().run("desk.COUNT held").int(), 2);
+}
+
+#[test]
 fn rounds_and_calls_are_limited() {
     let (node, _) = desk(&[]);
     assert_has(

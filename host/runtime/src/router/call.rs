@@ -5,8 +5,9 @@ mod legacy;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -211,7 +212,16 @@ async fn run_procedure(
         liveness: procedure::Liveness::None,
         exchange: None,
     };
-    match procedure::run(runtime, invoke, call.options).await? {
+    let running = procedure::run(runtime, invoke, call.options);
+    let outcome = match call.options.timeout_ms {
+        None => running.await,
+        Some(ms) => {
+            let (within, limit) = (Duration::from_millis(ms.into()), "the request's timeout");
+            let finished = timeout(within, running).await;
+            finished.unwrap_or(Err(Failure::Timeout { within, limit }))
+        }
+    };
+    match outcome? {
         procedure::Outcome::Reply(reply) => Ok(Reply::Whole(reply)),
         procedure::Outcome::Response(_) => Err(Failure::Usage(
             "the procedure answered like a route, but was called like a command".into(),

@@ -1,6 +1,7 @@
 //! Runs a procedure: lets the guest take a step, carries out the calls that it waits for, and
 //! repeats that until it has a result. A waiting procedure holds no vnode and no thread.
 
+mod accounting;
 mod calls;
 mod concurrent;
 mod guarded;
@@ -19,7 +20,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Candidate, Execution, Log, Round};
 use vnode::runaways::{self, Ending, Verdict};
@@ -265,7 +265,9 @@ async fn begin(
         additions: candidate.as_ref().and_then(Candidate::additions),
     };
     // A procedure is never probed, because it may have written before it is cut short.
-    let mut permit = version.runaways.admit(number, || digest_of(&log));
+    let mut permit = version
+        .runaways
+        .admit(number, || accounting::digest_of(&log));
     // The compute threads already contain the runaways of a service that may use them.
     permit.take_if(|_| runtime.view().map().compute_ms(service.name()).is_some());
     if permit
@@ -310,31 +312,12 @@ async fn begin(
     if let Liveness::Query(query) = &invoke.liveness {
         query.note_personal(procedure.serving.is_personal());
     }
-    count(
-        &version,
-        (invoke.executor, number),
-        &outcome,
-        procedure.serving.time_in_guest(),
-    );
-    outcome
-}
-
-/// Counts a procedure for its guest version, so that the gate of a rollout sees its failures.
-fn count(
-    version: &GuestVersion,
-    (executor, number): (Option<usize>, u16),
-    outcome: &Result<Outcome, Failure>,
-    took: Duration,
-) {
     let ended = outcome
         .as_ref()
         .map_or_else(Failure::ended, |one| outcome_of(one.reply()));
-    if let Some(stats) = version
-        .stats(executor.unwrap_or(0))
-        .get(usize::from(number))
-    {
-        stats.count(ended, took);
-    }
+    let took = procedure.serving.time_in_guest();
+    accounting::count(&version, (invoke.executor, number), ended, took);
+    outcome
 }
 
 /// A procedure that has begun. It finishes on the guest version on which it began.
@@ -509,16 +492,8 @@ impl Procedure<'_> {
     /// Logs a failure of the guest, and converts it to an error reply.
     fn report(&self, error: GuestError, host: &Calls<'_>) -> Failure {
         let (version, name) = (self.serving.version(), &self.log.name);
-        let backtrace = error.backtrace().map(tracing::field::display);
+        accounting::record_failure((self.service, version), (self.number, &self.log), &error);
         let service = self.service.name();
-        tracing::error!(service, procedure = name, %error, backtrace, "a procedure failed");
-        self.service.log.failure(None, version.version(), &error);
-        self.service.guest_stats.count_failure(&error);
-        version.note_failure(self.number);
-        if error == GuestError::Deadline {
-            let (call, budget) = (digest_of(&self.log), version.guest.limits().command_budget);
-            version.runaways.note_timeout(self.number, call, budget);
-        }
         let limit = self
             .serving
             .long_budget()
@@ -541,17 +516,6 @@ impl Procedure<'_> {
                 code: "GUESTTRAP".into(),
                 message: format!("{name} failed: {other}"),
             },
-        }
-    }
-}
-
-/// Identifies a call of a procedure by its caller and its input.
-fn digest_of(log: &Log) -> u64 {
-    let caller = log.context.caller.as_deref().unwrap_or_default().as_bytes();
-    match &log.input {
-        Input::Args(args) => runaways::digest(args.iter().map(Vec::as_slice).chain([caller])),
-        Input::Request(one) => {
-            runaways::digest([one.path.as_bytes(), one.query.as_bytes(), &one.body, caller])
         }
     }
 }

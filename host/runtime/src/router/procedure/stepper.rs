@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
-use vnode::service::Service;
+use vnode::service::{Ended, Service};
 use vnode_wasm::app::{Progress, watch_identity};
 use vnode_wasm::{GuestError, interrupt_without};
 
+use super::accounting;
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, lower_priority, run_on_own_thread};
 
@@ -222,7 +223,6 @@ impl<'a> Stepper<'a> {
             if !matches!(done.step, Err(GuestError::Deadline)) {
                 return Ok(done);
             }
-            self.version.procedures.note_long(self.number);
         }
         self.compute(log, long).await
     }
@@ -272,29 +272,40 @@ impl<'a> Stepper<'a> {
             .map_or_else(|| self.number.to_string(), |address| address.to_string())
     }
 
+    /// Runs a round on a private thread. The round is judged there, because the caller may have
+    /// left or timed out by its end.
     async fn step_on_thread(
         &mut self,
         log: &Arc<Log>,
         budget: Duration,
     ) -> Result<Metered, GuestError> {
-        let mut execution = self.take_execution();
-        let (log, service) = (Arc::clone(log), Arc::clone(self.service));
+        let (mut execution, waiter) = (self.take_execution(), Arc::new(()));
+        let (log, service, number) = (Arc::clone(log), Arc::clone(self.service), self.number);
         let slot = self.slot.filter(|_| self.failures < FAILURES_MAX);
+        let may_compute = self.long_budget().is_some_and(|long| long > budget);
+        let awaited = Arc::downgrade(&waiter);
         let work = move || {
-            (
-                metered(&service, || {
-                    execution.step_private(&log, slot, budget).map(Some)
-                }),
-                execution,
-            )
+            let done = metered(&service, || {
+                execution.step_private(&log, slot, budget).map(Some)
+            });
+            let version = execution.version();
+            // These threads compete for cores, so wall-clock time would prolong the isolation.
+            if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
+                version.procedures.isolate(number);
+            }
+            match &done.step {
+                Err(GuestError::Deadline) if may_compute => version.procedures.note_long(number),
+                Err(error) if awaited.strong_count() == 0 => {
+                    accounting::record_failure((&service, version), (number, &log), error);
+                    accounting::count(version, (None, number), Ended::Error, done.took);
+                }
+                _ => {}
+            }
+            (done, execution)
         };
         let (done, execution) = self.on_own_thread(work).await?;
         if execution.is_concurrent() {
             self.release_permit(execution.private_bytes());
-        }
-        // These threads compete for cores, so wall-clock time would keep a busy procedure isolated.
-        if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
-            self.version.procedures.isolate(self.number);
         }
         self.execution = Some(execution);
         Ok(done)

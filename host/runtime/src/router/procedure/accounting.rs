@@ -1,0 +1,54 @@
+//! Records how procedures end, for the log, the status, the breaker and a rollout's gate.
+
+use std::time::Duration;
+
+use vnode::guest_version::GuestVersion;
+use vnode::procedure::Log;
+use vnode::runaways;
+use vnode::service::{Ended, Service};
+use vnode_wasm::GuestError;
+use vnode_wasm::app::Input;
+
+/// Counts a procedure for its guest version, so that the gate of a rollout sees its failures.
+pub(super) fn count(
+    version: &GuestVersion,
+    (executor, number): (Option<usize>, u16),
+    ended: Ended,
+    took: Duration,
+) {
+    let stats = version.stats(executor.unwrap_or(0));
+    if let Some(stats) = stats.get(usize::from(number)) {
+        stats.count(ended, took);
+    }
+}
+
+/// Records that the guest has trapped or exceeded a limit.
+pub(super) fn record_failure(
+    (service, version): (&Service, &GuestVersion),
+    (number, log): (u16, &Log),
+    error: &GuestError,
+) {
+    let backtrace = error.backtrace().map(tracing::field::display);
+    let (name, procedure) = (service.name(), &log.name);
+    tracing::error!(service = name, procedure, %error, backtrace, "a procedure failed");
+    service.log.failure(None, version.version(), error);
+    service.guest_stats.count_failure(error);
+    version.note_failure(number);
+    if *error == GuestError::Deadline {
+        let budget = version.guest.limits().command_budget;
+        version
+            .runaways
+            .note_timeout(number, digest_of(log), budget);
+    }
+}
+
+/// Identifies a call of a procedure by its caller and its input.
+pub(super) fn digest_of(log: &Log) -> u64 {
+    let caller = log.context.caller.as_deref().unwrap_or_default().as_bytes();
+    match &log.input {
+        Input::Args(args) => runaways::digest(args.iter().map(Vec::as_slice).chain([caller])),
+        Input::Request(one) => {
+            runaways::digest([one.path.as_bytes(), one.query.as_bytes(), &one.body, caller])
+        }
+    }
+}
