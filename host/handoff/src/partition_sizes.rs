@@ -58,7 +58,23 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
             }
         }
     }
+    add_strong_copies(runtime, &mut sizes);
     sizes
+}
+
+/// Adds each local copy of a strong range to the first of these partitions at or after the range,
+/// which is normally the one that places the copy on this node.
+fn add_strong_copies(runtime: &Runtime, sizes: &mut PartitionSizes) {
+    let is_strong = |index| runtime.service_at(index).is_some_and(|one| one.is_strong());
+    let cells = runtime.scheduler.cells().views(runtime.ring_size());
+    for cell in cells.filter(|cell| is_strong(cell.service)) {
+        let mut from_range = sizes.range(cell.partition..).chain(sizes.iter());
+        let placing = from_range.next().map(|(partition, _)| *partition);
+        if let Some(size) = placing.and_then(|partition| sizes.get_mut(&partition)) {
+            size.objects += cell.figures.store.live;
+            size.bytes += cell.figures.store.bytes;
+        }
+    }
 }
 
 /// The average size of the ranges that a vnode stores.

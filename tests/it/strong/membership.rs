@@ -97,3 +97,23 @@ fn the_ring_grows_and_shrinks_under_load() {
     }
     load.verdict().require();
 }
+
+#[test]
+fn a_plan_counts_the_copies_of_strong_services() {
+    let mut cluster = Cluster::of_redis(3, "sharded", &["--ring-size", "16"]);
+    cluster.seated();
+    for key in 0..100 {
+        let command = format!("redis.SET k{key} v");
+        assert_eq!(retry(cluster.node(1), &command), Reply::ok());
+    }
+    let plan = |cluster: &Cluster| cluster.node(1).json("/v1/plan");
+    cluster.node(1).must(&["cluster", "resize", "32"]);
+    eventually("three copies of each key", || {
+        (plan(&cluster)["resize"]["objects"] == 300).then_some(())
+    });
+    cluster.node(1).must(&["cluster", "clear"]);
+    let fourth = cluster.add(&[]);
+    cluster.join(fourth);
+    let moved = plan(&cluster)["total"]["objects"].as_u64().unwrap();
+    assert!((1..=150).contains(&moved), "{moved}");
+}
