@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use serde_json::json;
-use tests::resp::Reply;
+use tests::resp::{Reply, line};
 use tests::site::Site;
 use tests::socket::Socket;
 use tests::{Cluster, Node, eventually};
@@ -180,6 +180,27 @@ fn a_procedure_that_never_ends_is_refused_and_named_even_if_its_callers_give_up_
         let log = node.must(&["logs", "desk"]);
         assert!(log.contains("exceeded its time budget"), "{log}");
     }
+}
+
+#[test]
+fn procedures_that_exceed_their_rounds_or_their_time_are_reported() {
+    let cluster = node_with_short_budget();
+    let node = cluster.node(1);
+    deploy(node, "desk", &[]);
+    await_in_sync(&cluster);
+    let mut waiting = node.client();
+    waiting.send(&line("HOLD held gate"));
+    let named = "commands_failing desk.ADD_OFTEN";
+    eventually(named, || {
+        assert!(node.client().run("ADD_OFTEN a 257").is_error("TOOBIG"));
+        problems(node)
+            .into_iter()
+            .find(|one| one.starts_with(named))
+    });
+    assert!(waiting.reply().is_error("TIMEOUT"));
+    let log = node.must(&["logs", "desk"]);
+    assert!(log.contains("ADD_OFTEN exceeds the limit"), "{log}");
+    assert!(log.contains("HOLD failed: no answer within 30s"), "{log}");
 }
 
 #[test]

@@ -175,7 +175,9 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke, options: RequestOption
                 }
             }
         }
-        Err(Failure::Timeout { within, limit })
+        let failure = Failure::Timeout { within, limit };
+        accounting::record_timeout(runtime, target, &failure);
+        Err(failure)
     })
 }
 
@@ -483,10 +485,13 @@ impl Procedure<'_> {
     }
 
     fn too_big(&self, limit: &str) -> Failure {
-        Failure::TooBig(format!(
+        let why = format!(
             "{} exceeds the limit of {limit} for one procedure; its earlier calls have taken effect",
             self.log.name
-        ))
+        );
+        let (version, error) = (self.serving.version(), GuestError::TooBig(why.clone()));
+        accounting::record_failure((self.service, version), (self.number, &self.log), &error);
+        Failure::TooBig(why)
     }
 
     /// Logs a failure of the guest, and converts it to an error reply.

@@ -320,7 +320,8 @@ fn refused(code: String, message: String) -> Problem {
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
-            "the command may have run; check its effect before sending it again",
+            "the command may have run; repeat it with the same Idempotency-Key, or else check its \
+             effect before sending it again",
         ),
         "CROSSSLOT" => (
             StatusCode::UNPROCESSABLE_ENTITY,

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::Log;
 use vnode::runaways;
 use vnode::service::{Ended, Service};
+use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::GuestError;
 use vnode_wasm::app::Input;
+
+use crate::Runtime;
 
 /// Counts a procedure for its guest version, so that the gate of a rollout sees its failures.
 pub(super) fn count(
@@ -39,6 +43,18 @@ pub(super) fn record_failure(
         version
             .runaways
             .note_timeout(number, digest_of(log), budget);
+    }
+}
+
+/// Records that a procedure has waited beyond its time limit.
+pub(super) fn record_timeout(runtime: &Runtime, target: GuestCommand, failure: &Failure) {
+    let table = runtime.registry.command_table();
+    if let Some(service) = runtime.service_at(target.service)
+        && let Some((version, spec)) = table.procedure_version(target).zip(table.spec(target))
+    {
+        let line = format!("{} failed: {failure}", spec.name);
+        service.log.line(None, tracing::Level::ERROR, &line);
+        version.note_failure(u16::try_from(target.command).unwrap_or(u16::MAX));
     }
 }
 
