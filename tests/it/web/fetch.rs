@@ -4,6 +4,7 @@
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::thread::spawn;
+use std::time::Instant;
 
 use serde_json::json;
 use tests::peer::{LAST_CHUNK, Listener, Peer};
@@ -251,6 +252,24 @@ fn a_fetch_is_aborted_when_nobody_wants_it_or_it_is_no_longer_allowed() {
         &format!("service set relay --deny-http {}", relay.endpoint.url),
     );
     assert_breaks(plain);
+}
+
+#[test]
+fn procedures_that_are_stopped_after_their_clients_have_left_are_reported() {
+    let relay = Relay::start();
+    let (begun, mut silent_endpoints) = (Instant::now(), Vec::new());
+    let failing = eventually("the status names the route", || {
+        // One client a second, because the status ignores a single burst of failures.
+        if silent_endpoints.len() as u64 <= begun.elapsed().as_secs() {
+            let client = relay.request("GET /patient", &[]);
+            silent_endpoints.push(relay.endpoint.accept());
+            drop(client);
+        }
+        problem(&relay.node, "commands_failing")
+    });
+    assert_has(&failing, "relay.WEB.PATIENT");
+    let log = host(&relay.node, "logs relay");
+    assert_has(&log, "the time limit after the client has left");
 }
 
 #[test]

@@ -10,14 +10,13 @@ pub(crate) mod keys;
 mod query;
 mod step;
 mod stepper;
+mod time_limit;
 
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::memory_budget::Reservation;
@@ -36,6 +35,7 @@ pub use self::query::QueryRun;
 pub use self::step::StepRun;
 pub(crate) use self::step::StepWriter;
 use self::stepper::Stepper;
+use self::time_limit::TimeLimit;
 use crate::Runtime;
 use crate::observe::overloads::Cause;
 use crate::observe::slow_log::{SlowTimer, full_name};
@@ -49,9 +49,6 @@ use crate::router::{reply, retry, route};
 const ROUNDS_MAX: usize = 256;
 const CALLS_MAX: usize = 4096;
 const LOG_BYTES_MAX: usize = 16 << 20;
-const TIME_MAX: Duration = Duration::from_secs(30);
-/// How often conflicts renew the time limit, which suffices for a run with reserved entities.
-const RENEWALS_MAX: u32 = 4;
 /// The memory that a procedure is assumed to need besides its log.
 const BASE_BYTES: usize = 32 << 10;
 /// How many calls of a round are in flight at once.
@@ -136,14 +133,6 @@ impl Outcome {
     }
 }
 
-/// What a procedure has done that affects its time limit.
-#[derive(Default)]
-struct Course {
-    is_concurrent: AtomicBool,
-    /// Whether a conflict has made it run again since the limit was last checked.
-    has_rerun: AtomicBool,
-}
-
 type Running<'a> = Pin<Box<dyn Future<Output = Result<Outcome, Failure>> + Send + 'a>>;
 
 /// Runs a procedure, whose commands to causal services get the quorums of `options`. The future is
@@ -154,48 +143,26 @@ pub(crate) fn run(runtime: &Arc<Runtime>, invoke: Invoke, options: RequestOption
             return Err(Failure::Draining);
         }
         route::check_membership(runtime)?;
-        let (begun, course) = (Instant::now(), Course::default());
-        let (target, is_step) = (invoke.target, matches!(invoke.liveness, Liveness::Step(_)));
-        // A run of a live query holds one of the node's permits, even if it signs URLs.
-        let may_last = !matches!(invoke.liveness, Liveness::Query(_));
-        let mut running = pin!(begin(runtime, invoke, options, &course));
-        if let Ok(finished) = timeout_at(begun + TIME_MAX, &mut running).await {
-            return finished;
+        let (limit, executor) = (TimeLimit::of(&invoke), invoke.executor);
+        // The procedure outlives its future, which the time limit may drop.
+        let mut procedure = None;
+        let outcome = {
+            let running = pin!(begin(runtime, invoke, options, &limit, &mut procedure));
+            limit.enforce(runtime, running).await
+        };
+        if let Some(procedure) = procedure {
+            procedure.record_end(executor, &outcome);
         }
-        let within = time_limit(runtime, target, is_step);
-        let mut limit = "the time limit of a procedure that keeps meeting conflicts";
-        for periods in 1..=1 + RENEWALS_MAX {
-            match timeout_at(begun + periods * within, &mut running).await {
-                Ok(finished) => return finished,
-                Err(_) if may_last && course.is_concurrent.load(Relaxed) => return running.await,
-                Err(_) if course.has_rerun.swap(false, Relaxed) => {}
-                Err(_) => {
-                    limit = "the time limit of a procedure";
-                    break;
-                }
-            }
-        }
-        let failure = Failure::Timeout { within, limit };
-        accounting::record_timeout(runtime, target, &failure);
-        Err(failure)
+        outcome
     })
 }
 
-/// How long a procedure may last unless it is concurrent. A long computation may have to queue.
-fn time_limit(runtime: &Runtime, target: GuestCommand, is_step: bool) -> Duration {
-    let service = runtime.service_at(target.service);
-    let compute_ms = service.and_then(|one| runtime.view().map().compute_ms(one.name()));
-    match is_step {
-        true => concurrent::LIFETIME,
-        false => TIME_MAX + 10 * Duration::from_millis(compute_ms.unwrap_or(0)),
-    }
-}
-
-async fn begin(
-    runtime: &Arc<Runtime>,
+async fn begin<'a>(
+    runtime: &'a Arc<Runtime>,
     invoke: Invoke,
     options: RequestOptions,
-    course: &Course,
+    time_limit: &'a TimeLimit,
+    procedure: &mut Option<Procedure<'a>>,
 ) -> Result<Outcome, Failure> {
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
@@ -282,21 +249,21 @@ async fn begin(
     if version.procedures.is_tracked(number) {
         calls.track_reads();
     }
-    let mut procedure = Procedure {
+    let procedure = procedure.insert(Procedure {
         runtime,
         service,
-        course,
+        time_limit,
         number,
         memory: version.procedures.reserve(invoke.address),
         serving: stepper(Execution::new(Arc::clone(&version))),
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         log: Arc::new(log),
-    };
+        is_streaming: false,
+    });
     let outcome = match procedure.run_rounds(&calls).await {
         Ok(Next::Finished(outcome)) => Ok(outcome),
         Ok(Next::Round(round)) => {
-            // A live query keeps the time limit of an ordinary procedure.
-            course.is_concurrent.store(calls.query().is_none(), Relaxed);
+            time_limit.note_concurrent();
             calls.release_entities();
             version.procedures.note_concurrent(number);
             spans::note_long_wait();
@@ -314,11 +281,6 @@ async fn begin(
     if let Liveness::Query(query) = &invoke.liveness {
         query.note_personal(procedure.serving.is_personal());
     }
-    let ended = outcome
-        .as_ref()
-        .map_or_else(Failure::ended, |one| outcome_of(one.reply()));
-    let took = procedure.serving.time_in_guest();
-    accounting::count(&version, (invoke.executor, number), ended, took);
     outcome
 }
 
@@ -326,13 +288,15 @@ async fn begin(
 struct Procedure<'a> {
     runtime: &'a Runtime,
     service: &'a Service,
-    course: &'a Course,
+    time_limit: &'a TimeLimit,
     number: u16,
     log: Arc<Log>,
     memory: Reservation,
     serving: Stepper<'a>,
     /// The new version of a guarded rollout, until its steps differ.
     candidate: Option<(Stepper<'a>, Candidate)>,
+    /// Whether its response had begun when its time limits were last checked.
+    is_streaming: bool,
 }
 
 /// What follows a step of the guest.
@@ -434,7 +398,7 @@ impl Procedure<'_> {
                 let _ = self
                     .memory
                     .resize(self.memory.bytes().saturating_sub(sizes.sum()));
-                self.course.has_rerun.store(true, Relaxed);
+                self.time_limit.note_rerun();
                 self.serving.rewind();
                 self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
                 Ok(covered)

@@ -6,12 +6,33 @@ use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::procedure::Log;
 use vnode::runaways;
+use vnode::service::traffic::outcome_of;
 use vnode::service::{Ended, Service};
-use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::GuestError;
 use vnode_wasm::app::Input;
 
-use crate::Runtime;
+use super::{Outcome, Procedure};
+
+impl Procedure<'_> {
+    /// Counts the outcome, and reports it if any of the host's time limits has caused it.
+    pub(super) fn record_end(&self, executor: Option<usize>, outcome: &Result<Outcome, Failure>) {
+        let version = self.serving.version();
+        if let Err(failure @ Failure::Timeout { .. }) = outcome {
+            let line = format!("{} failed: {failure}", self.log.name);
+            self.service.log.line(None, tracing::Level::ERROR, &line);
+            // A stream may be endless by design, so only the log reports its end.
+            if !self.is_streaming {
+                version.note_failure(self.number);
+            }
+        }
+        // The gate tolerates no `Ended::Timeout`, but clients and other services cause long waits.
+        let ended = outcome
+            .as_ref()
+            .map_or(Ended::Error, |one| outcome_of(one.reply()));
+        let took = self.serving.time_in_guest();
+        count(version, (executor, self.number), ended, took);
+    }
+}
 
 /// Counts a procedure for its guest version, so that the gate of a rollout sees its failures.
 pub(super) fn count(
@@ -43,18 +64,6 @@ pub(super) fn record_failure(
         version
             .runaways
             .note_timeout(number, digest_of(log), budget);
-    }
-}
-
-/// Records that a procedure has waited beyond its time limit.
-pub(super) fn record_timeout(runtime: &Runtime, target: GuestCommand, failure: &Failure) {
-    let table = runtime.registry.command_table();
-    if let Some(service) = runtime.service_at(target.service)
-        && let Some((version, spec)) = table.procedure_version(target).zip(table.spec(target))
-    {
-        let line = format!("{} failed: {failure}", spec.name);
-        service.log.line(None, tracing::Level::ERROR, &line);
-        version.note_failure(u16::try_from(target.command).unwrap_or(u16::MAX));
     }
 }
 

@@ -21,9 +21,10 @@ use vnode_wasm::app::Operation;
 
 use super::calls::Calls;
 use super::query::check_operation;
+use super::time_limit::TIME_MAX;
 use super::{
     BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, ROUNDS_MAX,
-    TIME_MAX, size_of_call, size_of_input,
+    size_of_call, size_of_input,
 };
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(3600);
@@ -291,6 +292,7 @@ impl Procedure<'_> {
                         if open.has_read_for(TIME_MAX) {
                             host.release_entities();
                         }
+                        self.is_streaming = open.operations.has_responded();
                         clocks.check(&mut open.operations, self.reason_to_stop())?;
                     }
                     results = self.wait_for(results) => break results,
