@@ -48,6 +48,17 @@ fn a_route_that_adds_an_undeclared_field_after_the_rollout_is_done_is_announced(
 }
 
 #[test]
+fn a_procedure_that_keeps_failing_in_the_old_version_is_reported_while_the_guard_is_on() {
+    let (node, _) = desk(&[]);
+    assert_has(&upgrade(&node, "desk", "desk-other", ""), "still guarded");
+    let failing = eventually("the status names the procedure", || {
+        assert!(node.client().run("desk.FAIL trap").is_error("GUESTTRAP"));
+        problem(&node, "commands_failing")
+    });
+    assert_has(&failing, "desk.FAIL");
+}
+
+#[test]
 fn a_procedure_finishes_although_its_version_is_replaced() {
     let ((node, _), hold) = (desk(&[]), line("HOLD held gate"));
     let (mut waiting, mut client) = (node.client(), node.client());

@@ -1,7 +1,10 @@
 //! The health problems of queues and quotas that keep refusing or delaying work, and of work
 //! that keeps failing or renewing itself.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
+use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_api::text::count;
 use vnode_ring::{PartitionId, View};
@@ -62,16 +65,15 @@ fn stuck_transactions(service: &Service) -> Option<Problem> {
 }
 
 fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
-    let (name, table) = (service.name(), runtime.registry.command_table());
-    let version = table.guest_version(service.index.into())?;
-    let (command, how, remedy) = match version.failing_command() {
+    let (name, versions) = (service.name(), running_versions(runtime, service));
+    let (command, how, remedy) = match versions.iter().find_map(|one| one.failing_command()) {
         Some(command) => (
             command,
             "trapping, exceeding a limit or failing to fetch",
             "fix the guest or its endpoint",
         ),
         None => (
-            version.unindexed_command()?,
+            versions.iter().find_map(|one| one.unindexed_command())?,
             "answering INDEXING",
             "list the table in the application's `indexes`",
         ),
@@ -79,6 +81,17 @@ fn failing_command(runtime: &Runtime, service: &Service) -> Option<Problem> {
     let text = format!("{name}.{command} keeps {how}");
     let hint = format!("`host logs {name}` shows the failures; {remedy}, or roll back");
     Some(Problem::new("commands_failing", text, hint).about(name))
+}
+
+/// The version in the command table, and both versions of a rollout in progress.
+fn running_versions(runtime: &Runtime, service: &Service) -> Vec<Arc<GuestVersion>> {
+    let (view, table) = (runtime.view(), runtime.registry.command_table());
+    let versions = view.map().versions().get(service.name());
+    let rollout = versions.and_then(|versions| versions.under_way());
+    let releases = rollout.into_iter().flat_map(|one| [&one.from, &one.to]);
+    let in_rollout = releases.filter_map(|release| service.guest_version(&release.digest));
+    let offered = table.guest_version(service.index.into()).cloned();
+    offered.into_iter().chain(in_rollout).collect()
 }
 
 fn failing_tasks(view: &View, service: &Service) -> Option<Problem> {
