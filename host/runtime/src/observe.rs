@@ -12,6 +12,8 @@ pub mod spans;
 
 use std::sync::Arc;
 
+use vnode::service::Service;
+
 use self::counters::{Refusals, ReplicaRequests};
 use self::hot_keys::HotKeys;
 use self::slow_log::SlowLog;
@@ -37,4 +39,10 @@ impl Observations {
             replica_requests: (0..executors).map(|_| Arc::default()).collect(),
         }
     }
+}
+
+/// Writes a warning to the node's log and to that of `host logs`, which is only kept in memory.
+pub(crate) fn warn(service: &Service, line: &str) {
+    tracing::warn!(service = service.name(), "{line}");
+    service.log.line(None, tracing::Level::WARN, line);
 }

@@ -268,8 +268,9 @@ fn procedures_that_are_stopped_after_their_clients_have_left_are_reported() {
         problem(&relay.node, "commands_failing")
     });
     assert_has(&failing, "relay.WEB.PATIENT");
-    let log = host(&relay.node, "logs relay");
-    assert_has(&log, "the time limit after the client has left");
+    let limit = "the time limit after the client has left";
+    assert_has(&host(&relay.node, "logs relay"), limit);
+    relay.node.await_printed(limit, 1);
 }
 
 #[test]

@@ -7,8 +7,8 @@ use vnode::service::Service;
 use vnode_replica::tasks::{Action, Chain, Kind, StoredTask};
 use vnode_workflow::tasks::Attempt;
 
-use crate::Runtime;
 use crate::observe::overloads::{Cause, origin_of};
+use crate::{Runtime, observe};
 
 /// The longest backoff of a task.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ pub(super) fn log_failing_step(
         return;
     };
     let line = format!("workflow {} keeps failing in its {step}", id.escape_ascii());
-    service.log.line(None, tracing::Level::WARN, &line);
+    observe::warn(service, &line);
 }
 
 /// Reports a task that starts if its chain is endless. Returns the chain for its command.

@@ -12,6 +12,7 @@ use vnode_wasm::GuestError;
 use vnode_wasm::app::Input;
 
 use super::{Outcome, Procedure};
+use crate::observe;
 
 impl Procedure<'_> {
     /// Counts the outcome, and reports it if any of the host's time limits has caused it.
@@ -19,7 +20,7 @@ impl Procedure<'_> {
         let version = self.serving.version();
         if let Err(failure @ Failure::Timeout { .. }) = outcome {
             let line = format!("{} failed: {failure}", self.log.name);
-            self.service.log.line(None, tracing::Level::ERROR, &line);
+            observe::warn(self.service, &line);
             // A stream may be endless by design, so only the log reports its end.
             if !self.is_streaming {
                 version.note_failure(self.number);

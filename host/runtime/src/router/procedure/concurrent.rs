@@ -26,6 +26,7 @@ use super::{
     BASE_BYTES, CALLS_AT_ONCE, CALLS_MAX, LOG_BYTES_MAX, Next, Outcome, Procedure, ROUNDS_MAX,
     size_of_call, size_of_input,
 };
+use crate::observe;
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(3600);
 /// How often a procedure checks its time limits, its node and its service's policy.
@@ -352,7 +353,7 @@ impl Procedure<'_> {
             (false, true) => format!("{name} failed: {error}"),
             (false, false) => return,
         };
-        self.service.log.line(None, tracing::Level::WARN, &line);
+        observe::warn(self.service, &line);
     }
 
     fn is_log_full(&self, bytes: usize, is_streaming: bool) -> bool {
