@@ -194,6 +194,7 @@ s3-test: nodes
 
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
+	@tests/libraries/install.sh
 	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate
 	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(SIMULATIONS) -- linearizable_under_random_faults
 	@SIM_SEEDS=$${TRANSACTION_SEEDS:-100} $(SIMULATIONS) -- serializable_under_random_faults
