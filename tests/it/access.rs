@@ -16,7 +16,7 @@ use tests::resp::{Client, Reply};
 use tests::{Node, PATIENCE, text};
 
 /// A user with a password, and a token for HTTP.
-struct User {
+pub(crate) struct User {
     name: String,
     password: String,
     token: String,
@@ -31,11 +31,11 @@ impl User {
     };
 
     /// Adds the first user, an admin, which turns access control on.
-    fn first(node: &Node) -> User {
+    pub(crate) fn first(node: &Node) -> User {
         User::ANONYMOUS.add(node, "root", "--role admin")
     }
 
-    fn add(&self, node: &Node, name: &str, flags: &str) -> User {
+    pub(crate) fn add(&self, node: &Node, name: &str, flags: &str) -> User {
         let mut user = User {
             name: name.into(),
             password: format!("secret-of-{name}"),
@@ -53,7 +53,7 @@ impl User {
     }
 
     /// Runs the CLI as this user, passing the password in an environment variable.
-    fn cli(&self, node: &Node, words: &str, input: &str) -> Output {
+    pub(crate) fn cli(&self, node: &Node, words: &str, input: &str) -> Output {
         let mut stdin = tempfile::tempfile().unwrap();
         stdin.write_all(input.as_bytes()).unwrap();
         stdin.rewind().unwrap();

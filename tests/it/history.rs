@@ -33,7 +33,7 @@ fn changes(node: &Node, service: &str) -> Vec<Value> {
 }
 
 /// The time of an entity's latest change. The changes that follow get a later time.
-fn moment(node: &Node, entity: &str) -> String {
+pub(crate) fn moment(node: &Node, entity: &str) -> String {
     let history = json_of(node, &format!("entity history {entity}"));
     history["changes"][0]["time"].as_str().unwrap().into()
 }

@@ -77,6 +77,11 @@ impl<'a> Audit<'a> {
         Ok(record)
     }
 
+    /// Whether the new version gives the record in a row another primary key.
+    pub fn moves(&self, row: &[u8], answer: &Answer) -> bool {
+        matches!(answer, Ok(record) if record.key != self.primary_key(row))
+    }
+
     /// Names a record if it has a unique value of one that was given here before.
     pub fn duplicate(&mut self, record: &Reading) -> Option<String> {
         let (declared, hasher) = (

@@ -54,6 +54,9 @@ pub struct Notes {
     /// The revision of each index whose values have changed. It is part of the stored name, so no
     /// version uses entries that another function has computed.
     pub revisions: BTreeMap<String, String>,
+    /// The revision of the function that computes the primary keys. Empty until those change.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key_revision: String,
     /// The fields whose defaults are computed, such as the current time. A repair stores those.
     pub computed: BTreeSet<String>,
     /// The paths of the fields that this version removes. A repair drops them once it is finalized.

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::key::{self, BYTES, Part, TEXT};
+use crate::moving::Keys;
 use crate::{Declaration, Entity, Result, Stop, Table};
 
 /// The kinds of a table's rows.
@@ -90,6 +91,9 @@ pub(crate) struct Header {
     /// duplicates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unchecked_from: Option<HexKey>,
+    /// Which function has computed the primary keys.
+    #[serde(default, skip_serializing_if = "Keys::is_first")]
+    pub(crate) keys: Keys,
 }
 
 /// The Python SDKs before 0.1.4 reject any further field here.
@@ -108,6 +112,16 @@ pub(crate) struct StoredIndex {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub(crate) struct HexKey(pub(crate) Vec<u8>);
+
+impl HexKey {
+    /// Moves a mark on to `next`, if it is among the visited keys from `from` to before `next`.
+    pub(crate) fn advance(mark: &mut Option<HexKey>, from: &[u8], next: Option<&[u8]>) {
+        let is_passed = |key: &HexKey| from <= &*key.0 && next.is_none_or(|next| &*key.0 < next);
+        if mark.as_ref().is_some_and(is_passed) {
+            *mark = next.map(|key| HexKey(key.to_vec()));
+        }
+    }
+}
 
 impl From<String> for HexKey {
     fn from(hex: String) -> HexKey {
@@ -168,6 +182,7 @@ impl Header {
             dropped: self.dropped.iter().copied().chain(dropped).collect(),
             indexes,
             unchecked_from,
+            keys: self.keys.adapted(declared, self.count),
         }
     }
 
@@ -182,11 +197,7 @@ impl Header {
     pub(crate) fn advance(&mut self, from: &[u8], next: Option<&[u8]>) {
         let lacking = self.indexes.iter_mut().map(|one| &mut one.lacks_from);
         for mark in lacking.chain([&mut self.unchecked_from]) {
-            let is_passed =
-                |key: &HexKey| from <= &*key.0 && next.is_none_or(|next| &*key.0 < next);
-            if mark.as_ref().is_some_and(is_passed) {
-                *mark = next.map(|key| HexKey(key.to_vec()));
-            }
+            HexKey::advance(mark, from, next);
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - `write` changes one record. It uses `entries` for the indexes, `sharing` for the shared ones,
 //!   and `fields` to keep the fields that the guest does not know.
 //! - `fill` completes indexes in steps, and [`repair`] checks whole tables after a deploy.
+//! - `moving` moves the records whose primary keys a deploy has changed.
 //! - [`audit`] compares stored records with a version before that is deployed.
 
 #![doc(hidden)]
@@ -21,6 +22,7 @@ mod fields;
 mod fill;
 mod key;
 mod layout;
+mod moving;
 mod numbers;
 mod query;
 pub mod repair;

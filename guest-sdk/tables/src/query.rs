@@ -106,6 +106,7 @@ impl<'t> Table<'t, '_> {
     /// The first records of a selection.
     pub fn query(&mut self, selection: &Selection) -> Result<Page> {
         let Some(position) = selection.index else {
+            self.require_moved()?;
             return self.page(&self.layout.key(&[RECORD], &[]), selection);
         };
         let header = self.header()?;
@@ -117,6 +118,7 @@ impl<'t> Table<'t, '_> {
 
     /// The stored key and the bytes of the record that a caller's key means.
     pub(crate) fn locate(&mut self, key: &[u8]) -> Result<Option<Row>> {
+        self.require_moved()?;
         if let Some(record) = self.row(&self.layout.record(key))? {
             return Ok(Some((key.to_vec(), record)));
         }

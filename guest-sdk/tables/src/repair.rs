@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::entries::Values;
 use crate::fill::STEP_BYTES;
 use crate::key::{self, Part};
 use crate::layout::{COUNTER, DUPLICATE, ENTRY, Header, HexKey, INDEX, MEMO, SHARED, StoredIndex};
+use crate::moving::Occupants;
 use crate::sharing::{self, Entries};
-use crate::{Answer, Declaration, Message, Reading, Result, Session, Span, Table, fields, write};
+use crate::{Answer, Declaration, Message, Reading, Result, Session, Span, Table, fields};
 
 /// The command that takes a step.
 const FILL: &str = "INDEX.FILL";
@@ -176,8 +176,10 @@ impl Table<'_, '_> {
             Stage::Records => {
                 work.has_asked = true;
                 let next = self.repair_records(&mut header, cursor)?;
+                header.keys.advance(&from, next.as_deref());
                 // Another version may have dropped an index behind the cursor meanwhile.
                 next.or_else(|| header.unfinished_from())
+                    .or_else(|| header.keys.unmoved_from())
             }
             Stage::Dropped => {
                 self.clear_dropped(&mut header)?;
@@ -212,9 +214,11 @@ impl Table<'_, '_> {
             return Ok(next);
         }
         let answers = self.ask(rows.iter().map(|(_, one)| one.as_slice()), None)?;
+        let mut occupants = self.occupants(&rows, &answers)?;
         for ((key, stored), answer) in rows.into_iter().zip(answers) {
             header.advance(&from, Some(&key::successor(&key)));
-            if !self.repair_record(header, cursor, (&key, stored), &answer)? {
+            occupants.remove(&key);
+            if !self.repair_record(header, cursor, (&key, stored), &answer, &mut occupants)? {
                 return Ok(Some(key));
             }
         }
@@ -222,20 +226,22 @@ impl Table<'_, '_> {
         Ok(next)
     }
 
-    /// Returns false if the step has no room for all messages of the record.
+    /// Returns false if the next step must visit this key again: there was no room for all messages
+    /// of the record, or another record has taken its place.
     fn repair_record(
         &mut self,
         header: &Header,
         cursor: &mut Cursor,
         (key, stored): (&[u8], Vec<u8>),
         answer: &Answer,
+        occupants: &mut Occupants,
     ) -> Result<bool> {
         let (mut key, mut problem, mut wanted) = (key, None, Entries::new());
-        let mut messages_max = STEP_MESSAGES;
+        let (mut messages_max, mut has_swapped) = (STEP_MESSAGES, false);
         if let Ok(record) = answer {
             let stored = self.rewrite(key, stored, record, cursor.drops);
             if record.key != key {
-                problem = self.obstacle_to_move(key, record, &stored)?;
+                problem = self.obstacle_to_move((key, &stored), record, occupants)?;
             }
             if record.key != key && problem.is_none() {
                 // No later step comes back to a record that moves before the cursor, so this one
@@ -253,11 +259,8 @@ impl Table<'_, '_> {
                     return Ok(false);
                 }
                 messages_max = self.session.limits.messages;
-                let held = self.held(header, key)?;
-                self.reindex(header, key, &held, &Values::new())?;
-                self.set_row(self.layout.record(key), None);
+                has_swapped = self.move_record(header, (key, stored), &record.key, occupants)?;
                 key = &record.key;
-                self.set_row(self.layout.record(key), Some(stored));
             }
             let session = &self.session;
             match sharing::entries(session.entity, self.declared, session.limits, key, record) {
@@ -268,7 +271,7 @@ impl Table<'_, '_> {
         let problem = problem.or(self.index_answer(header, key, answer)?);
         let is_shared = self.share(key, &wanted, messages_max)?;
         cursor.note(problem.filter(|_| is_shared));
-        Ok(is_shared)
+        Ok(is_shared && !has_swapped)
     }
 
     /// Stores a record's computed defaults, and drops its removed fields. Returns its bytes.
@@ -292,29 +295,6 @@ impl Table<'_, '_> {
             }
             _ => stored,
         }
-    }
-
-    /// Why a record stays under a primary key that is no longer its own.
-    fn obstacle_to_move(
-        &mut self,
-        key: &[u8],
-        record: &Reading,
-        stored: &[u8],
-    ) -> Result<Option<String>> {
-        let fits =
-            write::check_record(&self.layout, self.session.limits, &record.key, stored.len());
-        let why = match fits {
-            Err(why) => why,
-            Ok(()) if self.row(&self.layout.record(&record.key))?.is_some() => {
-                "another record has that key, so delete one of the two".into()
-            }
-            Ok(()) => return Ok(None),
-        };
-        let own = key::describe(&record.key);
-        Ok(Some(self.problem(
-            key,
-            &format!("its primary key is now {own}; {why}"),
-        )))
     }
 
     fn repair_indexes(

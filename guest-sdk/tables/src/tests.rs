@@ -1,5 +1,6 @@
 //! Runs the operations on rows in memory, with a guest whose declaration is a value.
 
+mod keys;
 mod model;
 mod records;
 
@@ -21,6 +22,9 @@ const LIMITS: Limits = Limits {
     messages: 1023,
 };
 
+/// The number of primary keys.
+const KEYS: u64 = 400;
+
 /// One version of a guest. Its records have an `id`, a `name` and a `code`, and in some versions a
 /// `group` and a `note`.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +41,7 @@ struct Version {
     /// It cannot read a record whose name has a `!`.
     is_strict: bool,
     is_listed: bool,
-    /// The primary key is the `id` plus this.
+    /// The primary key is the `id` plus this, modulo [`KEYS`].
     key_shift: u64,
     notes: Notes,
 }
@@ -109,6 +113,10 @@ impl Version {
         }
     }
 
+    fn key(&self, id: u64) -> Vec<u8> {
+        encoded(&((id + self.key_shift) % KEYS).into())
+    }
+
     fn read(&self, json: &str) -> Answer {
         let record = self.parse(json).ok_or("it is too loud")?;
         let values = self
@@ -117,7 +125,7 @@ impl Version {
             .map(|one| encoded(&self.value(&record, one)));
         let copy = |_| (vec![encoded(&record["group"])], record["code"].to_string());
         Ok(Reading {
-            key: encoded(&(record["id"].as_u64().unwrap() + self.key_shift).into()),
+            key: self.key(record["id"].as_u64().unwrap()),
             json: record.to_string(),
             values: values.collect(),
             copies: self.group.map(copy).into_iter().collect(),

@@ -13,6 +13,7 @@ impl Table<'_, '_> {
     /// Adds a record. Fails with `CONFLICT` if its primary key or a unique value is taken.
     pub fn insert(&mut self, record: Reading) -> Result<()> {
         if self.row(&self.layout.record(&record.key))?.is_some() {
+            self.require_moved()?;
             let why = format!("{} already has this key", self.declared.name);
             return Err(Stop::Refused("CONFLICT", why));
         }
@@ -50,6 +51,7 @@ impl Table<'_, '_> {
     fn change(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&Reading>) -> Result<()> {
         let stored = self.header()?;
         let mut header = stored.adapted(self.declared);
+        header.keys.require_moved(self.declared)?;
         if !self.declared.listed {
             self.fill_step(&mut header, Step::WithWrite)?;
         }

@@ -200,6 +200,10 @@ pub struct RecordCheck {
     pub changed_indexes: Vec<String>,
     /// The fields whose defaults are computed, as `table.field`. The host stores those once.
     pub computed_fields: Vec<String>,
+    /// The tables whose primary keys change. The host moves their records.
+    pub moved_tables: Vec<String>,
+    /// Whether the serving version could not move those records back, because of its older SDK.
+    pub cannot_move_back: bool,
     /// The section that the deploy must append to the component, if any.
     pub notes: Option<String>,
     /// Why the check has broken off, if it has.

@@ -223,6 +223,9 @@ impl Check<'_> {
                     .unwrap_or((String::new(), Err(String::new()))),
                 Err(why) => (String::new(), Err(why)),
             };
+            if place.audit.moves(&row, &answer) {
+                findings.add_moved(&place.declared.name);
+            }
             let verdict = place.audit.judge(&row, answer);
             let problem = match &verdict {
                 Ok(record) => place.audit.duplicate(record),

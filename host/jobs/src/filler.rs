@@ -23,7 +23,7 @@ use vnode_runtime::join_all;
 use vnode_tables::repair::Drops;
 use vnode_wasm::tables::DeployNotes;
 
-use crate::repair::{self, UNFIT, run};
+use crate::repair::{self, Defect, run};
 use crate::{Filling, Jobs, Scope, listing};
 
 /// The number of entities that are filled at once.
@@ -32,6 +32,9 @@ const PAGE: usize = 32;
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// How often a node looks whether the cluster has been upgraded.
 const CHECK_LEVEL_EVERY: Duration = Duration::from_secs(1);
+
+/// The stored names of some indexes.
+type Names = BTreeSet<String>;
 
 pub(crate) struct Filler {
     jobs: Arc<Jobs>,
@@ -54,7 +57,7 @@ impl Worker for Filler {
     async fn round(&mut self) -> Round {
         let scope = self.jobs.scope(&self.service);
         let Some(pass) = Pass::driven(scope) else {
-            self.jobs.fillings.lock().remove(&self.service.index);
+            self.jobs.fillings.lock().forget(self.service.index);
             return Ok(match self.service.is_retired() {
                 true => Next::Done,
                 false => Next::poll_if(!scope.runtime.is_at_level_4(), CHECK_LEVEL_EVERY),
@@ -109,9 +112,11 @@ impl Filler {
     }
 
     async fn step(&self, scope: Scope<'_>, pass: &Pass) -> Result<Next, Failure> {
-        let (stored, declared) = (scope.jobs().await?, declared(scope).await?);
+        let stored = scope.jobs().await?;
+        let declared = declared(scope).await;
+        self.report(pass, &stored, &declared);
+        let declared = declared?;
         let (mut progress, mut filled) = (stored.filling.clone(), stored.filled.clone());
-        self.report(&stored, declared.as_ref());
         let (pause, basis) = (
             REPEAT_AFTER.saturating_sub(self.advanced.elapsed()),
             pass.basis,
@@ -133,9 +138,12 @@ impl Filler {
             (Some(_), None) => progress = Progress::new(basis),
             (Some(names), Some(_)) => {
                 fill_page(scope, pass, &mut progress).await?;
-                let mut failures = progress.failures.iter();
+                let mut defects = progress
+                    .failures
+                    .iter()
+                    .map(|one| Defect::from_stored(&one.1));
                 let is_whole =
-                    progress.attempt == 0 && failures.all(|(_, why)| why.starts_with(UNFIT));
+                    progress.attempt == 0 && defects.all(|one| matches!(one, Defect::Records(_)));
                 if progress.next.is_none() && is_whole {
                     filled = names;
                 }
@@ -150,18 +158,20 @@ impl Filler {
         scope.update(store).await
     }
 
-    fn report(&self, list: &JobList, declared: Option<&BTreeSet<String>>) {
-        let new = declared.into_iter().flat_map(|all| all - &list.filled);
+    /// Tells the status about the pass. It is still due if the guest fails to name its indexes.
+    fn report(&self, pass: &Pass, list: &JobList, declared: &Result<Option<Names>, Failure>) {
+        let progress = match list.filling.basis == pass.basis || matches!(declared, Ok(None)) {
+            true => list.filling.clone(),
+            false => Progress::new(pass.basis),
+        };
+        let new = (declared.iter().flatten()).flat_map(|all| all - &list.filled);
         let filling = Filling {
             service: self.service.name().into(),
             indexes: new.collect(),
-            progress: list.filling.clone(),
+            progress,
         };
-        let (is_under_way, mut all) = (list.filling.next.is_some(), self.jobs.fillings.lock());
-        match is_under_way && !filling.indexes.is_empty() || filling.progress.failed > 0 {
-            true => all.insert(self.service.index, filling),
-            false => all.remove(&self.service.index),
-        };
+        let mut fillings = self.jobs.fillings.lock();
+        fillings.update(self.service.index, filling, Instant::now());
     }
 }
 
@@ -286,7 +296,7 @@ pub async fn repair_report(scope: Scope<'_>) -> Result<TableRepair, Failure> {
         let failures = progress.failures.into_iter();
         report.failures = Vec::from_iter(failures.map(|(key, why)| JobFailure {
             key,
-            error: why.trim_start_matches(UNFIT).into(),
+            error: Defect::from_stored(&why).into_reason(),
         }));
     } else if progress == Progress::default() && declared(scope).await?.is_none() {
         report.finished = true;
@@ -296,7 +306,7 @@ pub async fn repair_report(scope: Scope<'_>) -> Result<TableRepair, Failure> {
 
 /// The indexes that queries can rely on. Writes stop maintaining an index as soon as a rollout
 /// without it is done or one with it is rolled back, which is before the next pass records that.
-pub(crate) async fn complete(scope: Scope<'_>) -> Result<BTreeSet<String>, Failure> {
+pub(crate) async fn complete(scope: Scope<'_>) -> Result<Names, Failure> {
     let (filled, view) = (scope.jobs().await?.filled, scope.runtime.view());
     let versions = view.map().versions().get(scope.service.name());
     let stage = versions.and_then(|versions| Some(versions.rollout()?.stage));
@@ -308,7 +318,7 @@ pub(crate) async fn complete(scope: Scope<'_>) -> Result<BTreeSet<String>, Failu
 }
 
 /// The guest's indexes; `None` if it has not listed any table.
-async fn declared(scope: Scope<'_>) -> Result<Option<BTreeSet<String>>, Failure> {
+async fn declared(scope: Scope<'_>) -> Result<Option<Names>, Failure> {
     if scope
         .runtime
         .registry
@@ -328,15 +338,13 @@ async fn fill_page(scope: Scope<'_>, pass: &Pass, progress: &mut Progress) -> Re
     let fills = Vec::from_iter(page.keys.iter().map(|key| repair::entity(scope, pass, key)));
     let outcomes = join_all(fills).await;
     for (key, outcome) in page.keys.iter().zip(outcomes) {
-        let outcome = outcome?;
-        if let Err(why) = &outcome
-            && !why.starts_with(UNFIT)
-        {
+        let defect = outcome?;
+        if let Some(Defect::Indexes(why)) = &defect {
             let describe = || format!("cannot fill the indexes of {}: {why}", key.escape_ascii());
             scope.runtime.clock.note_failure(describe);
             progress.attempt = progress.attempt.saturating_add(1);
         }
-        progress.count(key, &outcome);
+        progress.count(key, &defect.map_or(Ok(()), |one| Err(one.to_stored())));
     }
     progress.next = page.next;
     Ok(())
@@ -345,8 +353,9 @@ async fn fill_page(scope: Scope<'_>, pass: &Pass, progress: &mut Progress) -> Re
 /// Whether the entities that a pass has named all fail again, so that another pass is pointless.
 async fn fails_still(scope: Scope<'_>, pass: &Pass, progress: &Progress) -> Result<bool, Failure> {
     for (key, earlier) in &progress.failures {
-        let outcome = repair::entity(scope, pass, key.as_bytes()).await?;
-        if !outcome.is_err_and(|why| why.starts_with(earlier)) {
+        let defect = repair::entity(scope, pass, key.as_bytes()).await?;
+        // The stored text may have been shortened.
+        if !defect.is_some_and(|one| one.to_stored().starts_with(earlier)) {
             return Ok(false);
         }
     }

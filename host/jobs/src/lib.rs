@@ -3,7 +3,8 @@
 //! - [`listing`] finds entities and their types, and [`tables`] reads the tables of one.
 //! - `control` starts, shows and cancels jobs. Their state is one row of the service.
 //! - On the claimant, `driver` starts two workers for each service: `runner` advances its jobs, and
-//!   `filler` fills its indexes. `repair` does that for one entity.
+//!   `filler` fills its indexes. `repair` does that for one entity, and `fillings` tells the
+//!   status.
 //! - [`check`] has a new version read the stored records before it is deployed.
 //! - `procedures` offers all this to guests.
 
@@ -12,6 +13,7 @@ pub mod check;
 mod control;
 mod driver;
 mod filler;
+mod fillings;
 pub mod listing;
 mod procedures;
 mod repair;
@@ -29,7 +31,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_protocol::app::end_user::EndUser;
 use vnode_replica::entities::EntityRequest;
-use vnode_replica::entities::jobs::{JobList, Progress, TAG};
+use vnode_replica::entities::jobs::{JobList, TAG};
 use vnode_replica::tasks::digest;
 use vnode_ring::access::Grant;
 use vnode_ring::strong::encode;
@@ -40,8 +42,9 @@ pub use self::control::{Start, WakeJobs};
 pub use self::driver::drive;
 #[doc(hidden)]
 pub use self::filler::repair_report;
-#[doc(hidden)]
-pub use self::repair::UNFIT;
+pub use self::fillings::Filling;
+use self::fillings::Fillings;
+pub use self::repair::Defect;
 
 /// The pause between two looks at a backup's hold or at a new index.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
@@ -53,18 +56,7 @@ pub struct Jobs {
     started: watch::Sender<()>,
     /// The complete indexes of each service, with the epoch at which they were read.
     filled: Mutex<BTreeMap<u16, (u64, BTreeSet<String>)>>,
-    fillings: Mutex<BTreeMap<u16, Filling>>,
-}
-
-/// A filling of indexes that this node drives, and that an operator should know of.
-#[derive(Clone)]
-pub struct Filling {
-    /// The name of the service.
-    pub service: String,
-    /// The indexes that are not complete yet.
-    pub indexes: Vec<String>,
-    /// How far it has come.
-    pub progress: Progress,
+    fillings: Mutex<Fillings>,
 }
 
 impl Jobs {
@@ -88,9 +80,9 @@ impl Jobs {
         self.started.send_replace(());
     }
 
-    /// The fillings that have new indexes or failures.
+    /// The fillings that have new indexes or failures, or that are slow.
     pub fn fillings(&self) -> Vec<Filling> {
-        self.fillings.lock().values().cloned().collect()
+        self.fillings.lock().notable(tokio::time::Instant::now())
     }
 }
 

@@ -8,7 +8,6 @@ use vnode::retry::{Backoff, is_outage};
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::entities::shared::FILL;
-use vnode_replica::tasks::Receipt;
 use vnode_runtime::router::call::Invocation;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_tables::repair::{Cursor, Pace};
@@ -16,13 +15,50 @@ use vnode_tables::repair::{Cursor, Pace};
 use crate::Scope;
 use crate::filler::Pass;
 
-/// Starts the failure of an entity whose indexes are complete, apart from some of its records.
-pub const UNFIT: &str = "UNFIT ";
+/// Starts the stored text of [`Defect::Records`].
+const RECORDS_PREFIX: &str = "UNFIT ";
 /// How long the messages of one step may take.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Each step waits for the messages of the one before.
-pub(crate) async fn entity(scope: Scope<'_>, pass: &Pass, key: &[u8]) -> Result<Receipt, Failure> {
+/// What a repair has left wrong in an entity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// Some of its records do not fit the code. The indexes are complete for all others.
+    Records(String),
+    /// The repair has failed, so the indexes may be incomplete.
+    Indexes(String),
+}
+
+impl Defect {
+    /// Decodes one of the `failures` in the progress of a filling.
+    pub fn from_stored(text: &str) -> Defect {
+        match text.strip_prefix(RECORDS_PREFIX) {
+            Some(why) => Defect::Records(why.into()),
+            None => Defect::Indexes(text.into()),
+        }
+    }
+
+    pub(crate) fn to_stored(&self) -> String {
+        match self {
+            Defect::Records(why) => format!("{RECORDS_PREFIX}{why}"),
+            Defect::Indexes(why) => why.clone(),
+        }
+    }
+
+    /// Describes it. The text may quote the guest.
+    pub fn into_reason(self) -> String {
+        let (Defect::Records(why) | Defect::Indexes(why)) = self;
+        why
+    }
+}
+
+/// Repairs an entity, and returns what is left wrong. Each step waits for the messages of the one
+/// before.
+pub(crate) async fn entity(
+    scope: Scope<'_>,
+    pass: &Pass,
+    key: &[u8],
+) -> Result<Option<Defect>, Failure> {
     let mut cursor = Vec::new();
     if pass.is_by_host {
         let mut first = Cursor::default();
@@ -36,7 +72,10 @@ pub(crate) async fn entity(scope: Scope<'_>, pass: &Pass, key: &[u8]) -> Result<
             Err(failure) if !is_outage(&failure) && failure.code() != "NOTACTIVE" => {
                 match slower(&cursor, &failure) {
                     Some(slower) => slower.encode().into(),
-                    None => return Ok(Err(format!("{} {failure}", failure.code()))),
+                    None => {
+                        let why = format!("{} {failure}", failure.code());
+                        return Ok(Some(Defect::Indexes(why)));
+                    }
                 }
             }
             next => next?,
@@ -46,14 +85,14 @@ pub(crate) async fn entity(scope: Scope<'_>, pass: &Pass, key: &[u8]) -> Result<
             return Err(Failure::NotActive(why.into()));
         }
         if cursor.is_empty() {
-            return Ok(Ok(()));
+            return Ok(None);
         }
         if let Some(last) = Cursor::parse(&cursor).filter(|last| last.is_done) {
             let first = last.first_problem.unwrap_or_default();
-            return Ok(Err(match last.problems {
-                ..=1 => format!("{UNFIT}{first}"),
-                problems => format!("{UNFIT}{problems} records, such as {first}"),
-            }));
+            return Ok(Some(Defect::Records(match last.problems {
+                ..=1 => first,
+                problems => format!("{problems} records, such as {first}"),
+            })));
         }
     }
     Err(Failure::NotActive(

@@ -5,6 +5,7 @@
 //! written again, the node writes the earlier value and replicates it like any other row.
 
 mod preview;
+mod replaced;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use vnode::replica::{Fetched, fetched, is_done};
 use vnode::request::{Held, Replies, Work};
 use vnode::service::Service;
 use vnode_ring::service::Guarding;
-use vnode_ring::{Holder, NodeName, PartitionId, Stage, Versions};
+use vnode_ring::{Holder, NodeName, PartitionId, Rollout, Stage, Versions};
 use vnode_runtime::peer::rpc;
 use vnode_runtime::peer::rpc::messages::UndoRpc;
 use vnode_runtime::replication::replicas::{self, To, page_words};
@@ -30,6 +31,7 @@ use vnode_store::{Batch, Changes, RowKey};
 
 #[doc(hidden)]
 pub use self::preview::CanRestore;
+pub use self::replaced::FindReplaced;
 use crate::{RolloutManager, driver};
 
 /// Maximum number of keys in one RPC.
@@ -70,7 +72,13 @@ impl RolloutManager {
     pub async fn writes(&self, service: &str, rollout: u64, restore: bool) -> Writes {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
-        if view.map().guarding(service) == Guarding::Lifted {
+        let last = view
+            .map()
+            .versions()
+            .get(service)
+            .and_then(Versions::rollout);
+        let is_last = last.is_some_and(|last| last.id == rollout);
+        if is_last && view.map().guarding(service) == Guarding::Lifted {
             let gap = "the rollout has stopped running commands in both versions; since then, \
                        writes were recorded only for commands that the new version added";
             writes.gaps.push(gap.into());
@@ -197,6 +205,8 @@ impl RolloutManager {
         Ok(page)
     }
 
+    /// Checks that this node no longer runs the version of the rollout with this id: it has been
+    /// rolled back, or the last rollout has replaced it.
     fn check_rolled_back(&self, service: &Service, id: u64) -> Result<(), String> {
         let view = self.runtime.view();
         let rollout = view
@@ -204,9 +214,20 @@ impl RolloutManager {
             .versions()
             .get(service.name())
             .and_then(Versions::rollout);
-        match rollout.filter(|one| one.id == id && one.stage == Stage::RolledBack) {
-            Some(rollout) if rollout.has_reported(view.me()) => Ok(()),
-            _ => Err("the node has not rolled back yet; run the restore again".into()),
+        let has_left = |last: &Rollout| {
+            let is_replaced = service
+                .guard_before(last)
+                .is_some_and(|one| one.rollout() == id);
+            match last.stage {
+                Stage::RolledBack => last.id == id && last.has_reported(view.me()),
+                Stage::Done => is_replaced && last.has_reported(view.me()),
+                Stage::Finalized => is_replaced,
+                _ => false,
+            }
+        };
+        match rollout.is_some_and(has_left) {
+            true => Ok(()),
+            false => Err("the node has not rolled back yet; run the restore again".into()),
         }
     }
 

@@ -114,8 +114,9 @@ impl Follower {
         if let Some(current) = service.guest_version(&versions.current().digest) {
             service.set_base_version(&current);
         }
-        if rollout.is_none_or(|rollout| rollout.stage == Stage::Finalized) {
-            service.drop_guard();
+        match rollout {
+            Some(last) => service.prune_guards(last),
+            None => service.drop_guard(),
         }
         let mut unfit = None;
         let order = self.order(rollout);

@@ -51,6 +51,7 @@ mod subscribe;
 mod tables;
 mod transfers;
 mod transport;
+mod undo;
 mod users;
 mod versions;
 mod web;
@@ -183,7 +184,8 @@ fn handlers(component: usize) -> Vec<Binding> {
         quotas { list_quotas, change_quota, show_http_quota, change_http_quota }
         quotas { show_compute_quota, change_compute_quota }
         ring { ring, preflist }
-        rollouts { start_rollout(component), current_rollout, list_writes, control_rollout }
+        rollouts { start_rollout(component), current_rollout, control_rollout }
+        undo { list_writes, list_replaced_writes, restore_replaced_writes }
         scrub { show_scrub, start_scrub }
         secrets { list_secrets, set_secret(secret), remove_secret }
         services { list_services, show_service, list_vnodes }

@@ -79,5 +79,6 @@ handlers! {
     remote_coverage::WritePage { page, quorums } =>
         coverage::serve_page(runtime, page, Some(quorums)).await,
     undo::CanRestore { service, rollout } => rollouts.can_restore_here(&service, rollout).await,
+    undo::FindReplaced { service } => rollouts.replaced_rollout_here(&service),
     reports::GetDetails { service, rollout } => rollouts.details_here(&service, rollout),
 }

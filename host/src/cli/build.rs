@@ -6,6 +6,7 @@
 
 mod purpose;
 mod scripts;
+pub(super) mod table_code;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

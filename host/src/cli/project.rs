@@ -53,6 +53,7 @@ pub(super) fn deploy(session: &mut Session<'_>, args: &DeployProject) -> anyhow:
         component,
         terms: args.terms.clone(),
         dry_run: args.dry_run,
+        restore: false,
     };
     deploy.run(session)
 }

@@ -23,7 +23,7 @@ use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::web;
-use super::writes;
+use super::writes::{self, Restore};
 
 /// The spinner's message during an upload.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
@@ -101,6 +101,10 @@ pub(super) fn act(
         effects::check(&client);
     }
     if let Some(written) = rollout.writes.filter(|_| !session.wants_json()) {
+        let restore = match restore {
+            true => Restore::Done,
+            false => Restore::AfterRollback,
+        };
         session.print(&writes::text(&written, restore))?;
     }
     Ok(Exit::Ok)

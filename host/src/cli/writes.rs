@@ -11,23 +11,39 @@ use crate::text::one_line;
 /// Maximum number of keys per list in text output. `--format json` lists all keys.
 const SHOWN_MAX: usize = 50;
 
+/// Whether the keys have been restored, or how they can be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restore<'a> {
+    /// `--restore` has just run.
+    Done,
+    AfterRollback,
+    /// After the return to the version with this digest.
+    AfterReturnTo(&'a str),
+}
+
 /// Formats a list of the keys that a rolled-back guest version wrote, with a hint on how to restore
-/// them. `restored` is true if `--restore` has just run. Otherwise, the result is empty if there is
-/// nothing to report.
-pub(super) fn text(writes: &Writes, restored: bool) -> String {
-    let kept = match restored {
-        true => {
+/// them. Before a restore, the result is empty if there is nothing to report.
+pub(super) fn text(writes: &Writes, restore: Restore<'_>) -> String {
+    let advice = |version: &str, flags: &str| {
+        format!(
+            "written by the {version} version; run `host guest rollback {flags}` to restore their \
+             previous values, which signs out any end users"
+        )
+    };
+    let kept = match restore {
+        Restore::Done => {
             "not restored, because their writes were final (they sent messages, set timers, \
              deleted files or were part of a transaction across entities), or the keys were \
              written again later or have moved to another node"
+                .into()
         }
-        false => {
-            "written by the new version; run `host guest rollback --restore` to restore their \
-             previous values, which signs out any end users"
+        Restore::AfterRollback => advice("new", "--restore"),
+        Restore::AfterReturnTo(digest) => {
+            advice("replaced", &format!("--to {digest:.12} --restore"))
         }
     };
-    let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, kept);
-    if restored && text.is_empty() {
+    let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, &kept);
+    if restore == Restore::Done && text.is_empty() {
         text.push_str("there are no keys to restore\n");
     }
     for gap in &writes.gaps {

@@ -23,6 +23,7 @@ use vnode_protocol::app::additions::Additions;
 use vnode_protocol::app::evolution::Evolution;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::entities::shared;
+use vnode_ring::Rollout;
 use vnode_ring::rollout::guard::{Distance, Example, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
 use vnode_wasm::GuestError;
@@ -85,6 +86,8 @@ pub(crate) enum Role {
 /// guarded rollout.
 pub struct Guard {
     rollout: u64,
+    /// The digest of the new version.
+    version: String,
     /// The role of each command, by command number.
     roles: Vec<Role>,
     additions: Arc<Additions>,
@@ -167,6 +170,7 @@ impl Guard {
         let sensitive = policies.filter(|(_, policy)| policy.is_sensitive);
         Guard {
             rollout,
+            version: new.guest.digest().into(),
             settles: new.guest.settles(),
             sensitive: sensitive.map(|(name, _)| name.clone()).collect(),
             roles,
@@ -187,6 +191,11 @@ impl Guard {
     /// The id of the guarded rollout.
     pub fn rollout(&self) -> u64 {
         self.rollout
+    }
+
+    /// Whether its rollout has brought the version that a later one replaces.
+    pub(crate) fn precedes(&self, later: &Rollout) -> bool {
+        self.rollout < later.id && self.version == later.from.digest
     }
 
     /// The names of the single-key write commands whose results are compared between the versions.

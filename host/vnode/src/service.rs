@@ -27,7 +27,7 @@ use vnode_replica::tasks::Agenda;
 use vnode_replica::tasks::schedules::Followed;
 use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
 use vnode_ring::service::{Entry, Mode, Settings, is_staged, serving_name, storage_name};
-use vnode_ring::{ClusterMap, HashId, PartitionId};
+use vnode_ring::{ClusterMap, HashId, PartitionId, Rollout, Stage};
 use vnode_wasm::{Guest, GuestLog, Placement, Schemas};
 
 pub use vnode_replica::{RangeOperation, RangeTotals};
@@ -116,7 +116,8 @@ pub struct Service {
     staged: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
-    guard: Mutex<Option<Arc<Guard>>>,
+    /// The guards of the last rollout, and of the one that has brought the version which it replaces.
+    guards: Mutex<Vec<Arc<Guard>>>,
     kept_files: Mutex<Vec<Arc<Files>>>,
 }
 
@@ -233,7 +234,7 @@ impl Service {
             placement,
             first,
             known: RwLock::new(known),
-            guard: Mutex::default(),
+            guards: Mutex::default(),
             kept_files: Mutex::default(),
         }
     }
@@ -463,29 +464,47 @@ impl Service {
 
     /// The state for comparing the two guest versions of this rollout, if this node has that state.
     pub fn guard(&self, rollout: u64) -> Option<Arc<Guard>> {
-        let guard = self.guard.lock().clone();
-        guard.filter(|guard| guard.rollout() == rollout)
+        let guards = self.guards.lock();
+        guards.iter().find(|one| one.rollout() == rollout).cloned()
     }
 
-    /// Returns this rollout's [`Guard`], and calls `new` to create it if there is none. A new guard
-    /// replaces the guard of an earlier rollout.
+    /// Returns this rollout's [`Guard`], and calls `new` to create it if there is none.
     pub fn guard_or(&self, rollout: u64, new: impl FnOnce() -> Guard) -> Arc<Guard> {
-        let mut slot = self.guard.lock();
-        let guard = slot.take().filter(|guard| guard.rollout() == rollout);
-        Arc::clone(slot.insert(guard.unwrap_or_else(|| Arc::new(new()))))
+        let mut guards = self.guards.lock();
+        if let Some(guard) = guards.iter().find(|one| one.rollout() == rollout) {
+            return Arc::clone(guard);
+        }
+        let guard = Arc::new(new());
+        guards.push(Arc::clone(&guard));
+        guard
+    }
+
+    /// The guard of the rollout that has brought the version which `last` replaces.
+    pub fn guard_before(&self, last: &Rollout) -> Option<Arc<Guard>> {
+        let guards = self.guards.lock();
+        guards.iter().rfind(|one| one.precedes(last)).cloned()
     }
 
     /// Keeps a rollback from restoring the rows of a strong service that have this hash.
     pub(crate) fn forbid_undo(&self, hash: u64) {
-        let guard = self.guard.lock().clone();
-        if let Some(guard) = guard {
+        for guard in self.guards.lock().iter() {
             guard.undo().finalize(self.placement.atomic_group(hash));
         }
     }
 
-    /// Drops the rollout guard, once the rollout cannot be rolled back any more.
+    /// Drops the guards whose recorded writes can no longer be restored, given the last rollout.
+    pub fn prune_guards(&self, last: &Rollout) {
+        let before = self.guard_before(last).map(|one| one.rollout());
+        self.guards.lock().retain(|one| match one.rollout() {
+            id if id == last.id => last.stage != Stage::Finalized,
+            // The caller's cluster map may be outdated.
+            id => id > last.id || Some(id) == before,
+        });
+    }
+
+    /// Drops all rollout guards, because nothing can be rolled back any more.
     pub fn drop_guard(&self) {
-        *self.guard.lock() = None;
+        self.guards.lock().clear();
     }
 
     /// The static files of the versions whose pages may still be open, latest first.

@@ -201,6 +201,44 @@ fn a_deploy_that_differs_prints_its_flag_and_leaves_the_way_back_open() {
 }
 
 #[test]
+fn the_writes_of_a_version_can_be_restored_after_later_deploys_have_failed() {
+    let cluster = Cluster::of(3, &in_memory());
+    cluster.seated();
+    let (node, mut client) = (cluster.node(1), cluster.node(2).client());
+    deploy(node, "clerk", "");
+    deploy(node, "clerk-two", "");
+    for key in ["undone", "changed"] {
+        assert_eq!(client.run(&format!("ADD {key} 5")), Reply::Int(5));
+        assert_eq!(client.run(&format!("DOUBLE {key}")), Reply::Int(10));
+    }
+    for _ in 0..2 {
+        let failed = deploy_under(node, "clerk-wrong", "BALANCE k7");
+        assert_eq!(failed.status.code(), Some(1), "{}", text(&failed));
+    }
+    assert_eq!(client.run("ADD changed 1"), Reply::Int(11));
+
+    let listed = host(node, "guest rollback clerk");
+    assert_has(&listed, "2 keys written by the replaced version");
+    let command = listed.split("`host ").find(|one| one.contains("--restore"));
+    let (command, _) = command.unwrap().split_once('`').unwrap();
+    for node in cluster.nodes() {
+        assert_has(&host(node, command), "1 key restored so far:\n  \"undone\"");
+    }
+    assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
+    assert_eq!(client.run("BALANCE changed"), Reply::Int(11));
+
+    // Finalizing gives up the record.
+    deploy(node, "clerk-two", "");
+    assert_eq!(client.run("DOUBLE undone"), Reply::Int(10));
+    host(node, "guest finalize clerk");
+    node.refuses(
+        &["guest", "rollback", "--to=1.0.0", "--restore"],
+        &["no node has a record"],
+    );
+    assert_eq!(client.run("BALANCE undone"), Reply::Int(10));
+}
+
+#[test]
 fn recorded_commands_are_compared_with_the_serving_version_before_a_deploy() {
     let node = Starter::new(&in_memory()).start();
     crate::strong::deploy(&node, "clerk", &["--consistency", "strong"]);

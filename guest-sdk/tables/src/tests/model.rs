@@ -10,10 +10,10 @@ const GROUPS: [&str; 3] = ["a", "b", "c"];
 /// Seeds that have found a fault.
 const KEPT_SEEDS: [u64; 1] = [42];
 
-struct Random(u64);
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = (self.0)
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
@@ -24,7 +24,7 @@ impl Random {
         self.below(cases) == 0
     }
 
-    fn pick(&mut self, all: &[&'static str]) -> &'static str {
+    pub(super) fn pick(&mut self, all: &[&'static str]) -> &'static str {
         all[usize::try_from(self.below(all.len() as u64)).unwrap()]
     }
 

@@ -75,6 +75,24 @@ fn list_writes(service) -> Writes {
     409: "The rollout is unguarded or finalized, so there is no record of its writes",
 }
 
+/// List the restorable keys of the version that the last rollout has replaced
+GET "/v1/services/{service}/rollouts/replaced/writes" needs Service(Read);
+fn list_replaced_writes(service) -> Writes {
+    200: "The keys",
+    404: "The service has had no rollout, or no node has a record of those writes",
+    409: "The last rollout is not done",
+}
+
+/// Restore the keys that the version which the last rollout has replaced wrote
+///
+/// After a return to an earlier version, this does what `restore` does in a rollback.
+POST "/v1/services/{service}/rollouts/replaced/restore" needs Service(Deploy);
+fn restore_replaced_writes(service) -> Writes {
+    200: "The keys that were restored, and those that were not",
+    404: "The service has had no rollout, or no node has a record of those writes",
+    409: "The last rollout is not done",
+}
+
 /// Compare the two guest versions of the current or last rollout
 ///
 /// The comparison results are kept only in the nodes' memory.

@@ -27,6 +27,10 @@ pub(super) struct Findings {
     report: RecordCheck,
     /// The indexes of each table whose values change.
     changed: BTreeMap<String, BTreeSet<String>>,
+    /// The tables whose primary keys change.
+    moved: BTreeSet<String>,
+    /// Whether the serving version can move records back after a rollback.
+    can_move_back: bool,
     /// How many records of each table and shape have been read a second time.
     reread: BTreeMap<u64, usize>,
 }
@@ -45,13 +49,9 @@ impl Findings {
         };
         for name in new.manifest().tables.keys() {
             let earlier = old.table_notes().tables.get(name).cloned();
-            let mut table = inherited(earlier.unwrap_or_default(), standing);
-            table
-                .removing
-                .extend(evolution.removed_fields(name).cloned());
-            if successor.keeps_fields {
-                (table.removing, table.removed) = Default::default();
-            }
+            let removed = (!successor.keeps_fields).then(|| evolution.removed_fields(name));
+            let removed = removed.map(|all| all.cloned().collect());
+            let table = inherited(earlier.unwrap_or_default(), standing, removed);
             notes.tables.insert(name.clone(), table);
         }
         Findings {
@@ -60,6 +60,8 @@ impl Findings {
             notes,
             report: RecordCheck::default(),
             changed: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            can_move_back: old.lists_tables(),
             reread: BTreeMap::new(),
         }
     }
@@ -123,21 +125,32 @@ impl Findings {
             .extend(indexes);
     }
 
+    pub(super) fn add_moved(&mut self, table: &str) {
+        self.moved.insert(table.into());
+    }
+
     /// `None` if the deploy is refused, whatever the other records are like.
     pub(super) fn progress(&self) -> Option<RecordCheck> {
         (self.force || self.report.unfit == 0).then(|| self.report.clone())
     }
 
     pub(super) fn into_report(mut self) -> RecordCheck {
+        let version = self.version.clone();
+        let revise = |revision: &mut String| {
+            let next = digest(version.as_bytes(), revision.as_bytes());
+            *revision = format!("{:06x}", next >> 40);
+        };
         for (table, indexes) in std::mem::take(&mut self.changed) {
-            let version = self.version.clone();
             for index in indexes {
                 self.report.changed_indexes.push(format!("{table}.{index}"));
-                let revision = self.table(&table).revisions.entry(index).or_default();
-                let next = digest(version.as_bytes(), revision.as_bytes());
-                *revision = format!("{:06x}", next >> 40);
+                revise(self.table(&table).revisions.entry(index).or_default());
             }
         }
+        for table in std::mem::take(&mut self.moved) {
+            revise(&mut self.table(&table).key_revision);
+            self.report.moved_tables.push(table);
+        }
+        self.report.cannot_move_back = !self.can_move_back && !self.report.moved_tables.is_empty();
         self.notes
             .tables
             .retain(|_, notes| *notes != Notes::default());
@@ -154,15 +167,45 @@ impl Findings {
 }
 
 /// The notes on a table that the next version begins with. Its deploy finalizes the serving one,
-/// whose removed fields may then go.
-fn inherited(mut notes: Notes, standing: &Standing) -> Notes {
+/// whose removed fields may then go. `removes` has the fields that it removes itself, and is `None`
+/// for a return to an earlier version, which drops no field.
+fn inherited(mut notes: Notes, standing: &Standing, removes: Option<BTreeSet<String>>) -> Notes {
     let removing = std::mem::take(&mut notes.removing);
-    match standing {
-        Standing::Repaired(_, Drops::Earlier) => notes.removed = removing,
-        Standing::Unfinished(Drops::Earlier | Drops::All) => notes.removed.extend(removing),
+    match (standing, &removes) {
+        (Standing::Repaired(_, Drops::Earlier), Some(_)) => notes.removed = removing,
+        (Standing::Unfinished(Drops::Earlier | Drops::All), Some(_)) => {
+            notes.removed.extend(removing);
+        }
         // The fields are gone, or else a rollback has brought the serving version back, and a
         // later one may have stored new values under those names.
         _ => notes.removed.clear(),
     }
+    notes.removing = removes.unwrap_or_default();
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deploy_drops_the_fields_that_the_serving_version_removes_and_a_return_drops_none() {
+        let set = |field: &str| BTreeSet::from([field.to_owned()]);
+        let serving = Notes {
+            removing: set("note"),
+            ..Notes::default()
+        };
+        for standing in [
+            Standing::Repaired(1, Drops::Earlier),
+            Standing::Unfinished(Drops::Earlier),
+        ] {
+            let deployed = inherited(serving.clone(), &standing, Some(set("tag")));
+            assert_eq!(
+                (deployed.removed, deployed.removing),
+                (set("note"), set("tag"))
+            );
+            let returned = inherited(serving.clone(), &standing, None);
+            assert_eq!(returned, Notes::default());
+        }
+    }
 }

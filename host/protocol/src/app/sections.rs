@@ -10,6 +10,8 @@ const APPENDED: &[u8] = b"vnode-";
 pub const SETTINGS: &str = "vnode-settings";
 /// The name of an empty section by which a project asks for the strict guard.
 pub const STRICT_GUARD: &str = "vnode-strict-guard";
+/// The name of the section in which a build gives the digest of all code that its tables depend on.
+pub const TABLE_CODE: &str = "vnode-table-code";
 
 /// One section.
 #[derive(Clone, Copy, Debug)]
@@ -69,10 +71,16 @@ pub fn source_of(component: &[u8]) -> Option<&[u8]> {
     sources.last().map(|(_, content)| content)
 }
 
+/// The content of a component's first custom section with this name.
+pub fn find<'a>(component: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let mut custom = of(component).filter_map(Section::custom);
+    let found = custom.find(|(found, _)| *found == name.as_bytes());
+    found.map(|(_, content)| content)
+}
+
 /// Whether a component has a custom section with this name.
 pub fn has(component: &[u8], name: &str) -> bool {
-    let mut custom = of(component).filter_map(Section::custom);
-    custom.any(|(found, _)| found == name.as_bytes())
+    find(component, name).is_some()
 }
 
 /// Whether the component's rollout *settles*: once it is done, the new version answers, and a

@@ -1,6 +1,6 @@
 //! Reports the indexes that are being filled, and the records that do not fit the code.
 
-use vnode_jobs::{Filling, UNFIT};
+use vnode_jobs::{Defect, Filling};
 
 use super::Problem;
 
@@ -11,11 +11,12 @@ pub(super) fn problem(
         progress,
     }: Filling,
 ) -> Problem {
-    let mut failures = progress.failures.iter();
-    let worst = failures.find(|(_, error)| !error.starts_with(UNFIT));
-    let first = worst.or(progress.failures.first());
-    let (code, text, hint) = match first {
-        Some(_) if worst.is_none() => (
+    let defects = progress.failures.iter();
+    let defects = defects.map(|(key, stored)| (key, Defect::from_stored(stored)));
+    let worst = defects.min_by_key(|(_, defect)| matches!(defect, Defect::Records(_)));
+    let (percent, done) = (progress.percent(), progress.done);
+    let (code, text, hint) = match &worst {
+        Some((_, Defect::Records(_))) => (
             "records_unreadable",
             format!(
                 "records of {service} do not fit its code in {} of its entities",
@@ -24,7 +25,7 @@ pub(super) fn problem(
             "replace or delete the record, or deploy code that accepts it; the host looks again \
              each minute. Queries leave out a record that cannot be read",
         ),
-        Some(_) => (
+        Some((_, Defect::Indexes(_))) => (
             "indexes_failing",
             format!(
                 "the indexes of {service} cannot be filled in {} of its entities",
@@ -32,20 +33,23 @@ pub(super) fn problem(
             ),
             "correct the guest or the record; the host tries again each minute",
         ),
+        None if indexes.is_empty() => (
+            "indexes_filling",
+            format!("{service} is updating its indexes: {percent}% (entities done: {done})"),
+            "wait; if it does not advance, see `host effects status` and `host logs`",
+        ),
         None => (
             "indexes_filling",
             format!(
-                "{service} is filling {:.200}: {}% (entities done: {})",
-                indexes.join(", "),
-                progress.percent(),
-                progress.done
+                "{service} is filling {:.200}: {percent}% (entities done: {done})",
+                indexes.join(", ")
             ),
             "wait; queries of a new index may answer INDEXING meanwhile",
         ),
     };
     // Both texts quote a guest.
     let plain = |text: String| text.replace(char::is_control, " ");
-    let example = first.map(|(key, error)| format!("{key}: {}", error.trim_start_matches(UNFIT)));
+    let example = worst.map(|(key, defect)| format!("{key}: {}", defect.into_reason()));
     Problem::new(code, plain(text), hint)
         .about(&service)
         .with_example(example.map(plain))

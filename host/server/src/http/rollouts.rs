@@ -36,7 +36,7 @@ use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::monitoring::milliseconds;
 use super::problem::{OrHint, Problem};
-use super::{Node, services, sessions, static_files, workflows};
+use super::{Node, services, static_files, undo, workflows};
 use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
@@ -389,49 +389,13 @@ pub(super) async fn control_rollout(
         propose(&node, MapChange::Rollout { service, event }).await?;
     }
     let writes = match lists_writes {
-        true => Some(unchecked_writes(&node, &service, id, restore).await?),
+        true => Some(undo::unchecked_writes(&node, &service, id, restore).await?),
         false => None,
     };
     Ok(Json(api::Rollout {
         writes,
         ..rollout_report(&node, &service).await?
     }))
-}
-
-/// Lists the writes of a rollout that the old version has not checked. `restore` undoes them.
-async fn unchecked_writes(
-    node: &Shared,
-    service: &Service,
-    id: u64,
-    restore: bool,
-) -> Result<api::Writes, Problem> {
-    let writes = |restore| node.rollouts().writes(service.name(), id, restore);
-    let listed = report::writes(writes(false).await);
-    if !restore || listed.kept.is_empty() || !node.rollouts().can_restore(service.name(), id).await
-    {
-        return Ok(listed);
-    }
-    let restored = sessions::rewinding(node, (service, sessions::UNKNOWN_TIME), writes(true));
-    Ok(report::writes(restored.await?))
-}
-
-pub(super) async fn list_writes(
-    State(node): Node,
-    Path(service): Path<String>,
-) -> Result<Json<api::Writes>, Problem> {
-    let (service, view) = (services::find(&node, &service)?, node.runtime().view());
-    let rollout = rollout_of(&view, &service)?;
-    if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
-        let detail = "the rollout is unguarded or finalized, so there is no record of its writes";
-        return Err(
-            Problem::conflict(detail).hint("`host guest show` shows the state of the rollout")
-        );
-    }
-    let writes = node
-        .rollouts()
-        .writes(service.name(), rollout.id, false)
-        .await;
-    Ok(Json(report::writes(writes)))
 }
 
 pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Rollout, Problem> {

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use vnode_api::jobs::{RecordCheck, RecordCheckQuery, TableField, TableFields, TableRepair};
 use vnode_jobs::Scope;
 use vnode_jobs::check::{self, Likeness, Successor};
-use vnode_protocol::app::sections::{self, Section};
+use vnode_protocol::app::sections;
 use vnode_wasm::tables::DeployNotes;
 use vnode_web::project::{recipe_of, settings_of};
 
@@ -23,9 +23,6 @@ use super::access::Identity;
 use super::history::browse::visible;
 use super::problem::{OrHint, Problem};
 use super::{Node, deploys, jobs, rollouts, services};
-
-/// The section in which a build gives the digest of all code that its tables depend on.
-const TABLE_CODE: &[u8] = b"vnode-table-code";
 
 pub(super) async fn check_records(
     State(node): Node,
@@ -113,10 +110,7 @@ pub(super) fn is_same_build(deployed: &[u8], component: &[u8]) -> bool {
 }
 
 fn likeness(deployed: &[u8], component: &[u8]) -> Likeness {
-    let table_code = |component| {
-        let mut custom = sections::of(component).filter_map(Section::custom);
-        custom.find(|(name, _)| *name == TABLE_CODE)
-    };
+    let table_code = |component| sections::find(component, sections::TABLE_CODE);
     // The functions of a table may read the settings.
     let all_code = |one| {
         (

@@ -37,7 +37,7 @@ pub enum Guest {
         options: RollbackOptions,
         /// Return to this earlier version, with its settings and pages; give its name or the start
         /// of its digest, as `host guest show` lists them
-        #[arg(long, value_name = "VERSION", conflicts_with = "restore")]
+        #[arg(long, value_name = "VERSION")]
         to: Option<String>,
     },
     /// The older form of `host guest upgrade --dry-run`

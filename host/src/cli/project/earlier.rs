@@ -15,6 +15,7 @@ use crate::cli::progress::report_while;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::rollout::{self, label};
 use crate::cli::table::listed;
+use crate::cli::writes::{self, Restore};
 
 /// A shorter start of a digest could be a mistyped name.
 const DIGEST_DIGITS_MIN: usize = 4;
@@ -61,6 +62,11 @@ pub(in crate::cli) fn roll_back(
     let versions =
         versions.ok_or_else(|| Failure::refused(format!("{service} has had no rollout")))?;
     match way_to(&versions, wanted)? {
+        Way::Stay(_) if options.restore && has_failed(&versions) => ordinary(session),
+        Way::Stay(_) if options.restore => {
+            let (written, body) = client.call(routes::restore_replaced_writes(service))?;
+            session.print_either(&body, &writes::text(&written, Restore::Done))
+        }
         Way::Stay(release) => {
             let body = json!({ "changed": false, "service": service, "digest": release.digest });
             session.print_either(
@@ -71,6 +77,14 @@ pub(in crate::cli) fn roll_back(
         Way::RollBack => ordinary(session),
         Way::Return(release) => return_to(session, &client, (service, release), options),
     }
+}
+
+fn has_failed(versions: &Versions) -> bool {
+    let state = versions.rollout.as_ref().map(|one| &one.state);
+    matches!(
+        state,
+        Some(RolloutState::RollingBack | RolloutState::RolledBack)
+    )
 }
 
 fn return_to(
@@ -98,6 +112,7 @@ fn return_to(
             unguarded: false,
         },
         dry_run: false,
+        restore: options.restore,
     };
     deploy.run(session)
 }

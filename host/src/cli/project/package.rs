@@ -56,7 +56,11 @@ impl Project {
             no_static: self.pages.is_none(),
         };
         let code = std::fs::read(guest).with_context(|| format!("cannot read {}", guest.display()));
-        let mut component = web::with_files(code?, &files)?;
+        let mut code = code?;
+        if purpose == Purpose::Release {
+            build::table_code::append(&mut code, &self.root.join(&self.source), guest);
+        }
+        let mut component = web::with_files(code, &files)?;
         if self.strict_guard {
             sections::append(&mut component, sections::STRICT_GUARD, &[]);
         }

@@ -88,6 +88,11 @@ pub(super) fn plan_text(check: &RecordCheck) -> String {
     let (indexes, fields) = (check.changed_indexes.iter(), check.computed_fields.iter());
     lines.extend(indexes.map(|one| format!("the index {one} changes, and is filled again")));
     lines.extend(fields.map(|one| format!("the default of {one} is computed once, and stored")));
+    lines.extend(check.moved_tables.iter().map(|one| {
+        format!(
+            "the primary keys of {one} change; it answers INDEXING until its records have moved"
+        )
+    }));
     let labels = ["records"].into_iter().chain(std::iter::repeat(""));
     let lines = labels.zip(lines);
     String::from_iter(lines.map(|(label, line)| format!("{label:11}{}\n", one_line(&line))))
@@ -95,6 +100,20 @@ pub(super) fn plan_text(check: &RecordCheck) -> String {
 
 fn describe(JobFailure { key, error }: &JobFailure) -> String {
     format!("{key}: {error}")
+}
+
+/// Refuses a change of primary keys that a rollback could not take back, even with `--force`.
+pub(super) fn require_way_back(check: &RecordCheck) -> Result<(), Failure> {
+    if !check.cannot_move_back {
+        return Ok(());
+    }
+    let what = format!(
+        "the primary keys of {} change, and the SDK of the serving version could not move the \
+         records back in a rollback",
+        check.moved_tables.join(", ")
+    );
+    Err(Failure::refused(one_line(&what))
+        .next("nothing was changed; first deploy with the current SDK and the present keys"))
 }
 
 /// Why a deploy without `--force` stops after this check, if it does.

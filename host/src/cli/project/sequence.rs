@@ -5,7 +5,7 @@ use anyhow::bail;
 use serde::Serialize;
 use vnode_api::jobs::{RecordCheck, RecordCheckQuery};
 use vnode_api::project::{CallDifference, ProjectDeploy, RolloutDetails};
-use vnode_api::rollout::{Release, Rollout, RolloutState};
+use vnode_api::rollout::{Release, Rollout, RolloutState, Writes};
 use vnode_api::routes;
 use vnode_api::text::count;
 use vnode_protocol::app::sections;
@@ -22,6 +22,7 @@ use crate::cli::output::Session;
 use crate::cli::progress::report_while;
 use crate::cli::report::{Exit, Failure, explain};
 use crate::cli::rollout::{self, Style, Until};
+use crate::cli::writes::{self, Restore};
 use crate::cli::{effects, web};
 use crate::text::warn;
 
@@ -45,6 +46,8 @@ pub(super) struct Deploy<'a> {
     pub(super) component: Vec<u8>,
     pub(super) terms: Terms,
     pub(super) dry_run: bool,
+    /// Whether a return also restores the keys that the replaced version wrote.
+    pub(super) restore: bool,
 }
 
 /// The output of `--format json`.
@@ -59,6 +62,9 @@ pub(super) struct Report {
     differences: Vec<CallDifference>,
     /// The value of `--expect-divergence` that accepts them, if they have stopped the deploy.
     expect_divergence: Option<String>,
+    /// After a return, the restorable keys that the replaced version wrote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writes: Option<Writes>,
     #[serde(flatten)]
     pub(super) deploy: ProjectDeploy,
 }
@@ -79,6 +85,7 @@ impl Deploy<'_> {
         report: &mut Report,
     ) -> anyhow::Result<String> {
         self.require_force(report)?;
+        (report.records.iter()).try_for_each(records::require_way_back)?;
         if let Some(refusal) = report.records.as_ref().and_then(records::refusal) {
             match self.terms.force {
                 true => warn(&explain(&refusal.into()).what),
@@ -319,6 +326,17 @@ impl Deploy<'_> {
                 Err(error) => warn(&format!("the return is not finalized: {error}")),
             }
         }
+        let service = self.service;
+        report.writes = match self.restore {
+            true => Some(
+                self.client
+                    .fetch(routes::restore_replaced_writes(service))?,
+            ),
+            false => self
+                .client
+                .fetch(routes::list_replaced_writes(service))
+                .ok(),
+        };
         Ok(())
     }
 
@@ -328,15 +346,21 @@ impl Deploy<'_> {
         }
         let (service, rollout) = (self.service, report.deploy.rollout.as_ref());
         let head = match self.origin {
-            Origin::Project(_) => format!("{service} is deployed"),
+            Origin::Project(_) => format!("{service} is deployed\n"),
             Origin::Earlier(release) => {
                 // The notes of the check give it another digest.
                 let release = rollout.map_or(release, |rollout| &rollout.to);
-                format!("{service} has returned to {}", rollout::label(release))
+                let restore = match self.restore {
+                    true => Restore::Done,
+                    false => Restore::AfterReturnTo(&release.digest),
+                };
+                let written = report.writes.as_ref();
+                format!("{service} has returned to {}\n", rollout::label(release))
+                    + &written.map_or(String::new(), |all| writes::text(all, restore))
             }
         };
         let outlook = rollout.map(text::outlook).unwrap_or_default();
-        format!("{head}\n{}{outlook}", web::text_of(self.client, service))
+        format!("{head}{}{outlook}", web::text_of(self.client, service))
     }
 
     /// Shows differences, and asks whether they are intended. If so, they are expected from now on.

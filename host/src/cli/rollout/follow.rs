@@ -168,7 +168,7 @@ pub(in crate::cli) fn report_rollback(
         && !session.wants_json()
         && let Ok(written) = client.fetch(routes::list_writes(&rollout.service))
     {
-        session.print(&writes::text(&written, false))?;
+        session.print(&writes::text(&written, writes::Restore::AfterRollback))?;
     }
     effects::check(client);
     let why = rollout.why.as_deref().unwrap_or_default();

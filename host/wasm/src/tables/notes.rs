@@ -28,11 +28,8 @@ impl DeployNotes {
     /// # Errors
     /// If they are invalid.
     pub fn of(component: &[u8]) -> Result<DeployNotes, String> {
-        let mut custom = sections::of(component).filter_map(Section::custom);
-        let found = custom.find(|(name, _)| *name == SECTION.as_bytes());
-        let parsed = found
-            .map(|(_, json)| serde_json::from_slice(json))
-            .transpose();
+        let found = sections::find(component, SECTION);
+        let parsed = found.map(serde_json::from_slice).transpose();
         let invalid = |why| format!("its section {SECTION} is invalid: {why}");
         Ok(parsed.map_err(invalid)?.unwrap_or_default())
     }

@@ -185,7 +185,7 @@ pub(super) fn progress(
 }
 
 /// Converts the list of keys that a guest version wrote into its API representation.
-pub(super) fn writes(writes: Writes) -> api::Writes {
+pub(in crate::http) fn writes(writes: Writes) -> api::Writes {
     let mut all = api::Writes {
         gaps: writes.gaps,
         ..api::Writes::default()

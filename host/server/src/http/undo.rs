@@ -1,0 +1,82 @@
+//! Lists the keys that a guest version wrote without a check by the old one, and restores them.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use vnode::service::Service;
+use vnode_api::rollout as api;
+use vnode_ring::Stage;
+use vnode_ring::service::Guarding;
+
+use super::body::IgnoredBody;
+use super::problem::Problem;
+use super::rollouts::{report, rollout_of};
+use super::{Node, services, sessions};
+use crate::shared::Shared;
+
+/// Lists the writes of a rollout that the old version has not checked. `restore` undoes them.
+pub(super) async fn unchecked_writes(
+    node: &Shared,
+    service: &Service,
+    id: u64,
+    restore: bool,
+) -> Result<api::Writes, Problem> {
+    let writes = |restore| node.rollouts().writes(service.name(), id, restore);
+    let listed = report::writes(writes(false).await);
+    if !restore || listed.kept.is_empty() || !node.rollouts().can_restore(service.name(), id).await
+    {
+        return Ok(listed);
+    }
+    let restored = sessions::rewinding(node, (service, sessions::UNKNOWN_TIME), writes(true));
+    Ok(report::writes(restored.await?))
+}
+
+pub(super) async fn list_writes(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<api::Writes>, Problem> {
+    let (service, view) = (services::find(&node, &service)?, node.runtime().view());
+    let rollout = rollout_of(&view, &service)?;
+    if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
+        let detail = "the rollout is unguarded or finalized, so there is no record of its writes";
+        return Err(
+            Problem::conflict(detail).hint("`host guest show` shows the state of the rollout")
+        );
+    }
+    let writes = node
+        .rollouts()
+        .writes(service.name(), rollout.id, false)
+        .await;
+    Ok(Json(report::writes(writes)))
+}
+
+pub(super) async fn list_replaced_writes(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<api::Writes>, Problem> {
+    replaced_writes(&node, &service, false).await.map(Json)
+}
+
+pub(super) async fn restore_replaced_writes(
+    State(node): Node,
+    Path(service): Path<String>,
+    _: IgnoredBody,
+) -> Result<Json<api::Writes>, Problem> {
+    replaced_writes(&node, &service, true).await.map(Json)
+}
+
+async fn replaced_writes(node: &Shared, name: &str, restore: bool) -> Result<api::Writes, Problem> {
+    let (service, view) = (services::find(node, name)?, node.runtime().view());
+    let last = rollout_of(&view, &service)?;
+    let replaced = format!("version {}", last.from.version);
+    if !matches!(last.stage, Stage::Done | Stage::Finalized) {
+        let detail = format!("{replaced} has not been replaced; nothing was changed");
+        return Err(Problem::conflict(detail).hint("`host guest show` shows the last rollout"));
+    }
+    let id = node.rollouts().replaced_rollout(service.name()).await;
+    let id = id.ok_or_else(|| {
+        let detail = format!("no node has a record of the writes of {replaced}");
+        Problem::not_found(detail)
+            .hint("only a guarded rollout has one, until it is finalized or the nodes restart")
+    })?;
+    unchecked_writes(node, &service, id, restore).await
+}
