@@ -17,8 +17,11 @@ pub(super) enum Restore<'a> {
     /// `--restore` has just run.
     Done,
     AfterRollback,
-    /// After the return to the version with this digest.
-    AfterReturnTo(&'a str),
+    /// After a service has returned to the version with this digest.
+    AfterReturn {
+        service: &'a str,
+        digest: &'a str,
+    },
 }
 
 /// Formats a list of the keys that a rolled-back guest version wrote, with a hint on how to restore
@@ -38,9 +41,10 @@ pub(super) fn text(writes: &Writes, restore: Restore<'_>) -> String {
                 .into()
         }
         Restore::AfterRollback => advice("new", "--restore"),
-        Restore::AfterReturnTo(digest) => {
-            advice("replaced", &format!("--to {digest:.12} --restore"))
-        }
+        Restore::AfterReturn { service, digest } => advice(
+            "replaced",
+            &format!("{service} --to {digest:.12} --restore"),
+        ),
     };
     let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, &kept);
     if restore == Restore::Done && text.is_empty() {

@@ -232,7 +232,7 @@ fn the_writes_of_a_version_can_be_restored_after_later_deploys_have_failed() {
     assert_eq!(client.run("DOUBLE undone"), Reply::Int(10));
     host(node, "guest finalize clerk");
     node.refuses(
-        &["guest", "rollback", "--to=1.0.0", "--restore"],
+        &["guest", "rollback", "clerk", "--to=1.0.0", "--restore"],
         &["no node has a record"],
     );
     assert_eq!(client.run("BALANCE undone"), Reply::Int(10));

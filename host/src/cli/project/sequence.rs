@@ -352,7 +352,10 @@ impl Deploy<'_> {
                 let release = rollout.map_or(release, |rollout| &rollout.to);
                 let restore = match self.restore {
                     true => Restore::Done,
-                    false => Restore::AfterReturnTo(&release.digest),
+                    false => Restore::AfterReturn {
+                        service,
+                        digest: &release.digest,
+                    },
                 };
                 let written = report.writes.as_ref();
                 format!("{service} has returned to {}\n", rollout::label(release))

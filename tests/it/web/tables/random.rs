@@ -224,6 +224,9 @@ fn run(deploy: Deploy<'_>, varying: &str, steps: usize) {
     (run.model.0).extend(restored.filter(|((shelf, _), _)| *shelf == "shelf:x"));
     run.check(&cluster);
 
+    if run.previous.is_some() {
+        host(first, "guest finalize stock");
+    }
     first.must(&["backup", "restore", arg(&backups.path()), "--yes"]);
     ((run.model, run.serving), run.previous) = (saved.unwrap(), None);
     await_repair(first);
