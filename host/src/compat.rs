@@ -2,7 +2,7 @@
 //! Nothing in the workspace uses these paths.
 //!
 //! Methods that were renamed or moved after 0.1.0 are kept in the `compat` module of the crate that
-//! defines their type. `tests/released_api.rs` refers to every released item.
+//! defines their type. `tests/released_api/` refers to every released item.
 
 #![allow(
     deprecated,

@@ -1,4 +1,6 @@
 //! The command-line interface of `host`, a server that runs WebAssembly components as vnodes.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! The node itself is implemented in `vnode-server` and its dependencies; see ARCHITECTURE.md.
 

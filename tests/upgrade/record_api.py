@@ -1,10 +1,11 @@
-"""Turns rustdoc's JSON into a test that compiles only while a release's public API exists.
+"""Adds a release's offered API to a test that compiles only while all released items exist.
 
-Usage: record_api.py VERSION CRATE.json... > host/tests/released_api/FILE.rs
-host/docs/internals/formats.md has the command that makes the JSON.
+Usage: record_api.py CRATE.json...
+host/docs/internals/formats.md has the command that makes rustdoc's JSON.
 """
 
 import json
+import re
 import sys
 import textwrap
 from collections.abc import Iterator
@@ -13,6 +14,9 @@ from typing import Any
 
 Json = dict[str, Any]
 SECTIONS = ("items", "methods", "structs", "open_structs", "enums")
+RECORD = Path(__file__).parents[2] / "host/tests/released_api/recorded.rs"
+# The releases up to 0.1.3 offered all their crates, and the record keeps those items.
+OFFERED = ("guest_sdk", "vnode_config::Config ", "vnode_server::node::Node ")
 
 
 def identifier(name: str) -> str:
@@ -100,15 +104,38 @@ class Crate:
         return f"{item['name']}({self.names(kind['struct']['fields'])})"
 
 
+def recorded(text: str, section: str) -> list[str]:
+    """The lines of one section of a record."""
+    body = re.search(rf"^{section}! {{$(.*?)^}}$", text, re.DOTALL | re.MULTILINE)
+    return [
+        " ".join(line.split())
+        for line in re.findall(r"\S+ {.*?}", body[1] if body else "", re.DOTALL)
+    ]
+
+
+def merged(lines: list[str]) -> Iterator[str]:
+    """One line for each path, with all its names."""
+    paths: dict[str, dict[str, None]] = {}
+    for line in lines:
+        path, names = line.split(" ", 1)
+        paths.setdefault(path, {}).update(dict.fromkeys(re.findall(r"[\w#]+(?:\(.*?\))?", names)))
+    return (" ".join([path, "{", *paths[path], "}"]) for path in sorted(paths))
+
+
 def main() -> None:
-    version, *files = sys.argv[1:]
-    crates = [Crate(Path(file)) for file in sorted(files)]
-    print(f"//! The public API of release {version}, recorded by tests/upgrade/record_api.py.")
+    crates, earlier = [Crate(Path(file)) for file in sys.argv[1:]], RECORD.read_text()
+    text = "//! The API of the releases from 0.1.1 on, recorded by tests/upgrade/record_api.py.\n"
     for section in SECTIONS:
-        print(f"\n{section}! {{")
-        for line in (line for crate in crates for line in crate.lines[section]):
-            print(textwrap.fill(line, 100, initial_indent=" " * 4, subsequent_indent=" " * 8))
-        print("}")
+        new = [
+            line for crate in crates for line in crate.lines[section] if line.startswith(OFFERED)
+        ]
+        text += f"\n{section}! {{\n"
+        for line in merged(recorded(earlier, section) + new):
+            text += (
+                textwrap.fill(line, 100, initial_indent=" " * 4, subsequent_indent=" " * 8) + "\n"
+            )
+        text += "}\n"
+    RECORD.write_text(text)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
 //! Access control on one node: turns credentials into a [`Caller`], against which every listener
 //! checks permissions.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! The users and the permission rules are in [`vnode_ring::access`]. This crate adds the impure
 //! parts: hashing and generating secrets (`secret`), limiting failed logins (`throttle`), the

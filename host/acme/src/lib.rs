@@ -1,4 +1,6 @@
 //! Certificates for the mounted host names, from an ACME server (RFC 8555).
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! The claimant's `worker` places an `order` whenever the `schedule` says so, and keeps all state in
 //! the cluster map. Every node's `resolver` therefore serves the certificates and answers the

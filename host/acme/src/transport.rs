@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient};
-use vnode_outbound::{Client, Limits, Payload, Policy, Request};
+use vnode_outbound::{Client, Limits, Payload, Request, WithoutSecrets};
 use vnode_protocol::app::request_options::Redirect;
 
 /// The size also bounds what a server can put into the cluster map.
@@ -14,6 +14,8 @@ const LIMITS: Limits = Limits {
     response_bytes: 64 << 10,
     redirect: Redirect::Error,
 };
+
+const POLICY: WithoutSecrets = WithoutSecrets(|url| url.starts_with("https://"));
 
 type Message = http::Request<BodyWrapper<Bytes>>;
 
@@ -36,7 +38,7 @@ impl Transport {
         for (name, value) in &head.headers {
             request.set_default(name.as_str(), value.to_str()?.into());
         }
-        let received = self.0.send(request, LIMITS, &self).await?;
+        let received = self.0.send(request, LIMITS, &POLICY).await?;
         let (status, headers) = (received.status.try_into()?, received.headers.clone());
         let mut response = http::Response::new(Full::<Bytes>::from(received.bytes().await?));
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
@@ -48,19 +50,5 @@ impl HttpClient for Transport {
     fn request(&self, message: Message) -> BoxFuture<'static, Result<BytesResponse, Error>> {
         let sending = self.clone().send(message);
         sending.map_err(|error| Error::Other(error.into())).boxed()
-    }
-}
-
-impl Policy for Transport {
-    fn allows(&self, url: &str) -> bool {
-        url.starts_with("https://")
-    }
-
-    fn allows_secret(&self, _: &str, _: &str) -> bool {
-        false
-    }
-
-    fn secret(&self, _: &str) -> Result<String, String> {
-        Err("an ACME server gets no secrets".into())
     }
 }

@@ -1,4 +1,6 @@
 //! The routes of the HTTP API and their types, shared by the server and the CLI.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! Fields are serialized in declaration order, and their doc comments are the descriptions in
 //! `/v1/openapi.json`. Within `/v1`, fields and values are only ever added, so:

@@ -1,5 +1,7 @@
 //! The client side of backups: the file format, the storage, and the backup and restore procedures.
 //! The nodes only stream rows. See `docs/internals/backup.md`.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`mod@format`] encodes and decodes manifests, chunks and pages, without I/O.
 //! - [`Repository`] stores them in a directory or in S3.

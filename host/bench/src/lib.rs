@@ -1,4 +1,6 @@
 //! The load generator and the reports behind `host bench`.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! This crate is a RESP client. It contains no part of a node, so it can also measure Redis.
 //!

@@ -68,6 +68,13 @@ pub async fn publish(
     }
 }
 
+/// Gives the peer links the addresses in the current map, without waiting for [`publish`] to start.
+pub fn register_addresses(cluster: &Cluster) {
+    if let Some(map) = cluster.map() {
+        update_peer_addresses(cluster, &map);
+    }
+}
+
 /// Updates the peer links with the addresses of all members, and of former members that are still
 /// Raft voters or learners.
 fn update_peer_addresses(cluster: &Cluster, map: &ClusterMap) {

@@ -1,5 +1,7 @@
 //! The control plane of a vnode host: the cluster map of members and partitions on which all nodes
 //! agree, and failure detection.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! It knows nothing of guests, commands or rows, and reaches its node's vnodes only through the
 //! trait [`Vnodes`]. The simulator therefore runs this crate unchanged, on a simulated network and

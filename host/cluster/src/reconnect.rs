@@ -13,17 +13,15 @@ use rand::rngs::SmallRng;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use vnode_ring::NodeName;
+use vnode_ring::backoff::Backoff;
 
 use super::hello::{self, DialError, Me};
 use super::link::{Ended, Link};
 use super::peers::Verdict;
 use super::wire::{Purpose, WireError};
 
-/// The backoff after the first failed dial. It doubles with each further failure.
-pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-
-/// The maximum backoff between dials. Jitter shortens a backoff by up to half.
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The pause between dials. Jitter shortens it by up to half.
+pub(super) const BACKOFF: Backoff = Backoff::from_millis(50, 1000);
 
 /// A link that stayed open for less than this duration counts as a failed dial.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
@@ -231,9 +229,8 @@ impl ReconnectLoop {
     /// Returns an exponential backoff with jitter. The jitter keeps nodes from all redialling a
     /// recovered peer at the same time.
     fn pause(&mut self, failures: u32) -> Duration {
-        let doubled = BACKOFF_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
-        doubled
-            .min(BACKOFF_MAX)
+        BACKOFF
+            .after(failures)
             .mul_f64(self.rng.random_range(0.5..=1.0))
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::sleep;
+use vnode_ring::backoff::Backoff;
 
 use self::monitor::Monitor;
 pub use self::monitor::{monitored, note, progress, unmonitored};
@@ -116,7 +117,8 @@ pub async fn run_with_retry(mut inputs: impl Inputs, retry: Duration, mut worker
             Ok(Next::Within(pause)) => Some(pause),
             Err(Stop::Held(_)) => Some(retry),
             Err(Stop::Failed(_)) => {
-                Some(retry.min(BACKOFF_MIN * 2_u32.saturating_pow(monitor.failures() - 1)))
+                let (first, max) = (BACKOFF_MIN, retry);
+                Some(Backoff { first, max }.after(monitor.failures()))
             }
         };
         // A fixed order of polling keeps simulations deterministic.

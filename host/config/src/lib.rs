@@ -1,4 +1,6 @@
 //! The effective settings of a node, and the origin of each.
+//! Programs that embed a node may use [`Config`]. The rest of the API may change in any release,
+//! except for the items that releases up to 0.1.3 have documented.
 //!
 //! This crate defines the precedence (flag, then environment, then file, then default), the names
 //! and ranges of all settings, and every limit of the host. It reads the `--config` file and

@@ -1,5 +1,7 @@
 //! Stores, reads and removes the files of a service; see docs/internals/files.md. Any node can do
 //! so, because all state is in [rows](vnode_replica::files).
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! `new_file` and `terms` check what an upload asks for, `upload` and `download` move its bytes
 //! within the node's `lanes`, `catalog` lists files and collects garbage, and [`grant`] signs URLs.
@@ -21,9 +23,10 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use vnode::failure::Failure;
 use vnode::replica::DONE;
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
 pub use vnode_outbound::{Body, Error};
+use vnode_protocol::fault::Code;
 use vnode_replica::Watcher;
 pub use vnode_replica::files::Head;
 use vnode_replica::files::{FileKey, FileRequest};
@@ -41,14 +44,6 @@ pub const FILE_BYTES_MAX: u64 = 5 << 30;
 
 /// How long a request is retried, which covers a failover.
 const RETRY_FOR: Duration = Duration::from_secs(20);
-const TRANSIENT: [&str; 6] = [
-    "BUSY",
-    "CLUSTERDOWN",
-    "LOADING",
-    "NOREPLICAS",
-    "TIMEOUT",
-    "TRYAGAIN",
-];
 
 /// What the files of one service need from a node.
 pub trait Node: Send + Sync {
@@ -208,14 +203,11 @@ impl Files {
             }
             let answer = Bytes::from(reply).slice(DONE.len()..);
             match awaited.filter(|_| decode(&answer) == Some(false)) {
-                Some(why) => Err(Failure::Refused {
-                    code: "BUSY".into(),
-                    message: why.into(),
-                }),
+                Some(why) => Err(Failure::refused(Code::Busy, why)),
                 None => Ok(answer),
             }
         };
-        let answer = Backoff::within(RETRY_FOR).repeat(is_outage, send).await;
+        let answer = Attempts::within(RETRY_FOR).repeat(is_outage, send).await;
         answer.map_err(failed)
     }
 }
@@ -230,7 +222,8 @@ fn refused(code: &'static str, message: impl Into<String>) -> Error {
 }
 
 fn failed(failure: Failure) -> Error {
-    let mut known = TRANSIENT.into_iter().chain(["OOM", "NOTACTIVE"]);
-    let code = known.find(|code| *code == failure.code());
-    refused(code.unwrap_or("ERR"), failure.to_string())
+    let fault = failure.fault();
+    let is_shown = fault.is_outage() || matches!(fault.code, Code::Oom | Code::NotActive);
+    let code = if is_shown { fault.code } else { Code::Err };
+    refused(code.word(), fault.text())
 }

@@ -1,4 +1,6 @@
 //! Moves rows between nodes and between rings while the cluster keeps serving commands.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`ownership`] hands a partition to its next owner.
 //! - [`hinted`] returns rows that were held for another node.

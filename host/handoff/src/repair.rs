@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_protocol::fault::Cause;
 use vnode_replica::ReplicaId;
 use vnode_ring::{NodeName, PartitionId, Role, View};
 use vnode_runtime::peer::rpc;
@@ -245,7 +246,7 @@ enum Interrupted {
 
 impl From<Failure> for Interrupted {
     fn from(failure: Failure) -> Interrupted {
-        match failure.is_damage() {
+        match failure.fault().cause == Cause::Damage {
             true => Interrupted::Damage(failure),
             false => Interrupted::Other(failure.into()),
         }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use vnode::history::HistoryRequest;
 use vnode_replica::history::{BucketSpan, ChangeId, NewerPage, Record};
 use vnode_ring::RingSize;
+use vnode_ring::backoff::Backoff;
 use vnode_ring::strong::{decode, encode};
 use vnode_runtime::join_all;
 
@@ -21,8 +22,7 @@ use crate::{History, HistoryError};
 /// A page ends after this time.
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
 /// The backoff with which a waiting reader polls the ranges.
-const POLL_FIRST: Duration = Duration::from_millis(10);
-const POLL_MAX: Duration = Duration::from_millis(200);
+const POLL: Backoff = Backoff::from_millis(10, 200);
 /// How often a reader without a cursor starts over because the oldest records were just pruned.
 const STARTS_MAX: usize = 8;
 /// The limits on the pages that a reader skips to reach the latest change.
@@ -101,14 +101,13 @@ impl History<'_> {
         (limit, wait): (usize, Duration),
         select: impl Fn(ChangeId, &Record) -> Option<T>,
     ) -> Result<Page<T>, HistoryError> {
-        let (deadline, mut pause) = (Instant::now() + wait, POLL_FIRST);
+        let (deadline, mut pauses) = (Instant::now() + wait, POLL.pauses());
         let mut page = self.first_page(start, limit, &select).await?;
         while page.changes.is_empty() && Instant::now() < deadline {
             if self.runtime.router.is_draining() {
                 break;
             } else if !page.has_more {
-                sleep_until(deadline.min(Instant::now() + pause)).await;
-                pause = POLL_MAX.min(pause * 2);
+                sleep_until(deadline.min(Instant::now() + pauses.after_failure())).await;
             }
             page = self.page(page.cursor, limit, &select).await?;
         }

@@ -7,14 +7,14 @@ use vnode::failure::Failure;
 use vnode::history::HistoryRequest;
 use vnode::service::Service;
 use vnode_replica::history::BucketSpan;
+use vnode_ring::backoff::Backoff;
 use vnode_runtime::{Runtime, join_all};
 
 use crate::History;
 
 /// Longer than an intent takes to resolve by itself, unless its deciding range is down.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(5);
-const POLL_FIRST: Duration = Duration::from_millis(1);
-const POLL_MAX: Duration = Duration::from_millis(50);
+const POLL: Backoff = Backoff::from_millis(1, 50);
 
 /// Waits until the intents that a service has now are resolved. During a hold, which admits no new
 /// ones, the service then has no transaction that is applied in part.
@@ -44,10 +44,9 @@ impl History<'_> {
         mut awaited: Vec<u128>,
         deadline: Instant,
     ) -> Result<bool, Failure> {
-        let mut pause = POLL_FIRST;
+        let mut pauses = POLL.pauses();
         while !awaited.is_empty() && Instant::now() < deadline {
-            sleep(pause).await;
-            pause = POLL_MAX.min(pause * 2);
+            sleep(pauses.after_failure()).await;
             let open: Vec<u128> = self.call(span, HistoryRequest::Intents).await?;
             awaited.retain(|id| open.contains(id));
         }

@@ -1,5 +1,7 @@
 //! Reads and maintains the history of a service across its ranges. Any node can do so, and none
 //! keeps state for it.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`feed`] follows all changes from a cursor.
 //! - [`entity`] reads and restores one entity, and [`erasure`] erases it.

@@ -1,7 +1,7 @@
 //! Starts, shows and cancels jobs. Any node can do so.
 
 use vnode::failure::Failure;
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
 use vnode_api::jobs::{JobFailure, JobReport};
 use vnode_api::time;
@@ -126,7 +126,7 @@ impl Jobs {
             let woken = rpc::call(&self.runtime, claimant, &WakeJobs {}).await;
             woken.map_err(|error| refused("TRYAGAIN", error.to_string()))
         };
-        drop(Backoff::new().repeat(is_outage, wake).await);
+        drop(Attempts::new().repeat(is_outage, wake).await);
     }
 }
 

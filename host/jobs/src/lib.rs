@@ -1,4 +1,6 @@
 //! Work across the entities of a service.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`listing`] finds entities and their types, and [`tables`] reads the tables of one.
 //! - `control` starts, shows and cancels jobs. Their state is one row of the service.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
+use vnode_protocol::fault::{Cause, Code};
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_replica::entities::shared::FILL;
@@ -67,9 +68,9 @@ pub(crate) async fn entity(
     }
     while pass.is_driven(scope) {
         let args = [key, cursor.as_slice(), b"step"];
-        let step = Backoff::new().repeat(is_outage, || run(scope, FILL, &args));
+        let step = Attempts::new().repeat(is_outage, || run(scope, FILL, &args));
         cursor = match step.await {
-            Err(failure) if !is_outage(&failure) && failure.code() != "NOTACTIVE" => {
+            Err(failure) if !is_outage(&failure) && !failure.is(Code::NotActive) => {
                 match slower(&cursor, &failure) {
                     Some(slower) => slower.encode().into(),
                     None => {
@@ -108,7 +109,8 @@ fn slower(cursor: &[u8], failure: &Failure) -> Option<Cursor> {
         Pace::Single => Pace::Skip,
         Pace::Skip => return None,
     };
-    (failure.is_deadline() || failure.code() == "GUESTTRAP").then_some(cursor)
+    (failure.fault().cause == Cause::CommandTimeLimit || failure.is(Code::GuestTrap))
+        .then_some(cursor)
 }
 
 /// Runs a command that the SDK has added to the guest.

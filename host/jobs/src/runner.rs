@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::failure::Failure;
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
+use vnode_protocol::fault::{Code, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::entities::EntityRequest;
 use vnode_replica::entities::jobs::{Halt, Job, JobList, Progress, TAG};
@@ -126,14 +127,17 @@ async fn run_page(
     let page = listing::page(scope, &listing::with_prefix(&job.prefix), from, PAGE).await?;
     let mut deliveries = Vec::new();
     for key in &page.keys {
-        deliveries.push(Backoff::new().repeat(is_outage, move || {
+        deliveries.push(Attempts::new().repeat(is_outage, move || {
             deliver(scope.runtime, (scope.service, target), (job, read_ms), key)
         }));
     }
     let receipts = join_all(deliveries).await;
     for (key, receipt) in page.keys.iter().zip(receipts) {
         match receipt? {
-            Err(why) if why.starts_with("BUSY ") && progress.attempt < ATTEMPTS_MAX => {
+            Err(why)
+                if Fault::of_line(why.as_bytes()).code == Code::Busy
+                    && progress.attempt < ATTEMPTS_MAX =>
+            {
                 let attempt = progress.attempt + 1;
                 return Ok(Progress {
                     attempt,

@@ -1,5 +1,7 @@
 //! Carries out the operations of a procedure: fetches, streamed bodies and sleeps. The contract is
 //! wit/operations.wit.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! [`Operations`] holds what one procedure has open. It spawns nothing, so dropping it aborts
 //! everything. `action` decodes an operation, `bodies` tracks who holds each `body`, and `fetch`

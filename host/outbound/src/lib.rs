@@ -1,5 +1,7 @@
 //! The HTTP client for procedures, effects, workflow steps and token issuers. It is asynchronous,
 //! and keeps connections for reuse.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! [`Client::send`] checks each hop of a [`Request`] against a [`Policy`], and returns a
 //! [`Response`] whose [`Body`] is read on demand, within the request's [`Limits`].
@@ -19,7 +21,7 @@ use futures_util::stream::BoxStream;
 pub use self::admission::{Admitted, Counts, OpenRequests};
 pub use self::client::{Client, Response};
 pub use self::limits::Limits;
-pub use self::policy::{Denial, Policy, SECRET_URLS, authorize};
+pub use self::policy::{Denial, Policy, SECRET_URLS, WithoutSecrets, authorize};
 pub use self::request::{Payload, Request};
 #[doc(hidden)]
 pub use self::stand_in::StandIn;

@@ -19,6 +19,23 @@ pub trait Policy: Sync {
     fn secret(&self, name: &str) -> Result<String, String>;
 }
 
+/// The policy for the host's own requests. It allows the URLs that pass a check, and has no secrets.
+pub struct WithoutSecrets(pub fn(&str) -> bool);
+
+impl Policy for WithoutSecrets {
+    fn allows(&self, url: &str) -> bool {
+        self.0(url)
+    }
+
+    fn allows_secret(&self, _: &str, _: &str) -> bool {
+        false
+    }
+
+    fn secret(&self, _: &str) -> Result<String, String> {
+        Err("the host's own requests have no secrets".into())
+    }
+}
+
 /// Why a policy refuses a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {

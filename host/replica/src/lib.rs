@@ -1,4 +1,6 @@
 //! One partition's rows as a replica: versioned writes, merges, hash trees and change tracking.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! A [`Replica`] owns the partition's store. Changes are staged in a write batch and applied by
 //! [`Replica::commit`]. Values are opaque bytes here, so nothing in this crate needs a guest.

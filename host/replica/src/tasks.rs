@@ -45,7 +45,6 @@ use vnode_ring::{ObjectRef, PartitionId};
 use vnode_store::{Batch, RowKey, Scan};
 
 pub use self::agenda::{Agenda, NodeState, Schedule};
-use self::calendar::Calendar;
 pub use self::cause::Cause;
 use self::cause::Descendants;
 pub use self::census::{Call, Census};
@@ -311,8 +310,8 @@ impl Tasks<'_> {
                     named::cancel(self.store, (hash, name), &mut changes)?;
                     (TaskId::of_timer(hash, name), None, None)
                 }
-                Deferred::Add(_, timer @ Action::Timer { name, every_ms, .. }) => {
-                    let calendar = Calendar::of(name, *every_ms);
+                Deferred::Add(_, timer @ Action::Timer { name, .. }) => {
+                    let calendar = timer.calendar();
                     let id =
                         TaskId::of_timer(hash, calendar.map_or(name.as_slice(), |one| one.name));
                     (id, Some(timer), descendants.next(id))
@@ -375,13 +374,7 @@ impl Tasks<'_> {
         changes: &Changes,
         now_ms: u64,
     ) -> Result<Option<u64>, ReplicaError> {
-        if !matches!(
-            task.action,
-            Action::Timer {
-                every_ms: Some(0),
-                ..
-            }
-        ) {
+        if task.action.calendar().is_none() {
             return Ok(None);
         }
         let old = match changes.get(&id) {

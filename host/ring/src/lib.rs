@@ -1,4 +1,6 @@
 //! The pure core of a vnode host: key placement, partition ownership and the merging of replicas.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! Everything here is deterministic. The crate reads no clock, draws no random number, does no I/O,
 //! starts no thread and iterates in a fixed order, so every node computes the same result from the
@@ -20,6 +22,7 @@
 //! - [`split`]: doubles and halves a ring while every key stays on its nodes.
 //! - [`tree`]: hash trees that find the differences between two replicas of a range.
 //! - [`coverage`]: the vnodes that together hold every key once.
+//! - [`backoff`]: the growing pause between the attempts of anything that is retried.
 //! - [`object`]: causal objects, whose merge keeps concurrent writes, and their encoding.
 //!
 //! Start with [`Ring`], then [`preflist()`]; [`Object`] is independent of both.
@@ -28,6 +31,7 @@
 pub mod access;
 #[doc(hidden)]
 pub mod atomic;
+pub mod backoff;
 pub mod claim;
 pub mod coverage;
 pub mod etf;

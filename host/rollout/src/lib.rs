@@ -1,4 +1,6 @@
 //! Deploys services to a cluster and replaces their guests while they serve.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`deploy`] turns an operator's request into an event of the cluster map, and [`adopt`] does
 //!   the same for `--vnode`.

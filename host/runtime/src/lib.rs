@@ -1,4 +1,6 @@
 //! The data plane of a node: the modules that process commands on the executor threads.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! A `SET` passes through the modules in this order:
 //!

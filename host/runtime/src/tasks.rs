@@ -8,10 +8,11 @@
 //! - `dispatcher` polls the ranges for due tasks.
 //! - `slots` limits the concurrent attempts, and `fair_queue` shares them among their targets.
 //!   `suspects` tells them which tasks will probably fail.
-//! - `attempt` tries one task, and `http` makes requests. `step` does so for a workflow.
+//! - `attempt` tries one task, and `perform` does the work of its [kind](vnode::tasks::Purpose).
+//!   `http` makes requests, and `step` the attempts of a workflow.
 //! - `procedure` runs a procedure as a step, and `watchdog` notices when a step is not wanted.
 //! - `clearance` holds a request back while its secret or its permission is missing.
-//! - `trouble` reports the tasks that keep failing or renewing themselves.
+//! - `trouble` reports the tasks that keep failing or renewing themselves, with their `names`.
 //! - `workflows` reads and controls workflows for an operator.
 //! - [`schedules`] starts the runs of a service's schedules.
 //! - `entities` carries the requests of listings, and delivers the commands of jobs.
@@ -35,7 +36,9 @@ mod dispatcher;
 pub mod entities;
 mod fair_queue;
 mod http;
+mod names;
 mod node_state;
+mod perform;
 mod procedure;
 mod recovery;
 mod rights;

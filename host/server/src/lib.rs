@@ -1,4 +1,6 @@
 //! A running node: assembles the data plane and its managers, and serves HTTP and metrics.
+//! Programs may embed a [`Node`](node::Node). The rest of the API may change in any release, except
+//! for the items that releases up to 0.1.3 have documented.
 
 pub mod about;
 mod access;

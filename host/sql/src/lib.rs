@@ -1,5 +1,7 @@
 //! A copy of a service's rows in SQLite. It runs in the CLI, which brings the rows. See
 //! `docs/guides/sql.md`.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! - [`Database`] is the file, and [`Update`] one transaction that changes its rows.
 //! - `schema` names and creates the tables and columns, and `values` converts what goes into them.

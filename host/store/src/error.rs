@@ -23,9 +23,8 @@ pub enum StoreError {
     },
     /// Data on disk differs from what was written. The damaged data is not served.
     #[error(
-        "{path} is damaged: {what}; {hint}",
-        path = path.display(),
-        hint = StoreError::DAMAGE_HINT
+        "{path} is damaged: {what}; `host status` says what is lost and what to do",
+        path = path.display()
     )]
     Corrupt {
         /// The damaged file, or the directory when the file is not known.
@@ -131,10 +130,6 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The end of every message about damage, by which other nodes recognise it.
-    #[doc(hidden)]
-    pub const DAMAGE_HINT: &str = "`host status` says what is lost and what to do";
-
     pub(crate) fn corrupt(path: impl Into<PathBuf>, what: impl Into<String>) -> StoreError {
         let (path, what) = (path.into(), what.into());
         StoreError::Corrupt { path, what }

@@ -1,4 +1,6 @@
 //! Ordered, durable storage for the rows of vnodes.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! A [`Store`] holds the rows of one partition of one service and belongs to one vnode. The node's
 //! [`Engine`] opens stores, and owns the journal, the tables and the sync and flush threads.

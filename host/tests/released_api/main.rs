@@ -8,11 +8,7 @@ mod macros;
 #[allow(unused_imports, unused_qualifications, reason = "it only names items")]
 mod first;
 #[allow(unused_imports, unused_qualifications, reason = "it only names items")]
-mod fourth;
-#[allow(unused_imports, unused_qualifications, reason = "it only names items")]
-mod second;
-#[allow(unused_imports, unused_qualifications, reason = "it only names items")]
-mod third;
+mod recorded;
 
 use vnode_host::config::{Config, GuestSource, ServiceSettings, StorageKind};
 use vnode_host::node::Node;

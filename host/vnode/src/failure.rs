@@ -1,11 +1,14 @@
-//! The errors with which a command can fail.
+//! The errors with which a command can fail. To decide what to do about one, use its
+//! [`fault`](Failure::fault), which is the same on every node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_cluster::worker::Stop;
+use vnode_protocol::fault::{Cause, Code, Fault};
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_protocol::resp::write;
 use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
@@ -131,7 +134,7 @@ pub enum Failure {
     /// An RPC to another node failed.
     #[error("{0}")]
     Unanswered(String),
-    /// An error relayed from another node.
+    /// An error relayed from another node, or any other error of the host in that form.
     #[error("{message}")]
     Elsewhere {
         /// The error code.
@@ -192,11 +195,15 @@ impl From<Failure> for Stop {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Failure {
-        let (code, message) = (refusal.code().to_owned(), refusal.to_string());
-        match refusal {
-            Refusal::Store(error) if error.is_damage() => Failure::of_damage(message),
-            _ => Failure::Refused { code, message },
-        }
+        Failure::of_refused(&refusal.fault())
+    }
+}
+
+/// A failure of the host. See [`Failure::of_refused`] for one that counts as the guest's.
+impl From<Fault<'_>> for Failure {
+    fn from(fault: Fault<'_>) -> Failure {
+        let (code, message) = (fault.word().into(), fault.text().into());
+        Failure::Elsewhere { code, message }
     }
 }
 
@@ -224,7 +231,7 @@ impl Failure {
     /// Converts the error with which a guest has refused a command. If the guest has only passed on
     /// that a channel is congested, the failure is the host's, so that the command is tried again.
     pub(crate) fn of_refusal((code, message): (String, String), state: &VnodeState) -> Failure {
-        match code == "BUSY" && state.interference.has_met_congestion {
+        match code == Code::Busy.word() && state.interference.has_met_congestion {
             true => Failure::Full {
                 partition: state.partition(),
                 why: message,
@@ -233,24 +240,32 @@ impl Failure {
         }
     }
 
-    /// A command has met a damaged file. A retry reaches another copy, so this is not a refusal,
-    /// which would be stored as the command's reply or count against its task.
-    fn of_damage(message: String) -> Failure {
-        let code = "TRYAGAIN".into();
-        Failure::Elsewhere { code, message }
+    /// A refusal, which is stored as the command's reply and counts against its task. A damaged file
+    /// is none, because a retry reaches another copy.
+    pub fn of_refused(fault: &Fault<'_>) -> Failure {
+        let (code, message) = (fault.word().into(), fault.text().into());
+        match fault.cause {
+            Cause::Damage => Failure::Elsewhere { code, message },
+            _ => Failure::Refused { code, message },
+        }
     }
 
-    /// Whether a replica has met a damaged file. Only the code and the text cross the network.
-    #[doc(hidden)]
-    pub fn is_damage(&self) -> bool {
-        let hint = StoreError::DAMAGE_HINT;
-        matches!(self, Failure::Elsewhere { message, .. } if message.contains(hint))
+    /// A refusal with one of the host's codes.
+    pub fn refused(code: Code, message: impl Into<String>) -> Failure {
+        Failure::of_refused(&Fault::new(code, message.into()))
     }
 
-    /// Whether a guest has used up its time. Released nodes relay only the code and the text.
-    #[doc(hidden)]
-    pub fn is_deadline(&self) -> bool {
-        self.code() == "TIMEOUT" && self.to_string().starts_with("guest exceeded")
+    /// Its code, cause and effect.
+    pub fn fault(&self) -> Fault<'_> {
+        let own = |code| Fault::new(code, self.to_string());
+        match self {
+            Failure::Refused { code, message } | Failure::Elsewhere { code, message } => {
+                Fault::decode(code, message)
+            }
+            Failure::Deadline { .. } => own(Code::Timeout).with_cause(Cause::CommandTimeLimit),
+            Failure::Timeout { .. } => own(Code::Timeout).with_cause(Cause::NoAnswer),
+            _ => own(Code::of(self.code().as_bytes())),
+        }
     }
 
     /// Parses the error in another vnode's reply.
@@ -265,12 +280,8 @@ impl Failure {
     pub fn of_store(error: &StoreError, partition: PartitionId) -> Failure {
         let why = error.to_string();
         match error {
-            _ if error.is_damage() => Failure::of_damage(why),
             StoreError::Busy { .. } => Failure::Full { partition, why },
-            StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. } => Failure::Refused {
-                code: "OOM".into(),
-                message: why,
-            },
+            _ if let Some(fault) = vnode_wasm::fault_of_store(error) => Failure::of_refused(&fault),
             _ => Failure::Store { partition, why },
         }
     }
@@ -278,7 +289,8 @@ impl Failure {
     /// Whether the command had no effect and the failure is transient, caused by partitions moving
     /// or nodes going up or down.
     pub fn is_transient(&self) -> bool {
-        matches!(self.code(), "TRYAGAIN" | "CLUSTERDOWN") && !matches!(self, Failure::Draining)
+        (self.is(Code::TryAgain) || self.is(Code::ClusterDown))
+            && !matches!(self, Failure::Draining)
     }
 
     /// The name under which [`Self::is_transient`] was first released, kept for compatibility.
@@ -309,34 +321,47 @@ impl Failure {
 
     /// The error code, which is the first word of the RESP error.
     pub fn code(&self) -> &str {
-        match self {
-            Failure::Refused { code, .. } | Failure::Elsewhere { code, .. } => code,
-            Failure::Trap { .. } => "GUESTTRAP",
+        let code = match self {
+            Failure::Refused { code, .. } | Failure::Elsewhere { code, .. } => return code,
+            Failure::Trap { .. } => Code::GuestTrap,
             // These failures do not use the code `TRYAGAIN`, because client libraries retry that
             // code automatically, and a retry is unsafe here.
             Failure::Deadline { .. }
             | Failure::Timeout { .. }
             | Failure::Resized
             | Failure::Unconfirmed { .. }
-            | Failure::PeerGone { .. } => "TIMEOUT",
-            Failure::Busy { .. } | Failure::PeerBusy { .. } | Failure::Full { .. } => "BUSY",
-            Failure::TooBig(_) => "TOOBIG",
-            Failure::Draining | Failure::Moving { .. } | Failure::Unreachable { .. } => "TRYAGAIN",
-            Failure::NoReplicas(_) => "NOREPLICAS",
-            Failure::NotActive(_) => "NOTACTIVE",
+            | Failure::PeerGone { .. } => Code::Timeout,
+            Failure::Busy { .. } | Failure::PeerBusy { .. } | Failure::Full { .. } => Code::Busy,
+            Failure::TooBig(_) => Code::TooBig,
+            Failure::Draining | Failure::Moving { .. } | Failure::Unreachable { .. } => {
+                Code::TryAgain
+            }
+            Failure::NoReplicas(_) => Code::NoReplicas,
+            Failure::NotActive(_) => Code::NotActive,
             Failure::NobodyUp { .. }
             | Failure::NoPrimary { .. }
             | Failure::Incomplete(_)
-            | Failure::Unanswered(_) => "CLUSTERDOWN",
+            | Failure::Unanswered(_) => Code::ClusterDown,
             Failure::Down { .. }
             | Failure::Store { .. }
             | Failure::Usage(_)
-            | Failure::NotDurable => "ERR",
-        }
+            | Failure::NotDurable => Code::Err,
+        };
+        code.word()
+    }
+
+    /// Whether it has this code.
+    pub fn is(&self, code: Code) -> bool {
+        self.code() == code.word()
     }
 
     /// Appends the failure to `out` as a RESP error.
     pub fn write(&self, out: &mut Vec<u8>) {
-        vnode_protocol::resp::write::error(out, self.code(), &self.to_string());
+        match self {
+            Failure::Refused { code, message } | Failure::Elsewhere { code, message } => {
+                write::error(out, code, message);
+            }
+            _ => write::error(out, self.code(), &self.fault().text()),
+        }
     }
 }

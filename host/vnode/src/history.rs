@@ -23,6 +23,7 @@ use crate::index_update;
 use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;
+use crate::tasks::Purpose;
 
 /// How many pages of new records a restore may have to take in.
 const CATCH_UP_PAGES_MAX: usize = 16;
@@ -106,7 +107,10 @@ pub struct Rewind {
 pub fn is_restored(row: RowKey<'_>, object: &[u8]) -> bool {
     match task_in(row, object) {
         Some((id, task)) => {
-            id.kind == Kind::Timer && !vnode_workflow::tasks::is_own(id.queue, &task.action)
+            matches!(
+                Purpose::in_queue(id.queue, &task.action),
+                Purpose::Timer { .. }
+            )
         }
         None => !is_internal(row.key, object) || is_head_key(row.key),
     }

@@ -1,5 +1,7 @@
 //! A vnode: one partition of one service, with one guest instance that runs its commands serially.
 //! The runtime's scheduler chooses the thread.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! A command passes through these modules:
 //!

@@ -3,48 +3,46 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use vnode_ring::backoff::{Backoff, Pauses};
 
 use crate::failure::Failure;
 
 /// How long requests are retried, which covers the failover of a range.
 const RETRY_FOR: Duration = Duration::from_secs(10);
-const PAUSE_FIRST: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::from_millis(1, 100);
 
 /// Paces the attempts of one operation.
-pub struct Backoff {
+pub struct Attempts {
     /// When the operation began.
     pub begun: Instant,
     limit: Duration,
-    pause: Duration,
+    pauses: Pauses,
 }
 
-impl Default for Backoff {
-    fn default() -> Backoff {
-        Backoff::new()
+impl Default for Attempts {
+    fn default() -> Attempts {
+        Attempts::new()
     }
 }
 
-impl Backoff {
+impl Attempts {
     /// One that outlasts a failover.
-    pub fn new() -> Backoff {
-        Backoff::within(RETRY_FOR)
+    pub fn new() -> Attempts {
+        Attempts::within(RETRY_FOR)
     }
 
     /// One that gives up after this time.
-    pub fn within(limit: Duration) -> Backoff {
-        let (begun, pause) = (Instant::now(), PAUSE_FIRST);
-        Backoff {
-            begun,
+    pub fn within(limit: Duration) -> Attempts {
+        Attempts {
+            begun: Instant::now(),
             limit,
-            pause,
+            pauses: BACKOFF.pauses(),
         }
     }
 
     /// Waits for the next attempt. Returns false if the time is up.
     pub async fn wait(&mut self) -> bool {
-        sleep(self.pause).await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        sleep(self.pauses.after_failure()).await;
         self.begun.elapsed() < self.limit
     }
 
@@ -70,20 +68,17 @@ impl Backoff {
 pub async fn persist<T, F: Future<Output = Result<T, Failure>>>(
     send: impl Fn() -> F,
 ) -> Result<T, Failure> {
-    Backoff::new().repeat(is_transient, send).await
+    Attempts::new().repeat(is_transient, send).await
 }
 
 /// Whether a request may succeed once a failover or a resize is over. It may have taken effect.
 pub fn is_transient(failure: &Failure) -> bool {
-    match failure.code() {
-        "TIMEOUT" => !failure.is_deadline(),
-        code => matches!(code, "CLUSTERDOWN" | "LOADING" | "NOREPLICAS" | "TRYAGAIN"),
-    }
+    failure.fault().is_transient()
 }
 
 /// Like [`is_transient`], for background work, which also waits for an overload to end.
 pub fn is_outage(failure: &Failure) -> bool {
-    is_transient(failure) || failure.code() == "BUSY"
+    failure.fault().is_outage()
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! These requests run no guest code, but are ordered with the commands. In a strong service their
 //! replies wait for the in-sync set like any other reply, so no task runs before it is committed.
 
+mod purpose;
+
 use bincode::{Decode, Encode};
 use vnode_protocol::trace_context::EncodedContext;
 use vnode_replica::Replica;
@@ -11,6 +13,7 @@ use vnode_replica::tasks::{Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::Refusal;
 
+pub use self::purpose::{Addressed, Purpose};
 use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::Request;

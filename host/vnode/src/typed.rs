@@ -225,10 +225,7 @@ fn reject(
     let Some(trigger) = trigger.filter(|one| one.is_of_task() && failure.is_of_guest()) else {
         return Err(failure);
     };
-    let (error, of) = (
-        format!("{} {failure}", failure.code()),
-        (request.hash, request.now_ms),
-    );
+    let (error, of) = (failure.fault().to_string(), (request.hash, request.now_ms));
     let staged =
         runner.commit_staged(|replica| Ok(trigger.stage_receipt(replica, of, Err(error))?));
     Ok((staged?.0, None))

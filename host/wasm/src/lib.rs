@@ -1,5 +1,7 @@
 //! The guest boundary: compiles and validates components, creates instances, calls them, and
 //! contains their failures.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! This crate owns all use of wasmtime. It knows nothing of connections, routing or the ring beyond
 //! one partition. Guests are untrusted: every value that they return is validated before use.
@@ -59,7 +61,7 @@ pub use guest::{Guest, LoadError, digest_of, interface};
 pub use guest_log::{GuestLog, LogEntry, LogPage};
 pub use instance::{CoveragePage, Done, Hook, Instance, Prepared};
 pub use placement::Placement;
-pub use refusal::Refusal;
+pub use refusal::{Refusal, fault_of_store};
 pub use state::{EffectError, Lifetime, Lifetimes, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};
 pub use vnode_replica::{Compared, Digests};

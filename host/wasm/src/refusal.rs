@@ -1,6 +1,7 @@
 //! The reasons for which the host refuses a guest's store operation. Their messages may reach a
 //! client.
 
+use vnode_protocol::fault::{Cause, Code, Fault};
 use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
@@ -172,16 +173,31 @@ impl Refusal {
 
     /// The error code, which is the first word of the RESP error.
     pub fn code(&self) -> &'static str {
-        match self {
+        self.fault().code.word()
+    }
+
+    /// Its code, cause and effect.
+    pub fn fault(&self) -> Fault<'static> {
+        let code = match self {
             Refusal::KeyTooBig { .. }
             | Refusal::ValueTooBig { .. }
-            | Refusal::WritesTooBig { .. } => "TOOBIG",
-            Refusal::Object(vnode_ring::ObjectError::TooManyVersions { .. }) => "TOOBIG",
-            Refusal::Effect(EffectError::TooBig(..)) => "TOOBIG",
-            Refusal::Effect(EffectError::Backlog) => "BUSY",
-            Refusal::Store(StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. }) => "OOM",
-            Refusal::Store(error) if error.is_damage() => "TRYAGAIN",
-            _ => "ERR",
-        }
+            | Refusal::WritesTooBig { .. }
+            | Refusal::Object(vnode_ring::ObjectError::TooManyVersions { .. })
+            | Refusal::Effect(EffectError::TooBig(..)) => Code::TooBig,
+            Refusal::Effect(EffectError::Backlog) => Code::Busy,
+            Refusal::Store(error) if let Some(fault) = fault_of_store(error) => return fault,
+            _ => Code::Err,
+        };
+        Fault::new(code, self.to_string())
     }
+}
+
+/// The fault for an error of the store, if that has a code of its own.
+pub fn fault_of_store(error: &StoreError) -> Option<Fault<'static>> {
+    let (code, cause) = match error {
+        StoreError::OutOfMemory { .. } | StoreError::OverQuota { .. } => (Code::Oom, Cause::NoRoom),
+        _ if error.is_damage() => (Code::TryAgain, Cause::Damage),
+        _ => return None,
+    };
+    Some(Fault::new(code, error.to_string()).with_cause(cause))
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 use vnode_access::app::tokens::{self, Expected, KeySet, TokenError, Verified};
-use vnode_outbound::{Client, Limits, Policy, Request};
+use vnode_outbound::{Client, Limits, Request, WithoutSecrets};
 use vnode_protocol::app::request_options::Redirect;
 
 use crate::Web;
@@ -288,22 +288,7 @@ impl Issuer {
     }
 }
 
-/// Allows the URLs that pass [`check_issuer`].
-struct Secure;
-
-impl Policy for Secure {
-    fn allows(&self, url: &str) -> bool {
-        check_issuer(url).is_ok()
-    }
-
-    fn allows_secret(&self, _: &str, _: &str) -> bool {
-        false
-    }
-
-    fn secret(&self, _: &str) -> Result<String, String> {
-        Err("an issuer gets no secrets".into())
-    }
-}
+const POLICY: WithoutSecrets = WithoutSecrets(|url| check_issuer(url).is_ok());
 
 /// Sends a request to an issuer, and returns the JSON of its answer.
 pub(crate) async fn send(client: &Client, mut request: Request) -> Result<Value, String> {
@@ -311,7 +296,7 @@ pub(crate) async fn send(client: &Client, mut request: Request) -> Result<Value,
     request.set_default("accept", "application/json".into());
     let failed = |error: vnode_outbound::Error| format!("{url}: {error}");
     let response = client
-        .send(request, LIMITS, &Secure)
+        .send(request, LIMITS, &POLICY)
         .await
         .map_err(failed)?;
     let (status, body) = (response.status, response.bytes().await.map_err(failed)?);

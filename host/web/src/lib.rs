@@ -1,5 +1,7 @@
 //! The web listener, which is safe to face the internet: it has no admin route, no metrics and no
 //! command that a guest has not published.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! `listener` accepts a connection and serves it on an executor. For each request, `handler`
 //!

@@ -15,6 +15,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout_at};
 use vnode::memory_budget::{MemoryBudget, Reservation};
 use vnode_protocol::app::Visibility;
+use vnode_ring::backoff::Backoff;
 use vnode_runtime::pubsub::Dependencies;
 use vnode_runtime::router::procedure::{self, Input, Invoke, Liveness, QueryRun};
 
@@ -28,8 +29,7 @@ const RUNS_MAX: usize = 256;
 /// Values up to this size are always admitted, so that large ones cannot starve them.
 const SMALL_BYTES: usize = 4 << 10;
 /// The backoff between failed runs, and how long runs may fail before watchers get the error.
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(20, 1000);
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// An encoded end user, or `None` for a client that has not signed in.
@@ -246,13 +246,13 @@ impl Drop for Subscription {
 
 impl Query {
     async fn follow(self: Arc<Self>, web: Arc<Web>, place: (IpAddr, usize)) {
-        // When the runs began to fail, and the pause before the next one.
-        let (mut served, mut outage) = (0, None::<(Instant, Duration)>);
+        // When the runs began to fail, and how many have.
+        let (mut served, mut outage) = (0, None::<(Instant, u32)>);
         let mut renewal = None;
         loop {
             let requested = self.dependencies.requested_after(served);
             match (outage, renewal) {
-                (Some((_, backoff)), _) => sleep(backoff).await,
+                (Some((_, failures)), _) => sleep(BACKOFF.after(failures)).await,
                 (None, Some(at)) => timeout_at(at, requested).await.unwrap_or_default(),
                 (None, None) => requested.await,
             }
@@ -263,8 +263,8 @@ impl Query {
             renewal = run.renewal();
             drop(permit);
             outage = (!is_complete).then(|| match outage {
-                None => (Instant::now(), BACKOFF_FIRST),
-                Some((since, backoff)) => (since, BACKOFF_MAX.min(backoff * 2)),
+                None => (Instant::now(), 1),
+                Some((since, failures)) => (since, failures.saturating_add(1)),
             });
             if outage.is_none_or(|(since, _)| since.elapsed() > REPORT_AFTER) {
                 self.publish(&web, (result, audience), served);

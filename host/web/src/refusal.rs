@@ -8,25 +8,12 @@ use http::StatusCode;
 use http::header::{self, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 use vnode_protocol::app::Manifest;
-use vnode_runtime::router::procedure::UNCHANGED;
+use vnode_protocol::fault::{Cause, Code, Effect, Exposure, Fault};
 
 use crate::limits::Limit;
 use crate::{Response, Web};
 
-/// Maps the host's error codes to an HTTP status and a public message.
-#[rustfmt::skip]
-const HOST_ERRORS: [(&[&str], StatusCode, &str); 4] = [
-    (&["BUSY", "TRYAGAIN", "LOADING", "NOREPLICAS", "CLUSTERDOWN", "NOTACTIVE"],
-        StatusCode::SERVICE_UNAVAILABLE, "the service is not available now; retry with backoff"),
-    (&["TOOBIG"], StatusCode::PAYLOAD_TOO_LARGE, "the request or its result is too large"),
-    (&["OOM"], StatusCode::INSUFFICIENT_STORAGE, "the service has run out of storage"),
-    (&["IDREUSED"], StatusCode::UNPROCESSABLE_ENTITY,
-        "this Idempotency-Key was used for another request, or its first attempt made other changes"),
-];
-/// The errors of a fetch, whose messages name URLs and secrets.
-const FETCH_ERRORS: [&str; 4] = ["FETCHDENIED", "FETCHFAILED", "FETCHTIMEOUT", "FETCHTOOBIG"];
-/// The errors that mean a fault in the guest or the host, unless the guest gives them a status.
-const INTERNAL_ERRORS: [&str; 4] = ["ERR", "GUESTTRAP", "NOPERM", "CROSSSLOT"];
+const UNCHANGED: &str = "; this attempt has changed nothing";
 
 /// Why a request is not served.
 #[derive(Clone, Debug)]
@@ -153,39 +140,27 @@ impl Refusal {
 
     /// Converts an error reply of a service with this manifest.
     pub(crate) fn of_reply(error: &[u8], manifest: &Manifest) -> Refusal {
-        let text = String::from_utf8_lossy(error.get(1..).unwrap_or_default());
-        let text = text.trim_end();
-        let (code, message) = text.split_once(' ').unwrap_or((text, ""));
-        if code == "TIMEOUT" {
-            return Refusal::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                "TIMEOUT",
-                shown_timeout(message),
-            )
-            .because(text.to_owned());
-        }
-        if let Some((_, status, shown)) = HOST_ERRORS.iter().find(|one| one.0.contains(&code)) {
-            return Refusal::new(*status, code.to_owned(), *shown).because(text.to_owned());
-        }
-        let declared = manifest.statuses.get(code).filter(|_| code != "GUESTTRAP");
-        let status = match declared.and_then(|status| StatusCode::from_u16(*status).ok()) {
-            None if manifest.has_operations && FETCH_ERRORS.contains(&code) => {
-                let status = match code {
-                    "FETCHTIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
-                    _ => StatusCode::BAD_GATEWAY,
-                };
-                let shown = "a request to another server has failed";
-                return Refusal::new(status, code.to_owned(), shown).because(text.to_owned());
-            }
-            None if code == "INDEXING" => {
-                let shown = "an index is being filled; retry with backoff";
-                return Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "INDEXING", shown)
-                    .because(text.to_owned());
-            }
-            None if INTERNAL_ERRORS.contains(&code) => return Refusal::internal(text.to_owned()),
-            declared => declared.unwrap_or(StatusCode::BAD_REQUEST),
+        let fault = Fault::of_line(error.get(1..).unwrap_or_default());
+        let (row, declared) = (fault.code.row(), manifest.statuses.get(fault.word()));
+        let refusal = |status, message: Cow<'static, str>| {
+            let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
+            Refusal::new(status, fault.word().to_owned(), message)
         };
-        Refusal::new(status, code.to_owned(), message.to_owned())
+        let detail = || format!("{} {}", fault.word(), fault.message);
+        let (status, shown) = match (row.exposure, declared) {
+            (Exposure::Timeout, _) => (row.status, shown_timeout(&fault).into()),
+            (Exposure::Fixed(status, shown), _)
+            | (Exposure::UnlessDeclared(status, shown), None) => (status, shown.into()),
+            (Exposure::Fetch, None) if manifest.has_operations => {
+                (row.status, "a request to another server has failed".into())
+            }
+            (Exposure::Trap, _) | (Exposure::Internal, None) => return Refusal::internal(detail()),
+            (_, declared) => {
+                let status = declared.map_or(Code::Other.row().status, |status| *status);
+                return refusal(status, fault.message.to_string().into());
+            }
+        };
+        refusal(status, shown).because(detail())
     }
 
     pub(crate) fn because(mut self, detail: String) -> Refusal {
@@ -201,7 +176,7 @@ impl Refusal {
     /// The cause that is hidden from the client, and whether it is a fault rather than an overload.
     fn hidden_cause(&self) -> Option<(&str, bool)> {
         let is_fault = self.0.status == StatusCode::INTERNAL_SERVER_ERROR
-            || FETCH_ERRORS.contains(&&*self.0.code);
+            || Code::of(self.0.code.as_bytes()).row().exposure == Exposure::Fetch;
         Some((self.0.detail.as_deref()?, is_fault))
     }
 
@@ -272,28 +247,22 @@ impl Refusal {
 
 /// What a client may know of a timeout: the command or route, the limit, and what has taken effect.
 /// Other causes name nodes, or advise the operator.
-fn shown_timeout(message: &str) -> String {
-    // A procedure that has used up its own time says what it has changed.
-    if message.contains(" exceeded its time limit (") {
-        return message.split("; `host ").next().unwrap_or(message).into();
-    }
-    let (cause, is_unchanged) = match message.strip_suffix(UNCHANGED) {
-        Some(cause) => (cause, true),
-        None => (message, false),
+fn shown_timeout(fault: &Fault<'_>) -> String {
+    let before = |separator| fault.message.split(separator).next().unwrap_or_default();
+    let effect = |otherwise| match fault.effect {
+        Effect::None => UNCHANGED,
+        _ => otherwise,
     };
-    let limit = cause.split(';').next().unwrap_or(cause);
-    if cause.starts_with("guest exceeded its time limit") {
-        let others = "; that command has changed nothing, but any others may have taken effect";
-        return [limit, if is_unchanged { UNCHANGED } else { others }].concat();
-    }
-    let effect = if is_unchanged {
-        UNCHANGED
-    } else {
-        ", and may have taken effect"
-    };
-    match cause.starts_with("no answer within ") {
-        true => format!("the request timed out{effect}: {limit}"),
-        false => format!("the request timed out{effect}"),
+    let perhaps = effect(", and may have taken effect");
+    match fault.cause {
+        // Its message says what it has changed.
+        Cause::ProcedureTimeLimit => before("; `host ").into(),
+        Cause::CommandTimeLimit => {
+            let others = "; that command has changed nothing, but any others may have taken effect";
+            [before(";"), effect(others)].concat()
+        }
+        Cause::NoAnswer => format!("the request timed out{perhaps}: {}", before(";")),
+        _ => format!("the request timed out{perhaps}"),
     }
 }
 
@@ -334,8 +303,9 @@ mod tests {
                 "timed out",
             ),
         ] {
+            let fault = |effect| Fault::decode("TIMEOUT", &message).with_effect(effect);
             let [write, read] =
-                ["", UNCHANGED].map(|end| shown_timeout(&format!("{message}{end}")));
+                [Effect::Unknown, Effect::None].map(|one| shown_timeout(&fault(one)));
             assert!(write.contains("may have taken effect"), "{write}");
             assert!(read.contains(UNCHANGED) && !read.contains("may"), "{read}");
             for shown in [write, read] {

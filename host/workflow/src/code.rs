@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 use vnode_replica::tasks::{HttpRequest, Invocation};
+use vnode_ring::backoff::Backoff;
 
 use crate::{Head, Kind};
 
@@ -184,8 +185,7 @@ impl Step {
             first_delay_ms: 100,
             max_delay_ms: 60_000,
         });
-        let factor = 2_u64.saturating_pow(attempts.saturating_sub(1));
-        let delay_ms = retry.first_delay_ms.saturating_mul(factor);
-        (attempts < retry.attempts).then_some(delay_ms.min(retry.max_delay_ms))
+        let backoff = Backoff::from_millis(retry.first_delay_ms, retry.max_delay_ms);
+        (attempts < retry.attempts).then(|| backoff.after_ms(attempts))
     }
 }

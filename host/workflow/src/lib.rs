@@ -1,4 +1,6 @@
 //! Decides what a durable workflow does next. This crate does no I/O and runs no guest.
+//! This crate is internal to the host. Its API may change in any release, except for the items that
+//! releases up to 0.1.3 have documented.
 //!
 //! A workflow is a [`Log`] in the rows of its id's tag. Each of the [`commands`] changes the log,
 //! and then calls [`advance()`], which

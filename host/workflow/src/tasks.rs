@@ -153,15 +153,25 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// The id of its workflow.
+    pub fn workflow(self) -> &'a [u8] {
+        self.place.first().map_or(&[], Vec::as_slice)
+    }
+
+    /// Its number among the attempts of its step, from 1.
+    pub fn number(self) -> Option<u32> {
+        number(self.place.last()?)
+    }
+
     /// Whether it is the step's first.
     pub fn is_first(self) -> bool {
-        self.place.last().is_some_and(|number| number == b"1")
+        self.number() == Some(1)
     }
 
     /// Its step in the reply to [`excerpt`](Self::excerpt), if that still wants its result.
     #[doc(hidden)]
     pub fn awaited_in(self, excerpt: &Log) -> Option<&Entry> {
-        let own: u32 = number(self.place.last()?)?;
+        let own = self.number()?;
         let entry = excerpt
             .entries
             .first()

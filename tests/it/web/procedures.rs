@@ -209,7 +209,7 @@ fn a_retry_fails_rather_than_repeat_a_write() {
     assert!(
         client
             .run("VNODE.WITH ID r -- DOUBLE a")
-            .is_error("IDREUSED")
+            .is_error("DIVERGED")
     );
     assert_eq!(client.run("desk.COUNT a").int(), 6);
     let causal = client.run("VNODE.WITH ID c -- RELAY counter INCR a");

@@ -24,7 +24,7 @@ use super::probe::{Introduction, Prober, Reply, Role, Survey};
 use crate::hello::Me;
 use crate::net::TcpListener;
 use crate::peers::{Handlers, Peers};
-use crate::reconnect::BACKOFF_MAX;
+use crate::reconnect::BACKOFF;
 use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
@@ -32,7 +32,7 @@ use crate::tls::Tls;
 /// of probes in this period found a reason not to. The period is long enough for an existing
 /// cluster that lists this node as a member to contact it, even if each attempt first times out on
 /// a dead address.
-const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
+const QUIET_PERIOD: Duration = BACKOFF.max.saturating_mul(3);
 /// A node that has stopped probing this one is forgotten after this time, so that it cannot block
 /// the creation of a cluster forever.
 const CALLER_EXPIRY: Duration = Duration::from_secs(30);

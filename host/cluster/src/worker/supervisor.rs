@@ -12,12 +12,12 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
+use vnode_ring::backoff::Backoff;
 
 use crate::task::catch_panic;
 
-/// The delay before a task that has panicked is restarted. It doubles with each consecutive panic.
-const RESTART_MIN: Duration = Duration::from_millis(100);
-const RESTART_MAX: Duration = Duration::from_secs(30);
+/// The delay before a task that has panicked is restarted.
+const RESTART: Backoff = Backoff::from_millis(100, 30_000);
 /// A task that has run for this long since its last panic counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(300);
 
@@ -80,20 +80,20 @@ impl Supervisor {
         record.lock().name = name;
         self.0.lock().push(Arc::clone(&record));
         tokio::spawn(TASK.scope(Arc::clone(&record), async move {
-            let mut backoff = RESTART_MIN;
+            let mut pauses = RESTART.pauses();
             loop {
                 let started = Instant::now();
                 let Err(panic) = catch_panic(task()).await else {
                     return;
                 };
                 if started.elapsed() > RECOVERED_AFTER {
-                    backoff = RESTART_MIN;
+                    pauses.reset();
                 }
+                let backoff = pauses.after_failure();
                 tracing::error!(task = name, panic, ?backoff, "restarting a failed task");
                 record.lock().panics += 1;
                 record.lock().last_panic = Some((Instant::now(), panic));
                 sleep(backoff).await;
-                backoff = (backoff * 2).min(RESTART_MAX);
             }
         }));
     }

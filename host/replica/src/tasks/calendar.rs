@@ -39,6 +39,16 @@ impl<'a> Calendar<'a> {
     }
 }
 
+impl Action {
+    /// Its cron expression, if it is such a timer.
+    pub fn calendar(&self) -> Option<Calendar<'_>> {
+        match self {
+            Action::Timer { name, every_ms, .. } => Calendar::of(name, *every_ms),
+            _ => None,
+        }
+    }
+}
+
 /// The form in which an expression is stored. Hosts before 0.1.4 cannot read the shorthands.
 pub fn without_shorthands(expression: &str) -> String {
     cron::fields_of(expression).join(" ")
@@ -65,20 +75,10 @@ pub(super) fn is_plausible((cron, zone): (&str, &str), at_ms: u64, now_ms: u64) 
 /// is due but has not run would be lost, and a slower clock could repeat the last one. Returns
 /// whether it does.
 pub(super) fn keep_occurrence(new: &mut Task, old: &Task, now_ms: u64) -> bool {
-    if let Action::Timer {
-        name,
-        at_ms,
-        every_ms,
-        ..
-    } = &mut new.action
-        && let Action::Timer {
-            name: old_name,
-            at_ms: old_ms,
-            every_ms: Some(0),
-            ..
-        } = &old.action
-        && let Some(Calendar { cron, zone, .. }) = Calendar::of(name, *every_ms)
-        && *name == *old_name
+    if let Some(calendar @ Calendar { cron, zone, .. }) = old.action.calendar()
+        && new.action.calendar() == Some(calendar)
+        && let Action::Timer { at_ms, .. } = &mut new.action
+        && let Action::Timer { at_ms: old_ms, .. } = &old.action
         && old.due_ms.is_some()
         && is_plausible((cron, zone), *old_ms, now_ms)
     {

@@ -19,7 +19,17 @@ const ROW: &[u8] = b"\xffhost:schedules";
 /// Hosts before 0.1.4 ignore this row, so an entry counts only if it is that of the last run.
 const WORKFLOWS_ROW: &[u8] = b"\xffhost:schedules:workflows";
 /// Ends the name of a procedure in the message that runs it. No real name has a space.
-pub const PROCEDURE: &str = " (procedure)";
+const PROCEDURE: &str = " (procedure)";
+
+/// The command under which a run of this procedure is stored.
+pub fn command_for(procedure: &str) -> String {
+    format!("{procedure}{PROCEDURE}")
+}
+
+/// The procedure that a stored command stands for, if any.
+pub fn procedure_of(command: &str) -> Option<&str> {
+    command.strip_suffix(PROCEDURE)
+}
 /// How many dead letters a schedule keeps, so that one that always fails needs bounded room.
 const DEAD_MAX: usize = 10;
 /// How often a schedule that is due looks whether it must still wait.

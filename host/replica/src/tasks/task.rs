@@ -9,18 +9,17 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use vnode_protocol::trace_context::EncodedContext;
 use vnode_ring::HashId;
+use vnode_ring::backoff::Backoff;
 use vnode_store::RowKey;
 
 use super::calendar::Calendar;
 use crate::internal::PREFIX;
 
 const TASK_PREFIX: &[u8] = b"task:";
-/// The retry delay after a task's first failure. It doubles with each further failure.
-const BACKOFF_FIRST_MS: u64 = 100;
-const BACKOFF_MAX_MS: u64 = 60_000;
-/// The maximum retry delay for a task that fails because of a cluster problem rather than its own
-/// error.
-const OUTAGE_BACKOFF_MAX_MS: u64 = 2_000;
+/// The retry delay of a task that fails with its own error.
+const BACKOFF: Backoff = Backoff::from_millis(100, 60_000);
+/// The retry delay of a task that fails because of a cluster problem.
+const OUTAGE_BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 /// The assumed maximum clock skew between members. A timestamp further in the future is taken to
 /// come from a wrong clock.
 pub(super) const SKEW_MAX_MS: u64 = 5_000;
@@ -308,12 +307,11 @@ impl Task {
         rejections_max: Option<u32>,
         (now_ms, delay_min_ms): (u64, u64),
     ) -> Task {
-        let backoff = |earlier: u32, most: u64| (BACKOFF_FIRST_MS << earlier.min(16)).min(most);
         let delay_ms = match rejections_max {
-            None => Some(backoff(self.attempts, OUTAGE_BACKOFF_MAX_MS)),
+            None => Some(OUTAGE_BACKOFF.after_ms(self.attempts.saturating_add(1))),
             Some(most) => {
                 self.rejections += 1;
-                (self.rejections < most).then(|| backoff(self.rejections - 1, BACKOFF_MAX_MS))
+                (self.rejections < most).then(|| BACKOFF.after_ms(self.rejections))
             }
         };
         self.attempts = self.attempts.saturating_add(1);

@@ -16,6 +16,7 @@ use vnode::backup::{BackupAnswer, BackupRequest};
 use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
+use vnode_protocol::fault::Cause;
 use vnode_replica::{Read, RowPage, cursor};
 use vnode_ring::service::Mode;
 use vnode_ring::strong::encode;
@@ -299,7 +300,9 @@ impl Walk<'_> {
                     pages.push((source, page, is_complete))
                 }
                 Ok(_) => return Err(ReadError::Interrupted),
-                Err(failure) if failure.is_damage() => drop(damaged.insert(source.node, failure)),
+                Err(failure) if failure.fault().cause == Cause::Damage => {
+                    drop(damaged.insert(source.node, failure))
+                }
                 Err(failure) => return Err(failure.into()),
             }
         }

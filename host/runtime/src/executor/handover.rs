@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use vnode_cluster::worker::{self, Next};
+use vnode_ring::backoff::Backoff;
 use vnode_ring::{NodeName, View};
 
 use super::delivery::Delivery;
@@ -113,11 +114,12 @@ fn hold_for(runtime: &Runtime) -> Duration {
 /// Resumes coordinating this node's ranges once that is safe, taking over from the replicas that
 /// coordinated them while the node was down.
 pub async fn resume(runtime: Arc<Runtime>) {
-    let mut hold_for = hold_for(&runtime);
+    let (first, mut attempts) = (hold_for(&runtime), 1);
+    let max = HOLD_MAX.max(first);
     if runtime.handover.has_resumed() {
         return;
     }
-    drop(timeout(hold_for, await_links(&runtime)).await);
+    drop(timeout(first, await_links(&runtime)).await);
     set_duty(&runtime, Duty::Deferring).await;
     worker::run((), async move || {
         if runtime.handover.has_resumed() {
@@ -126,6 +128,7 @@ pub async fn resume(runtime: Arc<Runtime>) {
         if !runtime.replica_state.is_ready() || !peers_let_resume(&runtime).await {
             return Ok(Next::After(RESUME_POLL));
         }
+        let hold_for = Backoff { first, max }.after(attempts);
         set_duty(&runtime, Duty::Resuming).await;
         // Limit the wait for forwarded commands. Two nodes that resume at the same time could
         // otherwise deadlock, each delaying the commands that the other has forwarded.
@@ -137,7 +140,7 @@ pub async fn resume(runtime: Arc<Runtime>) {
             runtime.handover.has_resumed.store(true, Ordering::Release);
         } else {
             set_duty(&runtime, Duty::Deferring).await;
-            hold_for = (hold_for * 2).min(HOLD_MAX);
+            attempts += 1;
         }
         Ok(Next::After(RESUME_POLL))
     })

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use vnode_protocol::fault::Code;
 use vnode_ring::Role;
 
 use super::errors::ErrorReplies;
@@ -30,7 +31,7 @@ impl Refusals {
     /// Counts a reply to a client if it is a `NOREPLICAS` error.
     #[inline]
     pub(crate) fn count_reply(&self, reply: &[u8]) {
-        if reply.starts_with(b"-NOREPLICAS") {
+        if Code::of_reply(reply) == Some(Code::NoReplicas) {
             self.no_replicas.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -70,7 +70,7 @@ use self::rejoin_window::RejoinWindow;
 pub(crate) use self::rejoin_window::is_returning;
 pub(crate) use self::request::describe_replica;
 use self::request::{Purpose, QuorumRequest, ReplicaAnswer};
-pub(crate) use self::shortfall::why_unreachable;
+pub(crate) use self::shortfall::{missed_quorum, refused_up_front, why_unreachable};
 pub(crate) use self::split::wait_for_parts;
 use crate::observe::counters::ReplicaRequests;
 use crate::peer::outbound::SendOptions;

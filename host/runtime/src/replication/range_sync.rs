@@ -9,13 +9,14 @@ use vnode::failure::Failure;
 use vnode::replica::INCOMPLETE;
 use vnode::request::{Consistency, Work};
 use vnode::service::Service;
+use vnode_protocol::fault::Effect;
 use vnode_ring::quorum::{Answer, Collector, Outcome, Quorum};
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::RowKey;
 
 use crate::Runtime;
 use crate::replication::anti_entropy::Pair;
-use crate::replication::quorum::{describe_replica, why_unreachable};
+use crate::replication::quorum::{describe_replica, missed_quorum, why_unreachable};
 use crate::replication::replicas::{self, To};
 
 /// How long a request is retried while its range is moving.
@@ -205,13 +206,12 @@ impl RangeSync<'_> {
     }
 
     fn shortfall(&self, why: &str) -> Failure {
-        let wanted = match self.access {
-            Access::Read => self.wanted.read_words(),
-            Access::Write => self.wanted.write_words(),
+        let (wanted, effect) = match self.access {
+            Access::Read => (self.wanted.read_words(), Effect::NoneInPart),
+            Access::Write => (self.wanted.write_words(), Effect::Unknown),
         };
         let range = self.range;
-        Failure::NoReplicas(format!(
-            "wanted {wanted} for partition {range}, but {why} (see `host status`)"
-        ))
+        let why = format!("wanted {wanted} for partition {range}, but {why} (see `host status`)");
+        missed_quorum(effect, why)
     }
 }

@@ -18,7 +18,7 @@ use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::atomic::{Answer, Control, Visit};
 use vnode::failure::Failure;
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
 use vnode_protocol::app::atomic::{self as call, ATOMIC, COMMANDS_MAX};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -251,5 +251,5 @@ fn reading(entities: Vec<u64>, owner: u64) -> Claim {
 async fn persist<T, F: Future<Output = Result<T, Failure>>>(
     send: impl Fn() -> F,
 ) -> Result<T, Failure> {
-    Backoff::new().repeat(is_outage, send).await
+    Attempts::new().repeat(is_outage, send).await
 }

@@ -16,6 +16,7 @@ use vnode::service::Ended;
 use vnode::service::traffic::{Traffic, outcome_of};
 use vnode::trace::Step;
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::fault::Code;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::wire;
 use vnode_ring::PartitionId;
@@ -283,7 +284,7 @@ impl Running<'_> {
         }
         // A single vnode's reply has a lower size limit than a combined reply, so retry an
         // oversized read key by key.
-        match !self.spec.writes() && reply.starts_with(b"-TOOBIG") {
+        match !self.spec.writes() && Code::of_reply(&reply) == Some(Code::TooBig) {
             true => self.on_each_key(words).await,
             false => Ok(Reply::Whole(reply)),
         }

@@ -21,6 +21,7 @@ use vnode::seed;
 use vnode::service::Ended;
 use vnode_cluster::FeatureLevel;
 use vnode_protocol::descriptor::{Aggregate, CommandSpec};
+use vnode_protocol::fault::{Cause, Code, Effect, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
 use vnode_ring::{HashId, Holder, NodeName, PartitionId, Role, View};
@@ -44,9 +45,6 @@ use crate::router::{remote_coverage, route, scan_cursor, slots, trace};
 const PAGE_ITEMS_MIN: usize = 10;
 /// The number of ranges that are read concurrently.
 const WINDOW: usize = 8;
-/// The suffix of the error that an incomplete replica returns. It is matched as text, since the
-/// error may come from another node.
-const REFILLING: &str = "is being refilled from its other replicas";
 
 /// A range, and the vnode that a coverage command reads it from.
 #[derive(Clone)]
@@ -534,15 +532,15 @@ fn is_retryable(failure: &Failure, writes: bool) -> bool {
 }
 
 fn is_refilling(failure: &Failure) -> bool {
-    failure.is_transient() && failure.to_string().ends_with(REFILLING)
+    failure.fault().cause == Cause::Refilling
 }
 
 fn uncovered(ranges: &[PartitionId]) -> Failure {
     let names: Vec<String> = ranges.iter().map(PartitionId::to_string).collect();
     let names = names.join(", ");
-    Failure::Incomplete(format!(
-        "no replica is up for the keys of partitions {names}"
-    ))
+    let why = format!("coverage incomplete: no replica is up for the keys of partitions {names}");
+    let fault = Fault::new(Code::ClusterDown, why);
+    fault.with_effect(Effect::None).into()
 }
 
 /// Reads the pages of a range from the vnode that currently serves it.

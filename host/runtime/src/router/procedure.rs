@@ -1,59 +1,60 @@
 //! Runs a procedure: lets the guest take a step, carries out the calls that it waits for, and
 //! repeats that until it has a result. A waiting procedure holds no vnode and no thread.
+//!
+//! The crate `vnode-procedure` decides what happens next. This file admits a call, and `driver`
+//! performs the engine's actions:
+//!
+//! - `stepper` runs the guest, and `guarded` the new version of a rollout beside it.
+//! - `calls` sends its commands and transactions, and `pending` holds what it waits for at once.
+//! - `timed` rings the engine's alarm.
+//! - `ending` records how the procedure has ended, also if its caller has dropped it.
+//!
+//! `idempotency`, `query` and `step` have what differs for a client's retry, a live query and a
+//! workflow's step.
 
-mod accounting;
 mod calls;
-mod concurrent;
+mod driver;
+mod ending;
 mod guarded;
 mod idempotency;
 pub(crate) mod keys;
+mod pending;
 mod query;
 mod step;
 mod stepper;
-mod time_limit;
+mod timed;
 
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::memory_budget::Reservation;
-use vnode::procedure::{Candidate, Execution, Log, Round};
-use vnode::runaways::{self, Ending, Verdict};
-use vnode::service::Service;
+use vnode::procedure::{Candidate, Execution, Log};
+use vnode::runaways::{self, Verdict};
 use vnode::service::traffic::outcome_of;
 use vnode_operations::Exchange;
+use vnode_procedure::{Engine, Kind};
+use vnode_protocol::fault::{Code, Effect, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Context, Invocation, Step};
+use vnode_wasm::app::{Call, Context, Invocation};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
 
-use self::calls::{Calls, Sequel};
+use self::calls::Calls;
+use self::driver::Procedure;
 pub use self::query::QueryRun;
 pub use self::step::StepRun;
 pub(crate) use self::step::StepWriter;
 use self::stepper::Stepper;
-use self::time_limit::TimeLimit;
+use self::timed::Timed;
 use crate::Runtime;
-use crate::observe::overloads::Cause;
 use crate::observe::slow_log::{SlowTimer, full_name};
-use crate::observe::spans;
 use crate::router::once::Token;
 use crate::router::options::RequestOptions;
 use crate::router::sessions::Known;
-use crate::router::{reply, retry, route};
-
-/// The limits of one procedure, until it is concurrent.
-const ROUNDS_MAX: usize = 256;
-const CALLS_MAX: usize = 4096;
-const LOG_BYTES_MAX: usize = 16 << 20;
-/// The memory that a procedure is assumed to need besides its log.
-const BASE_BYTES: usize = 32 << 10;
-/// How many calls of a round are in flight at once.
-const CALLS_AT_ONCE: usize = 64;
+use crate::router::{reply, route};
 
 /// A call of a procedure, or of a command on behalf of a web client.
 pub struct Invoke {
@@ -88,6 +89,16 @@ pub enum Liveness {
     Step(Arc<StepRun>),
 }
 
+impl Liveness {
+    fn kind(&self) -> Kind {
+        match self {
+            Liveness::None | Liveness::Watched => Kind::Call,
+            Liveness::Query(_) => Kind::Query,
+            Liveness::Step(_) => Kind::Step,
+        }
+    }
+}
+
 /// The result of a procedure.
 pub enum Outcome {
     /// One RESP3 value, which may be an error.
@@ -95,10 +106,6 @@ pub enum Outcome {
     /// The answer of a route.
     Response(HttpResponse),
 }
-
-/// Ends the `TIMEOUT` error of a web client's call that has sent no write.
-#[doc(hidden)]
-pub const UNCHANGED: &str = "; this attempt has changed nothing";
 
 /// Runs a procedure or a command for a client of the web listener, and counts the outcome. The
 /// caller has checked its visibility.
@@ -123,10 +130,14 @@ pub async fn serve(runtime: &Arc<Runtime>, invoke: Invoke) -> Outcome {
             Outcome::Reply(error)
         });
         if let Outcome::Reply(reply) = &mut outcome
-            && reply.starts_with(b"-TIMEOUT ")
-            && !has_written.load(Relaxed)
+            && let Some(fault) = Fault::of_reply(reply).filter(|one| one.code == Code::Timeout)
         {
-            *reply = [reply.trim_ascii_end(), UNCHANGED.as_bytes(), b"\r\n"].concat();
+            // The error may be that of one call, but the client must learn about all of them.
+            let effect = match has_written.load(Relaxed) {
+                true => Effect::Unknown,
+                false => Effect::None,
+            };
+            *reply = fault.with_effect(effect).to_reply();
         }
         outcome
     });
@@ -172,34 +183,21 @@ fn run_noting_writes<'a>(
             return Err(Failure::Draining);
         }
         route::check_membership(runtime)?;
-        let (limit, executor) = (TimeLimit::of(&invoke), invoke.executor);
+        let (engine, begun) = (Engine::new(invoke.liveness.kind()), Instant::now());
+        let alarm = pin!(sleep_until(begun + engine.alarm()));
+        let timed = Timed::new(engine, (runtime, invoke.target.service), (begun, alarm));
         let unobserved = AtomicBool::new(false);
         let has_written = has_written.unwrap_or(&unobserved);
-        // The procedure outlives its future, which the time limit may drop.
-        let mut procedure = None;
-        let outcome = {
-            let running = pin!(begin(
-                runtime,
-                invoke,
-                options,
-                (&limit, has_written),
-                &mut procedure
-            ));
-            limit.enforce(runtime, running).await
-        };
-        if let Some(procedure) = procedure {
-            procedure.record_end(executor, &outcome);
-        }
-        outcome
+        begin(runtime, invoke, options, (timed, has_written)).await
     })
 }
 
-async fn begin<'a>(
-    runtime: &'a Arc<Runtime>,
+/// Admits a call, and runs it.
+async fn begin(
+    runtime: &Arc<Runtime>,
     invoke: Invoke,
     options: RequestOptions,
-    (time_limit, has_written): (&'a TimeLimit, &AtomicBool),
-    procedure: &mut Option<Procedure<'a>>,
+    (mut timed, has_written): (Timed<'_>, &AtomicBool),
 ) -> Result<Outcome, Failure> {
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
@@ -208,13 +206,8 @@ async fn begin<'a>(
     let (now_ms, seed) = match invoke.token {
         None => (runtime.clock.now_ms(), vnode_wasm::random::secret_seed(id)),
         Some(token) => {
-            Box::pin(idempotency::reserve(
-                runtime,
-                service,
-                &spec.name,
-                (&invoke, token),
-            ))
-            .await?
+            let reserving = idempotency::reserve(runtime, service, &spec.name, (&invoke, token));
+            timed.limit(Box::pin(reserving)).await??
         }
     };
     let context = Arc::new(Context {
@@ -240,7 +233,8 @@ async fn begin<'a>(
             command: spec.name.clone(),
             args,
         });
-        return Ok(Outcome::Reply(calls.run(&[call]).await.concat()));
+        let replies = timed.limit(pin!(calls.run(&[call]))).await?;
+        return Ok(Outcome::Reply(replies.concat()));
     };
     table.check_active(target, None)?;
     route::admit(runtime, service, 1)?;
@@ -271,300 +265,32 @@ async fn begin<'a>(
         additions: candidate.as_ref().and_then(Candidate::additions),
     };
     // A procedure is never probed, because it may have written before it is cut short.
-    let mut permit = version
-        .runaways
-        .admit(number, || accounting::digest_of(&log));
+    let mut permit = version.runaways.admit(number, || ending::digest_of(&log));
     // The compute threads already contain the runaways of a service that may use them.
     permit.take_if(|_| runtime.view().map().compute_ms(service.name()).is_some());
     if permit
         .as_ref()
         .is_some_and(|one| one.verdict() == Verdict::Refuse)
     {
-        let (code, message) = ("BUSY".into(), runaways::refusal(&spec.name));
-        return Err(Failure::Refused { code, message });
+        return Err(Failure::refused(Code::Busy, runaways::refusal(&spec.name)));
     }
     if version.procedures.is_tracked(number) {
         calls.track_reads();
     }
-    let procedure = procedure.insert(Procedure {
-        runtime,
-        service,
-        time_limit,
+    let mut procedure = Procedure {
+        calls: &calls,
         number,
+        log: Arc::new(log),
         memory: version.procedures.reserve(invoke.address),
+        permit,
         serving: stepper(match &candidate {
             Some(candidate) => candidate.old_execution(),
             None => Execution::new(Arc::clone(&version)),
         }),
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         diverged: None,
-        log: Arc::new(log),
-        is_streaming: false,
-    });
-    let outcome = match procedure.run_rounds(&calls).await {
-        Ok(Next::Finished(outcome)) => Ok(outcome),
-        Ok(Next::Round(round)) => {
-            time_limit.note_concurrent();
-            calls.release_entities();
-            version.procedures.note_concurrent(number);
-            spans::note_long_wait();
-            // Other calls must not wait for the end of a stream.
-            if let Some(permit) = permit.take() {
-                permit.end(Ending::Returned(procedure.serving.time_in_guest()));
-            }
-            Box::pin(procedure.finish_concurrently(&calls, round, invoke.exchange)).await
-        }
-        Err(failure) => Err(failure),
+        has_ended: false,
     };
-    if let Some(permit) = permit.filter(|_| outcome.is_ok()) {
-        permit.end(Ending::Returned(procedure.serving.time_in_guest()));
-    }
-    if let Liveness::Query(query) = &invoke.liveness {
-        query.note_personal(procedure.serving.is_personal());
-    }
-    outcome
-}
-
-/// A procedure that has begun. It finishes on the guest version on which it began.
-struct Procedure<'a> {
-    runtime: &'a Runtime,
-    service: &'a Service,
-    time_limit: &'a TimeLimit,
-    number: u16,
-    log: Arc<Log>,
-    memory: Reservation,
-    serving: Stepper<'a>,
-    /// The new version of a guarded rollout, until its steps differ.
-    candidate: Option<(Stepper<'a>, Candidate)>,
-    /// Set once the new version of a settled rollout goes on alone, because its steps differ.
-    diverged: Option<Candidate>,
-    /// Whether its response had begun when its time limits were last checked.
-    is_streaming: bool,
-}
-
-/// What follows a step of the guest.
-enum Next {
-    /// A round that has no results yet.
-    Round(Round),
-    Finished(Outcome),
-}
-
-impl Procedure<'_> {
-    async fn step(&mut self, host: &Calls<'_>) -> Result<Next, Failure> {
-        let begun = Instant::now();
-        let mut progress = self.serving.step(&self.log).await;
-        if progress.is_err() && self.replace_failed_version() {
-            progress = Box::pin(self.serving.step(&self.log)).await;
-        }
-        if self.log.dropped + self.log.rounds.len() <= ROUNDS_MAX {
-            spans::note_step(self.runtime, begun);
-        }
-        if let (Err(error), Some(candidate)) = (&progress, &self.diverged) {
-            // It is too late for the old version to answer this call, but not the next ones.
-            candidate.failed(error);
-        }
-        let mut progress = progress.map_err(|error| self.report(error, host))?;
-        if self.candidate.is_some() {
-            Box::pin(self.compare(&mut progress)).await;
-        }
-        Ok(match progress.step {
-            Step::Waiting(calls) => Next::Round(Round {
-                operations: progress.operations,
-                calls,
-                results: Vec::new(),
-            }),
-            // A client library would retry this error, and repeat the writes so far.
-            Step::Replied(reply) if retry::invites_retry(&reply) && host.has_written() => {
-                Next::Finished(Outcome::Reply(retry::uncertain(&reply)))
-            }
-            Step::Replied(reply) => Next::Finished(Outcome::Reply(reply)),
-            Step::Responded(response) => Next::Finished(Outcome::Response(response)),
-        })
-    }
-
-    /// Runs the procedure until it finishes or begins an operation.
-    async fn run_rounds(&mut self, host: &Calls<'_>) -> Result<Next, Failure> {
-        self.hold(BASE_BYTES + size_of_input(&self.log.input))?;
-        // The next transaction covers the rounds from `covered` on.
-        let (mut calls_made, mut covered) = (0, 0);
-        loop {
-            let mut round = match self.step(host).await? {
-                Next::Round(round) if round.operations.is_empty() => round,
-                other => return Ok(other),
-            };
-            let Round { calls, results, .. } = &mut round;
-            calls_made += calls.len();
-            if calls_made > CALLS_MAX || self.log.rounds.len() >= ROUNDS_MAX {
-                return Err(self.too_big(&format!("{CALLS_MAX} calls or {ROUNDS_MAX} rounds")));
-            }
-            self.hold(calls.iter().map(size_of_call).sum())?;
-            if host.must_cover(calls) {
-                covered = Box::pin(self.transact(host, round, covered)).await?;
-                calls_made = self.log.rounds.iter().map(|one| one.calls.len()).sum();
-                continue;
-            }
-            results.reserve_exact(calls.len());
-            for some in calls.chunks(CALLS_AT_ONCE) {
-                let replies = self.wait_for(pin!(host.run(some))).await;
-                self.hold(replies.iter().map(Vec::len).sum())?;
-                results.extend(replies);
-            }
-            Arc::make_mut(&mut self.log).rounds.push(round);
-        }
-    }
-
-    /// Makes the transaction of `round`, which covers the rounds from `covered` on. A conflict
-    /// cuts the log before their first read. Returns where the next transaction's rounds begin.
-    async fn transact(
-        &mut self,
-        host: &Calls<'_>,
-        mut round: Round,
-        covered: usize,
-    ) -> Result<usize, Failure> {
-        self.serving.version().procedures.note_tracked(self.number);
-        let sequel = {
-            let log = Arc::clone(&self.log);
-            let rounds = log.rounds.get(covered..).unwrap_or_default();
-            self.wait_for(pin!(host.run_covering(&round.calls, rounds)))
-                .await
-        };
-        match sequel {
-            Sequel::Resume(result) => {
-                self.hold(result.len())?;
-                round.results.push(result);
-                Arc::make_mut(&mut self.log).rounds.push(round);
-                Ok(self.log.rounds.len())
-            }
-            Sequel::Rewind(first) => {
-                let dropped = Arc::make_mut(&mut self.log)
-                    .rounds
-                    .split_off(covered + first);
-                let sizes = dropped.iter().chain([&round]).flat_map(|one| {
-                    one.calls
-                        .iter()
-                        .map(size_of_call)
-                        .chain(one.results.iter().map(Vec::len))
-                });
-                let _ = self
-                    .memory
-                    .resize(self.memory.bytes().saturating_sub(sizes.sum()));
-                self.time_limit.note_rerun();
-                self.serving.rewind();
-                self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
-                Ok(covered)
-            }
-        }
-    }
-
-    /// Waits for calls without keeping other procedures from the few private instances.
-    async fn wait_for<T>(&mut self, mut calls: impl Future<Output = T> + Unpin) -> T {
-        let candidate = self.candidate.as_mut().map(|(stepper, _)| stepper);
-        for stepper in [Some(&mut self.serving), candidate] {
-            if let Some(stepper) =
-                stepper.filter(|one| one.has_own_instance() && self.log.is_whole())
-            {
-                tokio::select! {
-                    biased;
-                    results = &mut calls => return results,
-                    () = Box::pin(stepper.yield_instance()) => {}
-                }
-            }
-        }
-        calls.await
-    }
-
-    /// Accounts for memory that the procedure keeps until it ends.
-    fn hold(&mut self, bytes: usize) -> Result<(), Failure> {
-        let is_first = self.memory.bytes() == 0;
-        let fits = self.memory.grow(bytes);
-        if self.memory.bytes() > LOG_BYTES_MAX {
-            return Err(self.too_big(&format!(
-                "{LOG_BYTES_MAX} bytes of input, calls and results"
-            )));
-        }
-        if fits {
-            return Ok(());
-        }
-        // `BUSY` promises that nothing has happened, which holds only before the first call.
-        Err(self.overloaded(if is_first { "BUSY" } else { "TIMEOUT" }))
-    }
-
-    fn overloaded(&self, code: &str) -> Failure {
-        self.runtime
-            .note_overload(Cause::Procedures(self.service.index));
-        let name = self.service.name();
-        let message = format!("too many procedures of {name} are running on this node");
-        let code = code.into();
-        Failure::Refused { code, message }
-    }
-
-    fn too_big(&self, limit: &str) -> Failure {
-        let why = format!(
-            "{} exceeds the limit of {limit} for one procedure; its earlier calls have taken effect",
-            self.log.name
-        );
-        let (version, error) = (self.serving.version(), GuestError::TooBig(why.clone()));
-        accounting::record_failure(
-            (self.service, version),
-            (self.number, &self.log),
-            (&error, None),
-        );
-        Failure::TooBig(why)
-    }
-
-    /// Logs a failure of the guest, and converts it to an error reply.
-    fn report(&self, error: GuestError, host: &Calls<'_>) -> Failure {
-        let (version, name) = (self.serving.version(), &self.log.name);
-        let long_budget = self.serving.long_budget();
-        accounting::record_failure(
-            (self.service, version),
-            (self.number, &self.log),
-            (&error, long_budget),
-        );
-        let service = self.service.name();
-        let limit = accounting::describe_limit(version, long_budget);
-        match error {
-            GuestError::Deadline => Failure::Refused {
-                code: "TIMEOUT".into(),
-                message: format!(
-                    "{name} exceeded its time limit ({limit}); {}; \
-                     `host quota compute {service}` can give it more CPU time",
-                    if host.has_written() {
-                        "its earlier calls have taken effect"
-                    } else {
-                        "it has changed nothing"
-                    }
-                ),
-            },
-            GuestError::TooBig(why) => Failure::TooBig(why),
-            other => Failure::Refused {
-                code: "GUESTTRAP".into(),
-                message: format!("{name} failed: {other}"),
-            },
-        }
-    }
-}
-
-fn size_of_input(input: &Input) -> usize {
-    match input {
-        Input::Args(args) => args.iter().map(Vec::len).sum(),
-        Input::Request(request) => request.body.len(),
-    }
-}
-
-fn size_of_call(call: &Call) -> usize {
-    let size = |bytes: &Vec<u8>| size_of::<Vec<u8>>() + bytes.len();
-    match call {
-        Call::Command(one) => {
-            let service = one.service.as_ref().map_or(0, String::len);
-            service + one.command.len() + one.args.iter().map(size).sum::<usize>()
-        }
-        Call::HashPassword(password) => password.len(),
-        Call::VerifyPassword((password, hash)) => {
-            password.len() + hash.as_ref().map_or(0, String::len)
-        }
-        Call::SignToken(token) => token.subject.len() + token.claims.len(),
-        Call::Hmac((name, message)) => name.len() + message.len(),
-        Call::VerifyHmac((name, message, mac)) => name.len() + message.len() + mac.len(),
-    }
+    let ending = procedure.drive(&mut timed, invoke.exchange).await;
+    procedure.end(ending)
 }

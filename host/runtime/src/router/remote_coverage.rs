@@ -150,7 +150,7 @@ pub(crate) fn answer_of(page: Result<CoveragePage, Failure>) -> Answer {
         },
         Err(failure) => Answer::Failed {
             code: failure.code().to_owned(),
-            message: failure.to_string(),
+            message: failure.fault().text().into(),
         },
     }
 }

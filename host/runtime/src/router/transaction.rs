@@ -12,6 +12,7 @@ use vnode::service::Service;
 use vnode::service::traffic::outcome_of;
 use vnode::transaction::{Transaction, attach_database};
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::fault::Code;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::wire;
 use vnode_ring::service::Mode;
@@ -183,7 +184,7 @@ pub(crate) async fn execute(
     let (lead, plan) = match (plan(runtime, &table, commands, watches), commands) {
         (Ok(plan), _) => (plan.lead, Some(plan)),
         (Err(failure), [(first, _), others @ ..])
-            if failure.code() == "CROSSSLOT"
+            if failure.is(Code::CrossSlot)
                 && runtime.is_at_level_4()
                 && others
                     .iter()

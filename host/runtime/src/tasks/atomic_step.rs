@@ -6,6 +6,7 @@ use std::sync::Arc;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_protocol::fault::Code;
 use vnode_replica::tasks::Invocation;
 use vnode_workflow::error;
 use vnode_workflow::tasks::Attempt;
@@ -69,8 +70,7 @@ pub(super) async fn run(
 
 /// The result for a failure that another attempt would meet too.
 fn final_error(failure: Failure) -> Result<Vec<u8>, Failure> {
-    match matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) || failure.code() == "CROSSSLOT"
-    {
+    match matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) || failure.is(Code::CrossSlot) {
         true => Ok(reply::encode(&failure)),
         false => Err(failure),
     }

@@ -1,34 +1,28 @@
-//! Makes one attempt to run a task, and records its outcome.
+//! Makes one attempt to run a task, and records its outcome. `perform` does the work of each kind.
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::origin::{Annotated, Trigger, receipt_of};
+use vnode::origin::Annotated;
 use vnode::service::blocked::Obstacle;
 use vnode::service::{Service, TaskOutcome};
-use vnode::spans::{Label, SpanKind};
-use vnode::tasks::TaskRequest;
+use vnode::spans::Label;
+use vnode::tasks::{Purpose, TaskRequest};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::trace_context::TraceContext;
-use vnode_replica::entities::shared;
-use vnode_replica::tasks::{
-    Action, Cause, Chain, Invocation, Kind, Settlement, StoredTask, Ticket, named,
-};
+use vnode_replica::tasks::{Cause, Chain, Invocation, Settlement, StoredTask, Ticket};
 use vnode_ring::strong::encode;
 
-use super::clearance::{self, Unanswered, decrypted};
+use super::perform::Performer;
 use super::{
-    cleanup, http, is_own_name, is_paused, procedure, request, schedules, step, stream_as,
-    stream_of, time_of, trouble, unlisted,
+    cleanup, clearance, is_own_name, names, request, stream_as, stream_of, time_of, trouble,
 };
 use crate::Runtime;
 use crate::observe::spans;
-use crate::router::permissions;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Place, Submission};
 
@@ -37,11 +31,6 @@ use crate::router::submit::{Place, Submission};
 const ATTEMPTS_DEFAULT: u32 = 12;
 /// Maximum length of the error message that is stored with a task.
 const ERROR_CHARS_MAX: usize = 512;
-/// An HTTP request that takes this long ends its chain, so that long polling is no loop.
-const PAUSING_REQUEST_MS: u64 = 100;
-/// How often and at what intervals the result of a procedure is offered to its workflow.
-const OFFERS_MAX: usize = 240;
-const OFFER_EVERY: Duration = Duration::from_millis(250);
 
 /// A task as its vnode has handed it out.
 #[derive(Clone)]
@@ -90,22 +79,29 @@ pub(super) async fn run(
         attempts_max.try_into().unwrap_or(u32::MAX)
     });
     // The retry of a dead letter would overwrite later updates of a shared index.
-    let attempts_max = match shared::is_update(&task.action) {
-        true => u32::MAX,
-        false => attempts_max,
+    let purpose = Purpose::of(&taken.stored);
+    let attempts_max = match purpose {
+        Purpose::IndexUpdate(_) => u32::MAX,
+        _ => attempts_max,
     };
     let is_last = task.rejections + 1 >= attempts_max;
     let attempting = pin!(async {
         let mut repeats = 0;
         loop {
-            let is_repeat = is_repeat || repeats > 0;
-            match attempt(runtime, service, taken, (is_repeat, is_last)).await {
+            let attempt = Performer {
+                runtime,
+                service,
+                taken,
+                is_repeat: is_repeat || repeats > 0,
+                is_last,
+            };
+            match attempt.perform().await {
                 Err(Failed::Deferred(_)) if runtime.clock.should_repeat(&mut repeats).await => {}
                 result => return result,
             }
         }
     });
-    let describe = |result: &Result<_, Failed>| describe(&task.action, result.as_ref().err());
+    let describe = |result: &Result<_, Failed>| describe(purpose, service, result.as_ref().err());
     let attempted = spans::within(runtime, taken.trace, attempting, describe).await;
     let (is_last, attempts_max) = match attempted {
         Err(Failed::Final(_)) => (true, 1),
@@ -127,7 +123,6 @@ pub(super) async fn run(
         let failed = Settlement::Failed(why, None);
         (TaskOutcome::Deferred, Some(failed), delay_ms)
     };
-    let is_of_workflow = || vnode_workflow::tasks::is_own(version.id.queue, &task.action);
     let culprit = match attempted {
         Err(Failed::Endpoint(..)) => trouble::Culprit::Endpoint,
         _ => trouble::Culprit::Command,
@@ -137,12 +132,12 @@ pub(super) async fn run(
         Err(Failed::Deferred(failure)) => defer(failure.to_string(), 0),
         Err(Failed::Blocked(why, delay_ms)) => defer(why, delay_ms),
         // As a dead letter, it would halt its workflow or let a step apply twice.
-        Err(Failed::Rejected(why)) if is_of_workflow() => defer(why, 0),
+        Err(Failed::Rejected(why)) if purpose.is_of_workflow() => defer(why, 0),
         Err(Failed::Rejected(why) | Failed::Final(why)) => reject(why, 0),
         Err(Failed::Endpoint(why, delay_ms)) => reject(why, delay_ms),
     };
     service.tasks.count(version.id.kind, outcome);
-    if outcome != TaskOutcome::Deferred && !is_of_workflow() {
+    if outcome != TaskOutcome::Deferred && !purpose.is_of_workflow() {
         let has_failed = outcome == TaskOutcome::Rejected && !is_last;
         trouble::note_attempt(
             service,
@@ -160,145 +155,15 @@ pub(super) async fn run(
     outcome
 }
 
-/// Describes an attempt for its span. URLs, arguments and error texts may contain secrets.
-fn describe(action: &Action, failed: Option<&Failed>) -> Label {
-    let (name, kind) = match action {
-        Action::Http { request, .. } => (format!("HTTP {}", request.method), SpanKind::Client),
-        Action::Message { service, run } => (
-            format!("message {service}.{}", run.command),
-            SpanKind::Internal,
-        ),
-        Action::Timer { .. } => ("timer".into(), SpanKind::Internal),
-    };
+/// Describes an attempt for its span. Error texts may contain secrets.
+fn describe(purpose: Purpose<'_>, service: &Service, failed: Option<&Failed>) -> Label {
+    let (name, kind) = names::for_span(purpose, service.name());
     let error = failed.map(|failed| match failed {
         Failed::Deferred(failure) => failure.code().into(),
         Failed::Blocked(..) => "BLOCKED".into(),
         Failed::Rejected(_) | Failed::Final(_) | Failed::Endpoint(..) => "REJECTED".into(),
     });
     Label { name, kind, error }
-}
-
-/// Runs the task, and returns the outcome that the caller must still record. Returns `None` if the
-/// task ran a command on its own tag, since that command completes the task in the same commit.
-async fn attempt(
-    runtime: &Arc<Runtime>,
-    service: &Service,
-    taken: &Taken,
-    (is_repeat, is_last): (bool, bool),
-) -> Result<Option<Settlement>, Failed> {
-    if is_paused(runtime, service) {
-        return Err(Failure::NotActive("the service's effects are paused".into()).into());
-    }
-    let StoredTask { version, task } = &taken.stored;
-    let (id, level) = (version.id, runtime.cluster.feature_level());
-    let complete = async |run: &Invocation| {
-        let has_paused = || runtime.clock.now_ms() >= taken.at_ms + PAUSING_REQUEST_MS;
-        let chain = taken
-            .chain
-            .filter(|_| id.kind != Kind::Http || !has_paused());
-        let words = Trigger::Task(*version).words(level, chain, args_of(run));
-        let (target, now_ms) = (find(runtime, service, run)?, time_of(runtime, service));
-        let reply = invoke(
-            runtime,
-            (service, service, target),
-            run,
-            (words, id.hash),
-            now_ms,
-        )
-        .await?;
-        receipt_of(&reply)?.map(|()| None).map_err(Failed::Rejected)
-    };
-    if let Some(ended) = step::run(runtime, service, taken, is_repeat).await? {
-        // No receipt keeps the result of a procedure, so losing it would repeat all its work.
-        for _ in 1..OFFERS_MAX {
-            match complete(&ended).await {
-                Err(Failed::Deferred(_))
-                    if procedure::is_run_by(runtime, service, &taken.stored) => {}
-                completed => return completed,
-            }
-            tokio::time::sleep(OFFER_EVERY).await;
-        }
-        return Err(Failure::NotActive("the step's result cannot be stored".into()).into());
-    }
-    let action = decrypted(runtime, service, &task.action)?;
-    match &*action {
-        Action::Timer { run, .. } => complete(run).await,
-        Action::Message { service: to, run }
-            if unlisted::applies(runtime, service, run) && is_own_name(service, to) =>
-        {
-            Box::pin(unlisted::deliver(runtime, service, taken, run)).await?;
-            Ok(Some(Settlement::Succeeded))
-        }
-        Action::Message { service: to, run } => {
-            if schedules::may_be_withdrawn(runtime, service, id)
-                && Box::pin(schedules::is_withdrawn(runtime, service, id)).await?
-            {
-                return Ok(Some(Settlement::Discarded));
-            }
-            if let Some(name) = procedure::scheduled(service, &action) {
-                let running =
-                    procedure::run_scheduled(runtime, (service, &taken.stored), (name, &run.args));
-                return Box::pin(running)
-                    .await
-                    .map(|()| Some(Settlement::Succeeded));
-            }
-            let (receiver, key) = (receiver(runtime, service, to)?, args_of(run).next());
-            let (ticket, cause) = taken.ticket(runtime, (service, receiver));
-            let trigger = Trigger::Message(task.is_sequenced.then_some(ticket), cause);
-            let words = trigger.words(level, taken.chain, args_of(run));
-            let target = find(runtime, receiver, run)?;
-            permissions::check_not_reserved(runtime, target)
-                .map_err(|failure| Failed::Rejected(failure.to_string()))?;
-            let to = (words, receiver.placement.hash_of(key.unwrap_or_default()));
-            let sent_at = taken.sent_at(runtime, (service, receiver))?;
-            let reply = invoke(runtime, (service, receiver, target), run, to, sent_at).await?;
-            receipt_of(&reply)?.map_err(Failed::Rejected)?;
-            Ok(Some(Settlement::Succeeded))
-        }
-        Action::Http {
-            request,
-            on_response,
-        } => {
-            let stream = stream_of(runtime, service, (id.hash, id.queue));
-            let key = format!("{stream:016x}{:016x}", id.nonce);
-            let is_named = id.queue != named::queue_of_url(&request.url);
-            let reports_failure = is_last && is_named;
-            // On the last attempt, a 409 is final.
-            let is_final = |head: &http::Response| {
-                reports_failure || !head.is_transient(is_repeat && !is_last)
-            };
-            let wants_body = |head: &http::Response| on_response.is_some() && is_final(head);
-            let response = http::send(runtime, service, request, key, wants_body).await;
-            let (run, response) = match (on_response, response) {
-                (Some(run), Ok(response)) if is_final(&response) => (run, response),
-                (Some(run), Err(Unanswered::Failed(why))) if reports_failure => {
-                    (run, http::Response::missing(request, why))
-                }
-                (Some(run), Err(Unanswered::Final(why))) if is_named => {
-                    (run, http::Response::missing(request, why))
-                }
-                (_, Err(Unanswered::Final(why))) => return Err(Failed::Final(why)),
-                (None, Ok(response)) if (200..300).contains(&response.status) => {
-                    return Ok(Some(Settlement::Succeeded));
-                }
-                (_, Ok(response)) => {
-                    return Err(Failed::Endpoint(
-                        response.failure(),
-                        response.retry_after_ms,
-                    ));
-                }
-                (_, Err(Unanswered::Blocked(why, delay_ms))) => {
-                    return Err(Failed::Blocked(why, delay_ms));
-                }
-                (_, Err(Unanswered::Failed(why))) => return Err(Failed::Endpoint(why, 0)),
-            };
-            let mut run = run.clone();
-            run.args
-                .extend([response.status.to_string().into_bytes(), response.body]);
-            run.args.extend(response.headers);
-            complete(&run).await
-        }
-    }
 }
 
 impl Taken {

@@ -12,7 +12,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_protocol::descriptor::{CommandKind, Descriptor};
-use vnode_replica::tasks::schedules::PROCEDURE;
+use vnode_replica::tasks::schedules::procedure_of;
 pub use vnode_replica::tasks::{Call, Census};
 use vnode_ring::{PartitionId, View};
 
@@ -146,7 +146,7 @@ fn judge(
 }
 
 fn obstacle(guest: &Descriptor, call: &Call) -> Option<&'static str> {
-    let procedure = call.command.strip_suffix(PROCEDURE);
+    let procedure = procedure_of(&call.command);
     let found = guest.command(procedure.unwrap_or(&call.command));
     match found.map(|(_, spec)| spec) {
         None => Some("is not a command of the guest"),

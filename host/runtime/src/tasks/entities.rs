@@ -8,7 +8,7 @@ use vnode::Serial;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Trigger, receipt_of};
-use vnode::retry::{Backoff, is_outage};
+use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
 use vnode::tasks::answer_of;
 use vnode_protocol::descriptor::CommandKind;
@@ -41,7 +41,7 @@ pub async fn call<T: Decode<()>>(
         submission.now_ms = Some(time_of(runtime, service));
         answer_of::<T>(&submission.send(runtime, false).await?)
     };
-    Backoff::new().repeat(is_outage, send).await
+    Attempts::new().repeat(is_outage, send).await
 }
 
 /// Waits until an entity's writes so far are in the shared indexes. Returns false on a timeout.
@@ -51,10 +51,10 @@ pub async fn await_indexed(
     hash: u64,
     within: Duration,
 ) -> Result<bool, Failure> {
-    let (mut backoff, mut last) = (Backoff::within(within), None);
+    let (mut attempts, mut last) = (Attempts::within(within), None);
     loop {
         last = call(runtime, service, hash, &EntityRequest::Unindexed(last)).await?;
-        if last.is_none() || !backoff.wait().await {
+        if last.is_none() || !attempts.wait().await {
             return Ok(last.is_none());
         }
     }

@@ -15,9 +15,9 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_access::app::derive;
+use vnode_protocol::fault::{Code, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_replica::tasks::schedules::PROCEDURE;
-use vnode_replica::tasks::{Action, Invocation, Kind, StoredTask};
+use vnode_replica::tasks::{Invocation, StoredTask};
 use vnode_workflow::tasks::{Attempt, key_of};
 use vnode_workflow::{Call, error};
 
@@ -39,24 +39,12 @@ use crate::scheduler::inbox::Message;
 const REFUSED_DELAY_MS: u64 = 1_000;
 const REPLACED: &str = "its node has failed or was replaced";
 
-/// Whether a task is the attempt of a step that calls a procedure.
-pub(super) fn is_run_by(runtime: &Runtime, own: &Service, stored: &StoredTask) -> bool {
-    let id = stored.version.id;
-    let attempt = Attempt::of(id.queue, &stored.task.action).filter(|_| id.kind == Kind::Message);
-    let call = attempt.and_then(Attempt::call);
-    call.is_some_and(|(call, _)| find(runtime, own, &call).is_some())
+/// Whether the attempt of a step calls a procedure.
+pub(super) fn is_called_by(runtime: &Runtime, own: &Service, attempt: Attempt<'_>) -> bool {
+    (attempt.call()).is_some_and(|(call, _)| find(runtime, own, &call).is_some())
 }
 
-/// The name of the procedure, if a task runs one for a schedule.
-pub(super) fn scheduled<'a>(own: &Service, action: &'a Action) -> Option<&'a str> {
-    let Action::Message { service, run } = action else {
-        return None;
-    };
-    let name = run.command.strip_suffix(PROCEDURE);
-    name.filter(|_| is_own_name(own, service))
-}
-
-/// Makes an attempt to run the procedure of a schedule.
+/// Runs the procedure of a schedule.
 pub(super) async fn run_scheduled(
     runtime: &Arc<Runtime>,
     (own, stored): (&Service, &StoredTask),
@@ -84,15 +72,14 @@ pub(super) async fn run_scheduled(
     };
     let outcome = spawn(runtime, invoke).await;
     let reply = result_of(outcome.unwrap_or(Err(Failure::Draining)))?;
-    let Some(why) = reply.strip_prefix(b"-") else {
-        return Ok(());
-    };
-    // An outage does not count against the run, but a guest that stays busy does.
-    if retry::is_unanswered(&reply) && !why.starts_with(b"BUSY ") {
-        return Err(Failure::of_answer(&reply).into());
+    match Fault::of_reply(&reply) {
+        None => Ok(()),
+        // An outage does not count against the run, but a guest that stays busy does.
+        Some(fault) if fault.is_unanswered() && fault.code != Code::Busy => {
+            Err(Failure::from(fault).into())
+        }
+        Some(fault) => Err(Failed::Rejected(fault.to_string())),
     }
-    let why = String::from_utf8_lossy(why.trim_ascii_end());
-    Err(Failed::Rejected(why.into_owned()))
 }
 
 fn find<'a>(
@@ -120,7 +107,7 @@ pub(super) async fn run(
     (taken, attempt): (&Taken, Attempt<'_>),
 ) -> Result<Invocation, Failed> {
     let ended = |result: Vec<u8>| {
-        trouble::log_failing_step(own, (&taken.stored.task.action, attempt), &result);
+        trouble::log_failing_step(own, (attempt, None), &result);
         attempt.ended(result, 0)
     };
     if !runtime.is_at_level_4() {

@@ -19,7 +19,7 @@ use vnode_replica::entities::EntityRequest;
 use vnode_replica::entities::jobs::TAG;
 use vnode_replica::tasks::Invocation;
 pub use vnode_replica::tasks::calendar::{next_ms, without_shorthands};
-use vnode_replica::tasks::schedules::{Advanced, Declared, Followed, PROCEDURE, Standing};
+use vnode_replica::tasks::schedules::{Advanced, Declared, Followed, Standing, command_for};
 use vnode_ring::map::project::Schedule;
 use vnode_ring::service::{Guarding, Mode};
 use vnode_ring::{Stage, View};
@@ -293,7 +293,7 @@ async fn id_key(runtime: &Runtime, service: &Service) -> Result<[u8; 32], Failur
 fn declare(schedule: &Schedule, target: Option<Target>) -> Declared {
     let run = |target| Invocation {
         command: match target {
-            Target::Procedure => format!("{}{PROCEDURE}", schedule.command),
+            Target::Procedure => command_for(&schedule.command),
             Target::Command | Target::Workflow => schedule.command.clone(),
         },
         args: schedule.args.iter().cloned().map(Vec::from).collect(),

@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
+use vnode::tasks::{Addressed, Purpose};
 use vnode_replica::tasks::{Action, Chain, Kind, StoredTask, TaskVersion};
-use vnode_workflow::tasks::Attempt;
 
 use super::attempt::{self, Taken};
 use super::fair_queue::{Added, FairQueue, Priority, Shares};
@@ -148,11 +148,11 @@ impl Slots {
     }
 
     /// The target of a timer or message that must yield.
-    fn yielding_target_of(&self, StoredTask { version, task }: &StoredTask) -> Option<Target> {
+    fn yielding_target_of(&self, stored: &StoredTask, purpose: Purpose<'_>) -> Option<Target> {
+        let StoredTask { version, task } = stored;
         let suspicion = self.suspects.find(&task.action);
         // Each attempt of a workflow's step is another task.
-        let step = Attempt::of(version.id.queue, &task.action);
-        let is_retry = self.kind == Kind::Message && step.is_some_and(|step| !step.is_first());
+        let is_retry = purpose.attempt().is_some_and(|step| !step.is_first());
         match suspicion {
             _ if is_retry || task.rejections >= YIELD_AFTER_REJECTIONS => Some(Target::Failing),
             Some((Likeness::Arguments, _)) => Some(Target::Failing),
@@ -167,29 +167,30 @@ impl Slots {
     }
 
     fn target_of(&self, stored: &StoredTask) -> Target {
-        if procedure::is_run_by(&self.runtime, &self.service, stored)
-            || procedure::scheduled(&self.service, &stored.task.action).is_some()
-        {
-            return Target::Procedures;
-        }
-        if self.kind != Kind::Http
-            && let Some(target) = self.yielding_target_of(stored)
-        {
-            return target;
-        }
-        match &stored.task.action {
-            Action::Timer { .. } => Target::Tag(stored.version.id.hash),
-            Action::Message { service, run } => {
+        let (purpose, own) = (Purpose::of(stored), &*self.service);
+        let hash = match purpose {
+            Purpose::ScheduledProcedure { .. } => return Target::Procedures,
+            Purpose::WorkflowCall(step) if procedure::is_called_by(&self.runtime, own, step) => {
+                return Target::Procedures;
+            }
+            Purpose::Request { request, .. } | Purpose::WorkflowRequest(_, request) => {
+                // Requests to URLs that are no longer allowed share a queue, and are not sent.
+                let endpoints = own.settings().endpoints;
+                return Target::Endpoint(
+                    endpoints.prefix_of(&request.url).unwrap_or_default().into(),
+                );
+            }
+            Purpose::Timer { .. } | Purpose::WorkflowTimer(_) => stored.version.id.hash,
+            Purpose::WorkflowCall(step) => own.placement.hash_of(step.workflow()),
+            Purpose::Message(Addressed { service, run })
+            | Purpose::IndexUpdate(Addressed { service, run })
+            | Purpose::IndexRepair(Addressed { service, run }) => {
                 let key = run.args.first().map_or(&[][..], Vec::as_slice);
                 let receiver = self.runtime.registry.service(service);
-                Target::Tag(receiver.map_or(0, |one| one.placement.hash_of(key)))
+                receiver.map_or(0, |one| one.placement.hash_of(key))
             }
-            Action::Http { request, .. } => {
-                // Requests to URLs that are no longer allowed share a queue, and are not sent.
-                let endpoints = self.service.settings().endpoints;
-                Target::Endpoint(endpoints.prefix_of(&request.url).unwrap_or_default().into())
-            }
-        }
+        };
+        (self.yielding_target_of(stored, purpose)).unwrap_or(Target::Tag(hash))
     }
 
     /// Spawns the attempt of a task that has a slot, and then passes the slot on.

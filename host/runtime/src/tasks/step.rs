@@ -9,9 +9,10 @@ use vnode::service::Service;
 use vnode::service::blocked::Obstacle;
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::fault::{self, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
-use vnode_replica::tasks::{Action, Cause, HttpRequest, Invocation, Ticket};
+use vnode_replica::tasks::{Cause, HttpRequest, Invocation, Ticket};
 use vnode_ring::service::Mode;
 use vnode_workflow::commands::Command;
 use vnode_workflow::tasks::{Attempt, NO_RETRY};
@@ -24,33 +25,30 @@ use super::{atomic_step, http, procedure, rights, stream_of, trouble, watchdog, 
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
-/// Runs a task if it is an attempt of a step, and returns the command that records its result. An
-/// error means that the result is unknown, so that the same attempt must be made again.
+/// Makes an attempt, which is a call unless it has a `request`. Returns the command that records its
+/// result. An error means that the result is unknown, so that the same attempt must be made again.
 pub(super) async fn run(
     runtime: &Arc<Runtime>,
     service: &Service,
     taken: &Taken,
+    (attempt, request): (Attempt<'_>, Option<&HttpRequest>),
     is_repeat: bool,
-) -> Result<Option<Invocation>, Failed> {
-    let action = &taken.stored.task.action;
-    let Some(attempt) = Attempt::of(taken.stored.version.id.queue, action) else {
-        return Ok(None);
-    };
+) -> Result<Invocation, Failed> {
     // The attempt is not made while no command could record it.
     workflows::target(runtime, service, Command::Step)?;
-    let (result, retry_after_ms) = match action {
-        Action::Http { request, .. } => {
+    let (result, retry_after_ms) = match request {
+        Some(request) => {
             let is_repeat = is_repeat || !attempt.is_first();
             // A short request is awaited, so that a compensation cannot overtake it.
             let is_long = http::is_long(runtime, service, request) && runtime.is_at_level_4();
             if is_long && is_withdrawing(runtime, service, (taken, attempt), is_repeat).await? {
-                return Ok(Some(watchdog::unwanted(attempt)));
+                return Ok(watchdog::unwanted(attempt));
             }
             let answer = tokio::select! {
                 biased;
                 answer = send(runtime, service, (request, attempt), is_repeat) => answer,
                 ended = watchdog::watch(runtime, service, attempt, |_| {}), if is_long => {
-                    return Ok(Some(ended));
+                    return Ok(ended);
                 }
             };
             match answer {
@@ -62,19 +60,17 @@ pub(super) async fn run(
                     (error("HTTPFAILED", &why), 0)
                 }
                 Err(Unanswered::Blocked(why, delay_ms)) if runtime.is_at_level_4() => {
-                    return Ok(Some(attempt.unsent(&why, delay_ms)));
+                    return Ok(attempt.unsent(&why, delay_ms));
                 }
                 Err(Unanswered::Blocked(why, delay_ms)) => {
                     return Err(Failed::Blocked(why, delay_ms));
                 }
             }
         }
-        _ if procedure::is_run_by(runtime, service, &taken.stored) => {
-            return Box::pin(procedure::run(runtime, service, (taken, attempt)))
-                .await
-                .map(Some);
+        None if procedure::is_called_by(runtime, service, attempt) => {
+            return Box::pin(procedure::run(runtime, service, (taken, attempt))).await;
         }
-        _ => match call(runtime, service, (taken, attempt), is_repeat).await {
+        None => match call(runtime, service, (taken, attempt), is_repeat).await {
             Ok(result) => (result, 0),
             Err(failed @ (Failed::Deferred(_) | Failed::Blocked(..))) => return Err(failed),
             Err(Failed::Rejected(why) | Failed::Final(why) | Failed::Endpoint(why, _)) => {
@@ -82,8 +78,8 @@ pub(super) async fn run(
             }
         },
     };
-    trouble::log_failing_step(service, (action, attempt), &result);
-    Ok(Some(attempt.ended(result, retry_after_ms)))
+    trouble::log_failing_step(service, (attempt, request), &result);
+    Ok(attempt.ended(result, retry_after_ms))
 }
 
 async fn call(
@@ -127,7 +123,7 @@ async fn call(
         false => check(runtime, (own, attempt), receiver, command).await?,
     };
     if let Verdict::Refused(refusal) = &verdict {
-        return Ok(error(refusal.code(), &refusal.to_string()));
+        return Ok(refusal.fault().to_reply());
     }
     if let Some((target, _)) = read {
         if withdraws {
@@ -157,15 +153,9 @@ async fn call(
 }
 
 /// Whether the host has refused a call for lack of storage. A guest may use the code `OOM` for its
-/// own errors, and a receipt does not record who has refused, so the message decides.
+/// own errors too.
 pub(super) fn lacks_room(result: &[u8]) -> bool {
-    let refusals = [
-        "the service has reached its storage quota",
-        vnode_workflow::NO_ROOM,
-        "the memory store is full",
-    ];
-    let why = result.strip_prefix(b"-OOM ").unwrap_or_default();
-    refusals.iter().any(|one| why.starts_with(one.as_bytes()))
+    Fault::of_reply(result).is_some_and(|one| one.cause == fault::Cause::NoRoom)
 }
 
 /// Checks a call of `receiver`, whose `command` may not exist. An error means that it must wait.
@@ -277,7 +267,10 @@ mod tests {
             StoreError::OverQuota { max: 1 },
             StoreError::OutOfMemory { used: 2, max: 1 },
         ] {
-            assert!(lacks_room(&error("OOM", &full.to_string())), "{full}");
+            assert!(
+                lacks_room(&vnode_wasm::fault_of_store(&full).unwrap().to_reply()),
+                "{full}"
+            );
         }
         assert!(!lacks_room(&error("OOM", "the inbox is full")));
     }

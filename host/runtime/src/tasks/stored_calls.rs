@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode::tasks::{Addressed, Purpose};
 use vnode_protocol::app::Manifest;
 use vnode_protocol::app::arguments::{Arguments, may_differ};
 use vnode_protocol::descriptor::Descriptor;
+use vnode_protocol::fault::Code;
 use vnode_replica::entities::EntityRequest;
-use vnode_replica::tasks::schedules::PROCEDURE;
+use vnode_replica::tasks::schedules::procedure_of;
 use vnode_replica::tasks::{Action, Call, Listing, StoredTask};
 use vnode_workflow::commands::Command;
-use vnode_workflow::tasks::Attempt;
 
 use super::{census, entities, is_own_name, uses_tasks, workflows};
 use crate::Runtime;
@@ -46,7 +47,7 @@ pub async fn refused(
     let unchecked = "the arguments of pending work could not be checked";
     match searched {
         Ok(()) => {}
-        Err(failure) if failure.code() == "ERR" || !runtime.is_at_level_4() => {
+        Err(failure) if failure.is(Code::Err) || !runtime.is_at_level_4() => {
             warning = Some(format!(
                 "{unchecked}, which needs 0.1.4 on every node: {failure}"
             ));
@@ -80,7 +81,7 @@ impl<'a> Review<'a> {
 
     /// The name of a task's command, if its parameters have changed.
     fn changed(&self, command: &str) -> Option<&'a str> {
-        let name = command.strip_suffix(PROCEDURE).unwrap_or(command);
+        let name = procedure_of(command).unwrap_or(command);
         self.changed.get(&*name.to_ascii_uppercase()).copied()
     }
 
@@ -105,52 +106,49 @@ impl<'a> Review<'a> {
         action: &Action,
         is_target: impl Fn(Option<&str>) -> bool,
     ) {
-        let step = Attempt::of(queue, action).map(Attempt::call);
-        let (kind, receiver, run) = match (&step, action) {
-            (Some(Some((call, _))), _) => (
-                "a workflow's call of".into(),
-                call.service.as_deref(),
-                &call.run,
-            ),
-            (Some(None), _)
-            | (
-                _,
-                Action::Http {
-                    on_response: None, ..
-                },
-            ) => return,
-            (_, Action::Timer { name, run, .. }) => {
-                // The name of a timer with a cron expression is mostly that expression.
-                let name = str::from_utf8(name)
-                    .ok()
-                    .map(|name| format!(" {name:.40?}"));
-                (
-                    format!("the pending timer{} for", name.unwrap_or_default()),
-                    None,
-                    run,
-                )
+        let mut judge =
+            |kind: &str, receiver: Option<&str>, (command, args): (&str, &[Vec<u8>])| {
+                if is_target(receiver) {
+                    self.judge(command, args, |name| {
+                        format!("{kind} {name} {}", first_of(args))
+                    });
+                }
+            };
+        let message = format!("a pending message from {owner} to");
+        match Purpose::in_queue(queue, action) {
+            Purpose::Timer { name, run } => {
+                let name = str::from_utf8(name).map(|name| format!(" {name:.40?}"));
+                let kind = format!("the pending timer{} for", name.unwrap_or_default());
+                judge(&kind, None, (&run.command, &run.args));
             }
-            (_, Action::Message { service, run }) => (
-                format!("a pending message from {owner} to"),
-                Some(service.as_str()),
-                run,
-            ),
-            (
-                _,
-                Action::Http {
-                    on_response: Some(run),
-                    ..
-                },
-            ) => (
-                "a pending request with the response handler".into(),
-                None,
-                run,
-            ),
-        };
-        if is_target(receiver) {
-            self.judge(&run.command, &run.args, |name| {
-                format!("{kind} {name} {}", first_of(&run.args))
-            });
+            Purpose::Message(Addressed { service, run }) => {
+                judge(&message, Some(service), (&run.command, &run.args));
+            }
+            Purpose::ScheduledProcedure {
+                service,
+                name,
+                args,
+            } => judge(&message, Some(service), (name, args)),
+            Purpose::Request { on_response, .. } => {
+                if let Some(run) = on_response {
+                    let kind = "a pending request with the response handler";
+                    judge(kind, None, (&run.command, &run.args));
+                }
+            }
+            Purpose::WorkflowCall(attempt) => {
+                if let Some((vnode_workflow::Call { service, run }, _)) = &attempt.call() {
+                    judge(
+                        "a workflow's call of",
+                        service.as_deref(),
+                        (&run.command, &run.args),
+                    );
+                }
+            }
+            // The host makes the arguments of these.
+            Purpose::IndexUpdate(_)
+            | Purpose::IndexRepair(_)
+            | Purpose::WorkflowTimer(_)
+            | Purpose::WorkflowRequest(..) => {}
         }
     }
 

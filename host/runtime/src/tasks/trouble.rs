@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::service::Service;
-use vnode_replica::tasks::{Action, Chain, Invocation, Kind, StoredTask};
+use vnode::tasks::Purpose;
+use vnode_replica::tasks::{Chain, HttpRequest, Kind, StoredTask};
 use vnode_workflow::tasks::Attempt;
 
 use super::attempt::Failed;
+use super::names;
 use crate::observe::overloads::{Cause, origin_of};
 use crate::{Runtime, observe};
 
@@ -39,19 +41,17 @@ pub(super) fn note_attempt(service: &Service, stored: &StoredTask, retry: Option
     if id.kind == Kind::Http {
         pause = pause.max(Duration::from_millis(retry_ms)) + REQUEST_ALLOWANCE;
     }
-    let name = match (&stored.task.action, culprit) {
+    let name = match (Purpose::of(stored), culprit) {
         (
-            Action::Http {
+            Purpose::Request {
                 on_response: Some(run),
                 ..
             },
             Culprit::Command,
-        ) => {
-            format!(
-                "response handlers ({:.64})",
-                run.name().escape_debug().to_string()
-            )
-        }
+        ) => format!(
+            "response handlers ({:.64})",
+            run.name().escape_debug().to_string()
+        ),
         _ => describe(stored),
     };
     streaks.note((queue, &name), now, pause);
@@ -70,33 +70,10 @@ pub(super) fn tell_test(runtime: &Runtime, stored: &StoredTask, failed: &Failed,
         let describe = || {
             format!(
                 "{} has failed: {why}",
-                identify(&stored.task.action, is_handlers)
+                names::for_test(Purpose::of(stored), is_handlers)
             )
         };
         runtime.clock.note_failure(describe);
-    }
-}
-
-/// Names a task with its key or URL. Unlike the status, a test may see those.
-fn identify(action: &Action, is_handlers: bool) -> String {
-    let call = |run: &Invocation| match run.args.first() {
-        Some(key) => format!("{} {:.100}", run.command, key.escape_ascii().to_string()),
-        None => run.command.clone(),
-    };
-    match action {
-        Action::Timer { run, .. } => format!("the timer for {}", call(run)),
-        Action::Message { service, run } => format!("the message to {service}.{}", call(run)),
-        Action::Http {
-            request,
-            on_response,
-        } => match on_response.as_ref().filter(|_| is_handlers) {
-            Some(run) => format!(
-                "the handler {} of the response from {:.200}",
-                call(run),
-                request.url
-            ),
-            None => format!("the request to {:.200}", request.url),
-        },
     }
 }
 
@@ -115,16 +92,13 @@ pub(super) fn note_group(service: &Service, stored: &StoredTask, group: u64) {
 /// out, because it may quote users' data.
 pub(super) fn log_failing_step(
     service: &Service,
-    (action, attempt): (&Action, Attempt<'_>),
+    (attempt, request): (Attempt<'_>, Option<&HttpRequest>),
     result: &[u8],
 ) {
-    let Some([id, _, number, _]) = action.invocation().map(|run| run.args.as_slice()) else {
-        return;
-    };
-    if number != b"3" || !result.starts_with(b"-") {
+    if attempt.number() != Some(3) || !result.starts_with(b"-") {
         return;
     }
-    let step = if let Action::Http { request, .. } = action {
+    let step = if let Some(request) = request {
         format!("request to {}", origin_of(&request.url))
     } else if let Some((call, _)) = attempt.call() {
         let receiver = call.service.as_deref().unwrap_or(service.name());
@@ -132,7 +106,8 @@ pub(super) fn log_failing_step(
     } else {
         return;
     };
-    let line = format!("workflow {} keeps failing in its {step}", id.escape_ascii());
+    let id = attempt.workflow().escape_ascii();
+    let line = format!("workflow {id} keeps failing in its {step}");
     observe::warn(service, &line);
 }
 
@@ -149,28 +124,15 @@ pub(super) fn follow_chain(
         runtime.note_overload(Cause::Loop(service.index, describe(stored)));
     }
     // One run of a workflow has a limit on its steps, so only continuing as new counts.
-    let step = Attempt::of(stored.version.id.queue, &stored.task.action);
-    let continues = |step: Attempt<'_>| {
-        stored.version.id.kind == Kind::Message
-            && step.call().is_some_and(|(call, _)| call.is_continuation())
-    };
-    let chain = if step.is_none_or(continues) {
-        chain
-    } else {
-        chain.without_last()
+    let continues = |step: Attempt<'_>| step.call().is_some_and(|(call, _)| call.is_continuation());
+    let chain = match Purpose::of(stored) {
+        Purpose::WorkflowCall(step) if continues(step) => chain,
+        Purpose::WorkflowCall(_) | Purpose::WorkflowRequest(..) => chain.without_last(),
+        _ => chain,
     };
     runtime.is_at_level_4().then_some(chain)
 }
 
-/// Describes a task without its keys, arguments or path, because every user may read the status.
-fn describe(StoredTask { version, task }: &StoredTask) -> String {
-    let text = match &task.action {
-        Action::Http { request, .. } => format!("requests to {}", origin_of(&request.url)),
-        action if vnode_workflow::tasks::is_own(version.id.queue, action) => {
-            "steps of workflows".into()
-        }
-        Action::Timer { run, .. } => format!("timers for {}", run.command),
-        Action::Message { service, run } => format!("messages to {service}.{}", run.command),
-    };
-    text.escape_debug().take(160).collect()
+fn describe(stored: &StoredTask) -> String {
+    names::for_status(Purpose::of(stored))
 }

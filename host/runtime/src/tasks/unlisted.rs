@@ -4,34 +4,31 @@ use vnode::Serial;
 use vnode::history::HistoryRequest;
 use vnode::origin::receipt_of;
 use vnode::service::Service;
-use vnode::tasks::answer_of;
-use vnode_replica::entities::shared;
+use vnode::tasks::{Addressed, answer_of};
 use vnode_replica::history::BucketSpan;
 use vnode_replica::tasks::Invocation;
 use vnode_ring::strong::encode;
 
 use super::attempt::{Failed, Taken, args_of, find};
+use super::is_own_name;
 use crate::Runtime;
 use crate::router::submit::Submission;
 
-/// Whether a message of a service to itself is one of those.
-pub(super) fn applies(runtime: &Runtime, service: &Service, run: &Invocation) -> bool {
-    (shared::is_fill(run) || shared::source_of(run).is_some())
-        && service.is_strong()
+/// Whether the host must handle a message about an index itself.
+pub(super) fn applies(runtime: &Runtime, own: &Service, message: Addressed<'_>) -> bool {
+    is_own_name(own, message.service)
+        && own.is_strong()
         && runtime.is_at_level_4()
-        && find(runtime, service, run).is_err()
+        && find(runtime, own, message.run).is_err()
 }
 
-/// Has the host apply an update. A fill is dropped, because the next deploy fills every entity.
+/// Has the host apply an update.
 pub(super) async fn deliver(
     runtime: &Runtime,
     service: &Service,
     taken: &Taken,
     run: &Invocation,
 ) -> Result<(), Failed> {
-    if shared::is_fill(run) {
-        return Ok(());
-    }
     let hash = service.hash_of(args_of(run).next().unwrap_or_default());
     let (ticket, _) = taken.ticket(runtime, (service, service));
     let request = HistoryRequest::UpdateIndex(hash, ticket, run.clone());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use vnode::service::Service;
+use vnode_protocol::fault::Code;
 use vnode_replica::tasks::Invocation;
 use vnode_workflow::tasks::Attempt;
 
@@ -40,7 +41,7 @@ pub(super) async fn watch(
         read_ms = now_ms;
         match Box::pin(workflows::excerpt(runtime, service, attempt)).await {
             Ok(log) if attempt.awaited_in(&log).is_some() => confirm(now_ms),
-            Err(failure) if failure.code() != "NOTFOUND" => {}
+            Err(failure) if !failure.is(Code::NotFound) => {}
             _ => return unwanted(attempt),
         }
     }

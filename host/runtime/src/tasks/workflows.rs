@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_protocol::fault::Code;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
@@ -85,7 +86,7 @@ pub(super) async fn head(
     id: &[u8],
 ) -> Result<Option<Head>, Failure> {
     match read_excerpt(runtime, service, &[id.into(), b"0".into()]).await {
-        Err(failure) if failure.code() == "NOTFOUND" => Ok(None),
+        Err(failure) if failure.is(Code::NotFound) => Ok(None),
         log => Ok(Some(log?.head)),
     }
 }

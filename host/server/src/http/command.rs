@@ -21,6 +21,7 @@ use vnode::trace::Step;
 use vnode_access::Caller;
 use vnode_api::command::{CommandError, CommandReply, CommandRequest, StreamLine, TraceStep};
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::fault::{Cause, Code, Fault};
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
@@ -42,8 +43,6 @@ use crate::shared::Shared;
 /// The largest request body or reply that is converted from or to JSON on an executor thread.
 /// Larger ones are converted on the control runtime.
 pub(super) const SMALL_BYTES_MAX: usize = 64 * 1024;
-/// The hint for a request that exceeds a size limit.
-const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists the size limits";
 /// Number of chunks of a streamed response that are buffered for a slow client.
 const STREAM_PARTS: usize = 4;
 
@@ -58,9 +57,6 @@ pub(super) async fn run_command(
 /// The state that tracks which thread serves an HTTP connection, and the executors to which the
 /// connection may move.
 type Threads<'a> = (&'a Placement, &'a Executors);
-
-const OUTCOME_UNKNOWN: &str = "the command may have run; repeat it with the same Idempotency-Key, \
-                               or else check its effect before sending it again";
 
 /// Runs a command that has passed `access::check`. If `threads` is `None`, the connection is not
 /// moved between the control runtime and an executor.
@@ -155,7 +151,7 @@ fn explain_lost_read(node: &Shared, target: GuestCommand, problem: Problem) -> P
     let table = node.runtime().registry.command_table();
     let is_read =
         !table.is_procedure(target) && table.spec(target).is_some_and(|one| !one.writes());
-    match is_read && problem.has_hint(OUTCOME_UNKNOWN) {
+    match is_read && (Code::Timeout.row().hint).is_some_and(|hint| problem.has_hint(hint)) {
         true => problem.hint("a read changes nothing, so it is safe to repeat"),
         false => problem,
     }
@@ -193,7 +189,7 @@ fn respond(reply: Reply, replicas: Option<Vec<TraceStep>>) -> Result<Response, P
     let value = Value::parse(&reply, &ReplyLimits::default())
         .map_err(|error| Problem::internal(format!("the reply cannot be read: {error}")))?;
     match value {
-        Value::Error { code, message } => Err(refused(code, message)),
+        Value::Error { code, message } => Err(refused(&Fault::decode(&code, &message))),
         value => {
             let value = value.to_json();
             Ok(Json(CommandReply { value, replicas }).into_response())
@@ -276,10 +272,9 @@ async fn answer(
             .await
             .map_err(|_| {
                 node.runtime().registry.count_answer(target, Ended::Timeout);
-                refused(
-                    "TIMEOUT".into(),
-                    format!("no answer within {ms}ms (timeout_ms); the command may still run"),
-                )
+                let why =
+                    format!("no answer within {ms}ms (timeout_ms); the command may still run");
+                refused(&Fault::new(Code::Timeout, why))
             })?,
     };
     let replica = |step: &Step| TraceStep {
@@ -320,49 +315,22 @@ fn unquoted(key: &[u8]) -> &[u8] {
 
 /// Converts an error reply to an HTTP error response. The error code determines the status and the
 /// hint.
-fn refused(code: String, message: String) -> Problem {
-    let (status, hint) = match code.as_str() {
-        "BUSY" | "TRYAGAIN" | "LOADING" | "INDEXING" => {
-            (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff")
-        }
-        "NOREPLICAS" | "CLUSTERDOWN" => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too few replicas are available, and nothing was written; GET /v1/status shows the \
-             cause",
-        ),
+fn refused(fault: &Fault<'_>) -> Problem {
+    let row = fault.code.row();
+    let (status, hint) = match (fault.cause, row.hint) {
         // The message says what has taken effect.
-        "TIMEOUT" if message.contains(" exceeded its time limit ") => (
-            StatusCode::GATEWAY_TIMEOUT,
-            "do less work in one call, or raise that limit",
-        ),
-        "TIMEOUT" => (StatusCode::GATEWAY_TIMEOUT, OUTCOME_UNKNOWN),
-        "CROSSSLOT" => (
-            StatusCode::UNPROCESSABLE_ENTITY,
-            "give all keys the same {tag}, or deploy a new service with --placement single",
-        ),
-        "IDREUSED" => (
-            StatusCode::UNPROCESSABLE_ENTITY,
-            "send a new Idempotency-Key for each operation",
-        ),
-        "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SIZE_LIMIT_HINT),
-        "OOM" => (
-            StatusCode::INSUFFICIENT_STORAGE,
-            "delete keys, add nodes, or raise the limit that the error names",
-        ),
-        "GUESTTRAP" => (
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "the guest failed; its panic is in the node's log",
-        ),
-        "ERR" => (
-            StatusCode::BAD_REQUEST,
-            "GET /v1/services lists the arguments of each command",
-        ),
-        _ => (
-            StatusCode::BAD_REQUEST,
+        (Cause::CommandTimeLimit | Cause::ProcedureTimeLimit, _) => {
+            (row.status, "do less work in one call, or raise that limit")
+        }
+        (_, Some(hint)) => (row.status, hint),
+        (_, None) => (
+            Code::Other.row().status,
             "the service refused the command; its documentation explains the error's code",
         ),
     };
-    Problem::new(status, message).code(code).hint(hint)
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
+    let problem = Problem::new(status, &fault.message);
+    problem.code(fault.word()).hint(hint)
 }
 
 /// Streams a coverage command's results as JSON lines as they arrive, so memory use stays bounded.

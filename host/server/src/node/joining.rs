@@ -19,6 +19,7 @@ use vnode_cluster::join::{Decision, Discovery, JoinError, Target};
 use vnode_cluster::tls::Tls;
 use vnode_cluster::worker::{self, Next};
 use vnode_config::{Config, Origin};
+use vnode_ring::backoff::Backoff;
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
 
@@ -27,10 +28,10 @@ use super::{Addresses, NodeError, Shared, membership, system};
 
 /// The pause between two rounds of probing other nodes, and between two attempts to join.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause between probe rounds while a member is unreachable. It must be short: a member
+/// The pause between probe rounds while a member is unreachable. It must stay short: a member
 /// that restarts with an empty data directory creates a new cluster unless it is probed within
 /// `QUIET_PERIOD`.
-const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
+const SEARCH: Backoff = Backoff::from_millis(500, 1000);
 /// How long a joining node waits before it warns that the join has stalled, and the interval
 /// between such warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
@@ -195,14 +196,17 @@ pub(super) async fn complete(node: &Arc<Shared>) {
 /// Looks for unreachable members at other addresses, for as long as the node runs.
 pub(super) async fn find_moved_members(node: Arc<Shared>) {
     let seeds = Seeds::new(&node.config, node.addresses);
-    let mut pause = ROUND_PAUSE;
+    let mut pauses = SEARCH.pauses();
     worker::run((), async move || {
-        pause = match node.cluster.begin_search() {
+        let pause = match node.cluster.begin_search() {
             Some(prober) => {
                 node.cluster.end_search(&seeds.survey(&prober).await);
-                (pause * 2).min(SEARCH_PAUSE_MAX)
+                pauses.after_failure()
             }
-            None => ROUND_PAUSE,
+            None => {
+                pauses.reset();
+                ROUND_PAUSE
+            }
         };
         Ok(Next::After(pause))
     })

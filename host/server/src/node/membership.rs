@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -150,13 +149,9 @@ impl Membership {
         );
         let peers = Arc::clone(cluster.peers()).serve(listener, handlers);
         tokio::spawn(essential("peer listener", peers));
-        let mut views = Box::pin(driver::publish(cluster, coordinator, sight.clone()));
-        // Its first step registers the peers' addresses, which the checks at startup need at once.
-        let first = views.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        assert!(
-            first.is_pending(),
-            "it runs as long as `liveness` and the cluster"
-        );
+        // The checks at startup need them at once.
+        driver::register_addresses(&cluster);
+        let views = driver::publish(cluster, coordinator, sight.clone());
         tokio::spawn(essential("cluster view", views));
         tasks::start(shared, sight);
         let shared = Arc::clone(shared);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::bail;
 use serde::Serialize;
+use vnode::tasks::Purpose;
 use vnode_api::backup::{LoadQuery, RestoreRequest, ServiceDefinition};
 use vnode_api::backup_settings::SwitchRequest;
 use vnode_api::entity::SentEffect;
@@ -325,7 +326,7 @@ impl Copy<'_> {
         let is_delivery = change.after.is_none()
             && task.due_ms.is_some()
             && self.leaves(&task.action)
-            && !vnode_workflow::tasks::is_own(id.queue, &task.action);
+            && !Purpose::in_queue(id.queue, &task.action).is_of_workflow();
         match change.before {
             None => delivered.remove(&id),
             Some(_) if is_delivery => delivered.insert(id),

@@ -10,6 +10,7 @@ use redis::{Cmd, Value, cmd};
 use rustls::ClientConfig;
 use vnode_api::cluster::Member;
 use vnode_api::routes;
+use vnode_protocol::fault::Fault;
 
 use super::link::Link;
 use super::plan::Limits;
@@ -30,15 +31,6 @@ const CONNECTIONS: usize = 32;
 /// timeout.
 const PATIENCE_TIMEOUTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Error codes that indicate a temporary failure, so that the command can be retried.
-const TRANSIENT: [&str; 6] = [
-    "TIMEOUT",
-    "TRYAGAIN",
-    "CLUSTERDOWN",
-    "NOREPLICAS",
-    "BUSY",
-    "LOADING",
-];
 
 /// The service that receives the keys.
 pub(super) struct Target {
@@ -244,7 +236,9 @@ impl Target {
                 Err(why) => trouble = Some(why),
                 Ok(answers) => {
                     for (slot, reply) in slots.into_iter().zip(answers) {
-                        if wire::error_code(&reply).is_some_and(|code| TRANSIENT.contains(&code)) {
+                        if wire::error_code(&reply)
+                            .is_some_and(|code| Fault::decode(code, "").is_outage())
+                        {
                             trouble = Some(wire::describe(&reply));
                         } else {
                             *slot = Some(reply);

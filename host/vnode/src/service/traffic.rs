@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use vnode_protocol::fault::Code;
 
 use crate::stats::Ended;
 
@@ -98,13 +99,11 @@ impl Traffic {
 
 /// Classifies a RESP reply by its outcome.
 pub fn outcome_of(reply: &[u8]) -> Ended {
-    let Some(error) = reply.strip_prefix(b"-") else {
-        return Ended::Ok;
-    };
-    match error.split(u8::is_ascii_whitespace).next() {
-        Some(b"GUESTTRAP") => Ended::Trap,
-        Some(b"TIMEOUT") => Ended::Timeout,
-        Some(b"BUSY") => Ended::Busy,
-        _ => Ended::Error,
+    match Code::of_reply(reply) {
+        None => Ended::Ok,
+        Some(Code::GuestTrap) => Ended::Trap,
+        Some(Code::Timeout) => Ended::Timeout,
+        Some(Code::Busy) => Ended::Busy,
+        Some(_) => Ended::Error,
     }
 }

@@ -52,12 +52,14 @@ impl wit::Host for HostCall<'_> {
         run: wit::Invocation,
     ) -> Answer<()> {
         // An end user may have chosen the expression or the zone, so this is no internal error.
-        if let Some(calendar) = Calendar::of(&name, every_ms)
-            && let Err(message) = calendar.next_ms(self.0.scope().now_ms)
-        {
-            let (code, message) = ("INVALID".into(), crate::one_line(&message));
-            return Ok(Err(Error { code, message }));
-        }
+        let first = Calendar::of(&name, every_ms).map(|one| one.next_ms(self.0.scope().now_ms));
+        let due_ms = match first.unwrap_or(Ok(due_ms)) {
+            Ok(due_ms) => due_ms,
+            Err(message) => {
+                let (code, message) = ("INVALID".into(), crate::one_line(&message));
+                return Ok(Err(Error { code, message }));
+            }
+        };
         self.answer(|state| {
             state
                 .effects()

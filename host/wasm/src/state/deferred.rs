@@ -183,7 +183,7 @@ impl Effects<'_> {
     pub(crate) fn set_timer(
         &mut self,
         name: Vec<u8>,
-        (mut at_ms, every_ms): (u64, Option<u64>),
+        (at_ms, every_ms): (u64, Option<u64>),
         run: Invocation,
     ) -> Result<(), Refusal> {
         let name = calendar::stored_name(name, every_ms);
@@ -192,8 +192,8 @@ impl Effects<'_> {
             name.len(),
             self.txn.limits().key_bytes_max,
         )?;
-        if let Some(calendar) = Calendar::of(&name, every_ms) {
-            at_ms = self.first_occurrence(calendar)?;
+        if Calendar::of(&name, every_ms).is_some() {
+            self.check_calendar_level()?;
         } else if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
             let why = format!("a timer's period must be at least {PERIOD_MIN_MS} ms");
             return Err(EffectError::Invalid(why).into());
@@ -210,13 +210,13 @@ impl Effects<'_> {
     }
 
     /// Refuses the timer while an older node could take it over, and drop it after one run.
-    fn first_occurrence(&self, calendar: Calendar<'_>) -> Result<u64, EffectError> {
+    fn check_calendar_level(&self) -> Result<(), EffectError> {
         let node = self.txn.replica.agenda().node();
         if node.is_some_and(|node| !node.is_at_level_4()) {
             let why = "a cron expression needs feature level 4; finish upgrading all nodes";
             return Err(EffectError::Invalid(why.into()));
         }
-        (calendar.next_ms(self.txn.scope.now_ms)).map_err(EffectError::Invalid)
+        Ok(())
     }
 
     pub(crate) fn cancel_timer(&mut self, name: Vec<u8>) -> Result<(), Refusal> {

@@ -30,8 +30,9 @@ impl Interference {
 
     /// Returns the code and message of a refusal, and remembers it if a file is damaged.
     pub(crate) fn refuse(&mut self, refusal: Refusal) -> (String, String) {
-        let message = crate::one_line(&refusal.to_string());
-        let code = refusal.code().to_owned();
+        let mut fault = refusal.fault();
+        fault.message = crate::one_line(&fault.message).into();
+        let (code, message) = (fault.word().to_owned(), fault.text().into_owned());
         if let Refusal::Store(error) = refusal
             && error.is_damage()
         {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tracing::Level;
+use vnode_protocol::fault::{Cause, Code, Fault};
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
@@ -171,7 +172,8 @@ impl Serving<'_> {
             .replica()
             .has_room(RowKey { hash: 0, key: b"" }, bytes)
         {
-            return Err(Stop::Refused("OOM", vnode_workflow::NO_ROOM.into()));
+            let fault = Fault::new(Code::Oom, vnode_workflow::NO_ROOM).with_cause(Cause::NoRoom);
+            return Err(Stop::Refused(fault.code.word(), fault.text().into()));
         }
         let mut seed = [0; 32];
         for part in seed.chunks_exact_mut(8) {

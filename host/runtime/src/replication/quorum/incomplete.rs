@@ -5,14 +5,14 @@
 //! after a quorum read. It refuses a command if one of its keys may exist only on a replica that
 //! did not respond.
 
-use vnode::failure::Failure;
 use vnode::request::{Looked, Request};
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::fault::Effect;
 use vnode_ring::Holder;
 
 use super::in_flight::RequestId;
 use super::request::Purpose;
-use super::{Port, failover};
+use super::{Port, failover, missed_quorum};
 
 /// Whether the local vnode may lack rows of the request's range that other replicas have.
 pub(super) fn is_incomplete(port: &impl Port, request: &Request) -> bool {
@@ -56,7 +56,7 @@ pub(super) fn refuse_unproven(
     let mut found = read.found().into_iter();
     let quorum = read.fetch.consistency.read_words();
     let wanted = format!("{quorum} with a complete replica");
-    let failure = Failure::NoReplicas(request.describe_shortfall(&wanted));
+    let failure = missed_quorum(Effect::NoneInPart, request.describe_shortfall(&wanted));
     let mut proven = Vec::new();
     for looked in commands {
         let keys = found.by_ref().take(looked.held.len());

@@ -1,8 +1,11 @@
 //! Fails the requests that cannot meet their quorum, and explains why.
 
+use std::fmt::Display;
+
 use vnode::failure::Failure;
 use vnode::request::{Looked, ReplyTo, Request};
 use vnode::trace::with_steps;
+use vnode_protocol::fault::{Code, Effect, Fault};
 use vnode_ring::quorum::{Collector, Outcome, Quorum};
 use vnode_ring::{Holder, View};
 
@@ -19,9 +22,18 @@ pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failu
     let holders = view.holders(request.range, wanted.n.into());
     let why = why_unreachable(view, wanted.of_write(), holders)?;
     let wanted = wanted.write_words();
-    Some(Failure::NoReplicas(format!(
-        "wanted {wanted}, but {why}; nothing was written"
-    )))
+    Some(refused_up_front(format!("wanted {wanted}, but {why}")))
+}
+
+/// The failure of a write that has not begun, because it could not meet its quorum.
+pub(crate) fn refused_up_front(why: impl Display) -> Failure {
+    missed_quorum(Effect::None, format!("{why}; nothing was written"))
+}
+
+/// The failure for a missed quorum. A command runs only once its read quorum is met, so that one
+/// leaves its vnode unchanged.
+pub(crate) fn missed_quorum(effect: Effect, why: String) -> Failure {
+    Fault::new(Code::NoReplicas, why).with_effect(effect).into()
 }
 
 /// Names the replicas in `holders` if they cannot meet `quorum`, even if all of them answer.
@@ -49,6 +61,10 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
         return;
     }
     let elapsed_ms = request.elapsed().as_millis();
+    let effect = match request.purpose {
+        Purpose::Read(_) => Effect::NoneInPart,
+        _ => Effect::Unknown,
+    };
     let no_answer = || format!("no replica responded in {elapsed_ms}ms");
     // Each entry of `clients` is a reply address and a flag that is true if the client requested a
     // trace.
@@ -97,7 +113,7 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
     let cause = request.first_error.take();
     let cause = cause.filter(|_| request.successes() == 0);
     let error = cause.map_or_else(
-        || encode(&Failure::NoReplicas(reason)),
+        || encode(&missed_quorum(effect, reason)),
         AnswerBytes::into_vec,
     );
     for (to, traced) in clients {

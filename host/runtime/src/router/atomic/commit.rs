@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use vnode::atomic::{Answer, Control, Ending, Proposal, Visit};
 use vnode::failure::Failure;
-use vnode::retry::{Backoff, is_outage, is_transient};
+use vnode::retry::{Attempts, is_outage, is_transient};
 use vnode_cluster::failpoint;
+use vnode_protocol::fault::Code;
 use vnode_protocol::resp::wire;
 use vnode_replica::anchors;
 use vnode_replica::history::Link;
@@ -18,7 +19,7 @@ use vnode_ring::strong::encode;
 use super::plan::{Atomic, Stop};
 use super::{Ranges, persist};
 use crate::join_all;
-use crate::router::{reply, retry, route};
+use crate::router::route;
 
 /// After this time, a transaction that keeps yielding visits its ranges in ring order. It then locks
 /// hot entities and makes others yield, so an ordinary wait under load must stay well below this.
@@ -96,12 +97,12 @@ impl Atomic<'_> {
     }
 
     async fn attempt_until_decided(&self, error: Option<&[u8]>) -> Result<Outcome, Failure> {
-        let (entities, mut backoff, mut is_first) = (self.entities()?, Backoff::new(), true);
+        let (entities, mut attempts, mut is_first) = (self.entities()?, Attempts::new(), true);
         let Ranges {
             runtime, service, ..
         } = self.ranges;
         loop {
-            let stops = self.route(&entities, backoff.begun.elapsed() < BY_HEAT_FOR);
+            let stops = self.route(&entities, attempts.begun.elapsed() < BY_HEAT_FOR);
             let (last, others) = stops.split_last().ok_or_else(route::no_such_command)?;
             let id = TransactionId {
                 number: service
@@ -121,30 +122,24 @@ impl Atomic<'_> {
             };
             let (code, why) = match attempted {
                 Ok(outcome) => return Ok(outcome),
-                Err(Setback::Unknown(failure)) => {
-                    return Err(Failure::of_answer(&retry::uncertain(&reply::encode(
-                        &failure,
-                    ))));
-                }
+                Err(Setback::Unknown(failure)) => return Err(failure.fault().uncertain().into()),
                 Err(Setback::Failed(failure)) if !is_outage(&failure) => return Err(failure),
-                Err(Setback::Failed(failure)) if is_transient(&failure) => {
-                    ("CLUSTERDOWN", "a range does not answer; see `host status`")
-                }
+                Err(Setback::Failed(failure)) if is_transient(&failure) => (
+                    Code::ClusterDown,
+                    "a range does not answer; see `host status`",
+                ),
                 Err(Setback::Yielded) if self.owner != 0 => return Ok(Outcome::Changed),
                 Err(Setback::Yielded | Setback::Failed(_)) => {
                     service.transactions.count(Ending::Conflict);
                     (
-                        "BUSY",
+                        Code::Busy,
                         "other transactions or a backup are in its way; retry with backoff",
                     )
                 }
             };
-            if !backoff.wait().await {
+            if !attempts.wait().await {
                 let message = format!("the transaction was not applied, because {why}");
-                return Err(Failure::Refused {
-                    code: code.into(),
-                    message,
-                });
+                return Err(Failure::refused(code, message));
             }
         }
     }
@@ -253,7 +248,7 @@ impl Atomic<'_> {
         attempt.fate = Fate::Unknown;
         let sent = request.send(&ranges.runtime, true).await;
         let answer = match sent.and_then(|reply| Answer::of_reply(&reply)) {
-            Err(failure) if !retry::invites_retry(&reply::encode(&failure)) => {
+            Err(failure) if !failure.fault().code.invites_retry() => {
                 match Box::pin(persist(|| ranges.control(id.home, Control::Ask(id)))).await {
                     Ok(committed @ Answer::Committed(_)) => Ok(committed),
                     Ok(Answer::Undecided(true)) => Err(failure),

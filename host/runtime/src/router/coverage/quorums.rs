@@ -12,6 +12,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 
 use super::Covered;
 use crate::replication::anti_entropy;
+use crate::replication::quorum::refused_up_front;
 use crate::replication::range_sync::{Access, RangeSync};
 use crate::router::options::RequestOptions;
 use crate::{Runtime, join_all};
@@ -60,7 +61,7 @@ impl Quorums {
             .filter_map(|(source, access)| self.strict(runtime, source, access));
         quorums
             .try_for_each(|quorum| quorum.check(&view))
-            .map_err(|why| Failure::NoReplicas(format!("{why}; nothing was written")))
+            .map_err(refused_up_front)
     }
 
     /// Brings the vnodes of `plan` up to date with the owners that answer, since they may have

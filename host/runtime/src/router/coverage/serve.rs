@@ -5,10 +5,11 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use vnode::failure::Failure;
 use vnode::request::Consistency;
+use vnode_protocol::fault::{Cause, Code, Fault};
 use vnode_ring::PartitionId;
 use vnode_wasm::{CoveragePage, TypedCommand};
 
-use super::{REFILLING, in_time};
+use super::in_time;
 use crate::Runtime;
 use crate::peer::rpc::to_bytes;
 use crate::router::remote_coverage::{self, PageRpc};
@@ -58,9 +59,11 @@ pub(super) async fn local_page(
     let cell = runtime.scheduler.cell(service, partition);
     let (service, range) = (runtime.service_at(service), command.scope.range);
     if service.is_some_and(|one| one.gaps.contains(partition, range)) {
-        return Err(Failure::Incomplete(format!(
-            "partition {range} {REFILLING}"
-        )));
+        let why = format!(
+            "coverage incomplete: partition {range} is being refilled from its other replicas"
+        );
+        let fault = Fault::new(Code::ClusterDown, why);
+        return Err(fault.with_cause(Cause::Refilling).into());
     }
     let inbox = runtime.scheduler.inbox_of(cell).ok_or(Failure::Draining)?;
     if let Some(quorums) = quorums {

@@ -1,81 +1,65 @@
 //! Carries out the calls that a procedure waits for.
 
 mod atomic;
+mod functions;
+mod operations;
 mod tokens;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::runaways::digest;
 use vnode::service::Service;
-use vnode_access::app::passwords::Permit;
+use vnode_access::app::derive;
 use vnode_access::app::passwords::{UNSUPPORTED_HASH, is_affordable};
-use vnode_access::app::{SecretError, derive, hmac, verify_hmac};
-use vnode_files::{Files, NewFile, Repetition};
-use vnode_outbound::{Error, Limits, Policy, Request, Response};
+use vnode_procedure::{Delivery, Ledger, Next, Tokens};
 use vnode_protocol::app::atomic::ATOMIC;
-use vnode_protocol::app::request_options::RequestOptions;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
+use vnode_protocol::fault::{Code, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_protocol::resp::{Protocol, write};
-use vnode_replica::Watcher;
 use vnode_ring::map::revocations::UserHash;
-use vnode_wasm::app::{Call, Context, Invocation, Token as Claims};
+use vnode_wasm::app::{Call, Context, Invocation};
 
-use self::atomic::ReadSet;
 pub(super) use self::atomic::Sequel;
+use self::atomic::Tracked;
+use self::functions::Function;
 use super::{Liveness, QueryRun, query};
-use crate::blocking::run_on_own_thread;
 use crate::outbound::Sender;
 use crate::registry::command_table::CommandTable;
-use crate::router::atomic::Ranges;
 use crate::router::host_commands::{HostCall, HostCommand, REVOKE};
 use crate::router::once::Token;
 use crate::router::options::{self, WithOptions};
 use crate::router::sessions::Known;
-use crate::router::{call, files, permissions, reply, retry};
-use crate::{Runtime, join_all, secrets};
-
-/// How long a call is retried, which covers the failover of a strong range.
-const RETRY_FOR: Duration = Duration::from_secs(10);
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
+use crate::router::{call, permissions, reply};
+use crate::{Runtime, join_all};
 
 /// The calls of one procedure.
 pub(super) struct Calls<'a> {
-    runtime: &'a Arc<Runtime>,
-    service: &'a Service,
+    pub(super) runtime: &'a Arc<Runtime>,
+    pub(super) service: &'a Service,
     context: &'a Context,
     address: Option<IpAddr>,
-    executor: Option<usize>,
+    pub(super) executor: Option<usize>,
     /// Whether the client has sent an idempotency token, and so may run the procedure again.
     may_run_again: bool,
-    liveness: &'a Liveness,
+    pub(super) liveness: &'a Liveness,
     /// The quorums that the client has requested.
     quorums: options::RequestOptions,
-    /// How often each write command has been called on each key.
-    writes: Mutex<BTreeMap<[u8; 32], u32>>,
+    tokens: Mutex<Tokens<[u8; 32], Token>>,
     has_written: &'a AtomicBool,
     /// Whether it has read its own service since its last transaction.
     has_read: AtomicBool,
     /// Whether what is kept for a client's retry may include a sensitive reply.
     is_sensitive: AtomicBool,
-    /// The number of its transactions so far.
-    transactions: AtomicU32,
-    /// Those that have failed without a stored outcome, with their errors.
-    unrecorded: Mutex<BTreeMap<u32, (Ranges, Vec<u8>)>>,
-    /// The tokens of writes that have failed in the host, by service and digest. A repetition
-    /// takes its token from here, or else a client's retry would apply the write again.
-    unspent: Mutex<BTreeMap<(usize, u64), Vec<Token>>>,
-    reads: OnceLock<Box<Mutex<ReadSet>>>,
+    ledger: Mutex<Ledger>,
+    /// Set once the procedure is known to need the versions of its reads.
+    tracked: OnceLock<Box<Mutex<Tracked>>>,
     sender: Sender<'a>,
     /// The state of the service's tokens when the procedure began, before it read any user's id.
     known: Known,
@@ -91,27 +75,13 @@ enum Ready<'a> {
     Function(Function<'a>),
 }
 
-/// A call that the host answers itself.
-enum Function<'a> {
-    Host(Box<HostCall>),
-    /// A password and its salt.
-    Hash(&'a str, Token),
-    Verify(&'a str, Option<&'a str>),
-    /// The claims, and where a client's retry finds the token's stamp.
-    Sign(&'a Claims, Token),
-    /// The arguments, and where a client's retry finds the time of the first attempt.
-    Revoke(&'a [Vec<u8>], Token),
-    /// The name of a secret, a message, and the MAC to compare with.
-    Hmac(&'a str, &'a [u8], Option<&'a [u8]>),
-}
-
 /// A validated call of a command.
 struct Prepared {
     target: GuestCommand,
     words: CommandArgs,
     /// Makes a write to a strong service apply once, however often it is sent.
     token: Option<Token>,
-    may_repeat: bool,
+    writes: bool,
 }
 
 impl<'a> Calls<'a> {
@@ -132,14 +102,12 @@ impl<'a> Calls<'a> {
             may_run_again,
             liveness,
             quorums,
-            writes: Mutex::default(),
+            tokens: Mutex::default(),
             has_written,
             has_read: AtomicBool::new(false),
             is_sensitive: AtomicBool::new(false),
-            transactions: AtomicU32::new(0),
-            unrecorded: Mutex::default(),
-            unspent: Mutex::default(),
-            reads: OnceLock::new(),
+            ledger: Mutex::new(Ledger::new(may_run_again)),
+            tracked: OnceLock::new(),
             sender: Sender { runtime, service },
             known,
             revoked: Mutex::default(),
@@ -165,7 +133,7 @@ impl<'a> Calls<'a> {
 
     /// The approximate memory that the counts of writes occupy.
     pub(super) fn bytes(&self) -> usize {
-        (self.writes.lock().len() + self.unspent.lock().len()) * 64
+        self.tokens.lock().bytes()
     }
 
     /// Runs calls concurrently, and returns one RESP3 value for each.
@@ -178,7 +146,11 @@ impl<'a> Calls<'a> {
                 Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
                 Err(failure) => Err(failure),
             };
-            result.unwrap_or_else(|failure| reply::encode(&failure))
+            let result = result.unwrap_or_else(|failure| reply::encode(&failure));
+            if let Some(tracked) = self.tracked.get().filter(|_| result.starts_with(b"-")) {
+                tracked.lock().reads.note_result(&result);
+            }
+            result
         });
         join_all(running.collect()).await
     }
@@ -284,22 +256,18 @@ impl<'a> Calls<'a> {
         let key = table.keys(target, spec, &words).next().unwrap_or_default();
         let token = applies_once.then(|| {
             let unspent = || {
-                self.unspent
+                self.tokens
                     .lock()
-                    .get_mut(&(target.service, digest(words.iter())))?
-                    .pop()
+                    .take_unspent(|| digest_of(target, &words))
             };
             let write = [service.name().as_bytes(), spec.name.as_bytes(), key];
-            self.may_run_again
-                .then(unspent)
-                .flatten()
-                .map_or_else(|| self.token_for(write), Ok)
+            (self.may_run_again.then(unspent).flatten()).map_or_else(|| self.token_for(write), Ok)
         });
         Ok(Prepared {
             target,
             token: token.transpose()?,
             words,
-            may_repeat: applies_once || !spec.writes(),
+            writes: spec.writes(),
         })
     }
 
@@ -350,17 +318,14 @@ impl<'a> Calls<'a> {
         permissions::check_callable(self.runtime, self.service, service).map(|()| &**service)
     }
 
-    /// The token of the next write of a command to a key. It does not depend on the other calls,
-    /// because a client's retry may read newer state and take another path to the same write.
+    /// The token of the next write of a command to a key.
     fn token_for(&self, write: [&[u8]; 3]) -> Result<Token, Failure> {
         self.token_from(&self.context.seed, write)
     }
 
     fn token_from(&self, seed: &[u8], write: [&[u8]; 3]) -> Result<Token, Failure> {
         let write = derive(seed, write);
-        let mut writes = self.writes.lock();
-        let count = writes.entry(write).or_default();
-        *count += 1;
+        let count = self.tokens.lock().count(write);
         Token::new(&[&write[..], &count.to_le_bytes()].concat())
     }
 
@@ -370,7 +335,7 @@ impl<'a> Calls<'a> {
     }
 
     async fn run_command(&self, command: Prepared) -> Vec<u8> {
-        if self.reads.get().is_some()
+        if self.tracked.get().is_some()
             && let Some(reply) = Box::pin(self.run_tracked(&command)).await
         {
             return reply;
@@ -388,12 +353,9 @@ impl<'a> Calls<'a> {
             Ok(()) => self.run_until_answered(&command).await,
             Err(failure) => reply::encode(&failure),
         };
-        if let Some(token) = command
-            .token
-            .filter(|_| self.may_run_again && retry::is_unkept(&reply))
-        {
-            let write = (command.target.service, digest(command.words.iter()));
-            self.unspent.lock().entry(write).or_default().push(token);
+        if let Some(token) = command.token.filter(|_| self.may_run_again) {
+            let call = || digest_of(command.target, &command.words);
+            self.tokens.lock().note_result(call, token, &reply);
         }
         if let Liveness::Watched = self.liveness {
             self.note_written(&command);
@@ -404,10 +366,10 @@ impl<'a> Calls<'a> {
     fn refuse_at_failpoint(&self) -> Result<(), Failure> {
         let fails = |name| self.may_run_again && vnode_cluster::fails(name);
         if fails("call-refused") {
-            return Err(Failure::of_answer(b"-BUSY at a failpoint\r\n"));
+            return Err(Fault::new(Code::Busy, "at a failpoint").into());
         }
         if fails("call-trapped") {
-            return Err(Failure::of_answer(b"-GUESTTRAP at a failpoint\r\n"));
+            return Err(Fault::new(Code::GuestTrap, "at a failpoint").into());
         }
         Ok(())
     }
@@ -436,7 +398,8 @@ impl<'a> Calls<'a> {
     }
 
     async fn run_until_answered(&self, command: &Prepared) -> Vec<u8> {
-        let (mut backoff, mut first_failure, mut is_uncertain) = (BACKOFF_FIRST, None, false);
+        let mut delivery = Delivery::new(command.writes, command.token.is_some());
+        let mut first_failure = None;
         loop {
             let mut call = WithOptions::plain(command.target, command.words.clone());
             let service = self.runtime.service_at(command.target.service);
@@ -455,178 +418,16 @@ impl<'a> Calls<'a> {
                 },
             };
             let reply = step.run(self.runtime).await.0.into_bytes();
-            let timed_out = retry::is_lost(&reply);
-            is_uncertain |= timed_out && command.token.is_some();
-            let is_transient = retry::is_retried(&reply) || timed_out && command.may_repeat;
-            if !is_transient || first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR
-            {
-                return match is_uncertain && retry::invites_retry(&reply) {
-                    true => retry::uncertain(&reply),
-                    false => reply,
-                };
-            }
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
-        }
-    }
-
-    async fn run_function(&self, function: Function<'_>) -> Result<Vec<u8>, Failure> {
-        let mut out = Vec::new();
-        match function {
-            Function::Host(call) => {
-                let handler = self.runtime.router.host_commands.get();
-                let answer = handler.ok_or(Failure::Draining)?(*call).await;
-                if let (Liveness::Query(query), Err(failure)) = (self.liveness, &answer) {
-                    query.note_failure(&reply::encode(failure));
-                }
-                write::bulk(&mut out, answer?.as_bytes());
-            }
-            Function::Hash(password, salt) => {
-                let password = password.to_owned();
-                let hash = move |permit: Permit| permit.hash(&password, salt.bytes());
-                write::bulk(
-                    &mut out,
-                    self.with_permit(hash)
-                        .await?
-                        .map_err(unhashable)?
-                        .as_bytes(),
-                );
-            }
-            Function::Verify(password, hash) => {
-                let (password, hash) = (password.to_owned(), hash.map(str::to_owned));
-                let verify = move |permit: Permit| permit.verify(&password, hash.as_deref());
-                write::boolean(&mut out, self.with_permit(verify).await?, Protocol::Resp3);
-            }
-            Function::Sign(claims, once) => {
-                write::bulk(&mut out, self.sign(claims, once).await?.as_bytes())
-            }
-            Function::Revoke(args, once) => {
-                self.revoke(args, once).await?;
-                write::bulk(&mut out, b"null");
-            }
-            Function::Hmac(name, message, mac) => {
-                let service = self.service.name();
-                let secret = secrets::read_for_guest(self.runtime, service, name);
-                let secret = &secret
-                    .map_err(|why| {
-                        let why = why.describe(service, name);
-                        Failure::Usage(format!("{why}; see `host secret set`"))
-                    })?
-                    .0;
-                match mac {
-                    Some(mac) => {
-                        write::boolean(&mut out, verify_hmac(secret, message, mac), Protocol::Resp3)
-                    }
-                    None => write::bulk(&mut out, &hmac(secret, message)),
-                }
+            let now = || first_failure.get_or_insert_with(Instant::now).elapsed();
+            match delivery.on_reply(reply, now) {
+                Next::Done(reply) => return reply,
+                Next::RetryAfter(pause) => sleep(pause).await,
             }
         }
-        Ok(out)
-    }
-
-    async fn with_permit<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(Permit) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        let user = || {
-            self.context
-                .caller
-                .as_deref()
-                .unwrap_or_default()
-                .to_owned()
-        };
-        let client = self
-            .address
-            .map_or_else(user, |address| address.to_string());
-        let permit = self.runtime.access.passwords.permit(&client).await;
-        let permit = permit.ok_or_else(|| Failure::Refused {
-            code: "BUSY".into(),
-            message: "too many password checks of this client are waiting".into(),
-        })?;
-        let done = run_on_own_thread(("password", None), move || work(permit)).await;
-        done.map_err(|error| Failure::Usage(error.to_string()))
     }
 }
 
-impl vnode_operations::Host for Calls<'_> {
-    fn policy(&self) -> &dyn Policy {
-        &self.sender
-    }
-
-    fn fetch(
-        &self,
-        request: Request,
-        options: RequestOptions,
-    ) -> BoxFuture<'_, Result<Response, Error>> {
-        let is_safe = matches!(&*request.method, "GET" | "HEAD" | "OPTIONS");
-        self.has_written.fetch_or(!is_safe, Relaxed);
-        let seed = match self.liveness {
-            Liveness::Step(step) => step.key.as_bytes(),
-            _ => self.context.seed.as_slice(),
-        };
-        let token = self.token_from(
-            seed,
-            [b"", request.method.as_bytes(), request.url.as_bytes()],
-        );
-        Box::pin(async move {
-            let token = token.map_err(|failure| Error::Invalid(failure.to_string()))?;
-            let key = String::from_iter(token.bytes().iter().map(|byte| format!("{byte:02x}")));
-            let limits = Limits::of_fetch(options, self.sender.limits());
-            self.sender.send(request, limits, &key).await
-        })
-    }
-
-    fn attempt(&self) -> u32 {
-        match self.liveness {
-            Liveness::Step(step) => step.attempt,
-            _ => 1,
-        }
-    }
-
-    fn files(&self, writes: bool) -> Result<Files, Error> {
-        self.has_written.fetch_or(writes, Relaxed);
-        let service = self.runtime.service_at(self.service.index.into());
-        let service = service.ok_or(Error::Aborted("the service was removed"))?;
-        let (files, view) = (files::of(self.runtime, service), self.runtime.view());
-        Ok(match self.query() {
-            Some(query) => files.watched_by(Arc::clone(query), Watcher::of(view.me())),
-            None => files,
-        })
-    }
-
-    fn file_token(&self, owner: &str) -> Result<Vec<u8>, Error> {
-        let token = self.token_for([b"", b"file", owner.as_bytes()]);
-        let token = token.map_err(|failure| Error::Invalid(failure.to_string()))?;
-        Ok(token.bytes().iter().take(16).copied().collect())
-    }
-
-    fn file_repetition(&self, file: &NewFile) -> Repetition {
-        let Liveness::Step(step) = self.liveness else {
-            return match self.may_run_again {
-                true => Repetition::Retry,
-                false => Repetition::None,
-            };
-        };
-        let fields = [&file.owner, &file.name, &file.media_type];
-        let fields = fields.map(|one| one.as_deref().unwrap_or_default().as_bytes());
-        let token = self.token_from(&step.secret, fields);
-        token.map_or(Repetition::None, |token| {
-            Repetition::Step(derive(token.bytes(), []))
-        })
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.runtime.clock.now_ms()
-    }
-}
-
-fn unhashable(error: SecretError) -> Failure {
-    let code = match error {
-        SecretError::Length => "INVALID",
-        _ => "ERR",
-    };
-    Failure::Refused {
-        code: code.into(),
-        message: error.to_string(),
-    }
+/// Identifies a call with all its arguments.
+fn digest_of(target: GuestCommand, words: &CommandArgs) -> u64 {
+    digest(words.iter()) ^ target.service as u64
 }

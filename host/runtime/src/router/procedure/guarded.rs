@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vnode_wasm::app::Progress;
 
-use super::Procedure;
+use super::driver::Procedure;
 
 impl Procedure<'_> {
     /// Lets the new version take the same step, before any of the old version's calls is made. If

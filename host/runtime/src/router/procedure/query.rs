@@ -12,6 +12,7 @@ use vnode::origin::Annotated;
 use vnode::service::Service;
 use vnode_files::LiveQuery;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
+use vnode_protocol::fault::Code;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::app::Operation;
 
@@ -126,8 +127,6 @@ pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure
 }
 
 pub(super) fn refusal(why: &str) -> Failure {
-    Failure::Refused {
-        code: "INVALID".into(),
-        message: format!("a live query can only call the reads of strong services, but {why}"),
-    }
+    let why = format!("a live query can only call the reads of strong services, but {why}");
+    Failure::refused(Code::Invalid, why)
 }

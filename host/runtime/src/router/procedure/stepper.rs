@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
-use vnode::service::{Ended, Service};
+use vnode::service::Service;
 use vnode_wasm::app::{Progress, watch_identity};
 use vnode_wasm::{GuestError, interrupt_without};
 
-use super::accounting;
+use super::ending;
 use crate::Runtime;
 use crate::blocking::{HOST_STACK_BYTES, lower_priority, run_on_own_thread};
 
@@ -298,8 +298,7 @@ impl<'a> Stepper<'a> {
                 Err(GuestError::Deadline) if may_compute => version.procedures.note_long(number),
                 Err(error) if awaited.strong_count() == 0 => {
                     let failure = (error, long_budget);
-                    accounting::record_failure((&service, version), (number, &log), failure);
-                    accounting::count(version, (None, number), Ended::Error, done.took);
+                    ending::record_failure((&service, version), (number, &log), failure);
                 }
                 _ => {}
             }

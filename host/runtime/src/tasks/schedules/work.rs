@@ -3,6 +3,7 @@
 
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode_protocol::fault::Code;
 use vnode_replica::entities::EntityRequest;
 use vnode_replica::entities::jobs::TAG;
 use vnode_replica::tasks::schedules::{Followed, Progress, Sighting, Standing, State, queue_of};
@@ -106,7 +107,7 @@ pub(super) async fn sightings(
 pub async fn current_work(runtime: &Runtime, service: &Service) -> Result<Vec<Work>, Failure> {
     let mut all = match stored_work(runtime, service).await {
         // A host before 0.1.4 refuses the request, and follows no workflows.
-        Err(failure) if failure.code() == "ERR" => {
+        Err(failure) if failure.is(Code::Err) => {
             paired((standings(runtime, service).await?, Vec::new()))
         }
         all => all?,

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use vnode::args::CommandArgs;
 use vnode_api::command::{Argument, Arguments, Binary};
+use vnode_protocol::fault::{Code, Fault};
 use vnode_protocol::resp::codec::Limits;
 
 use super::{Problem, refused};
@@ -20,7 +21,7 @@ pub(super) fn into_command_args(
              bytes (value_bytes_max)",
             limits.args_max, limits.arg_bytes_max
         );
-        refused("TOOBIG".into(), detail)
+        refused(&Fault::new(Code::TooBig, detail))
     };
     if arguments.0.len() >= limits.args_max {
         return Err(too_big());

@@ -2,12 +2,12 @@
 
 use vnode::failure::Failure;
 use vnode::service::Service;
+use vnode::tasks::Purpose;
 use vnode_history::past;
 use vnode_replica::cursor;
 use vnode_replica::tasks::{Kind, TaskId, task_in};
 use vnode_runtime::Runtime;
 use vnode_store::Changes;
-use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Log, Phase};
 
 /// Sets the `last_error` of each step in flight to what it waits for, if anything.
@@ -33,7 +33,7 @@ pub(super) async fn explain(
                     "" => continue,
                     error => error,
                 };
-                let attempt = Attempt::of(id.queue, &task.action);
+                let attempt = Purpose::in_queue(id.queue, &task.action).attempt();
                 let at = attempt.and_then(|one| one.position_in(&log.head));
                 if let Some(entry) = at.and_then(|at| log.entries.get_mut(at)) {
                     entry.last_error = Some(format!("waits: {why}"));

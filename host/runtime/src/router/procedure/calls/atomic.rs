@@ -3,78 +3,39 @@
 //! Reads get their entities' versions only once the procedure is known to need them, so other
 //! procedures pay nothing. Its first call on a node finds that out, and runs again.
 
-mod retries;
+mod commit;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
+use parking_lot::Mutex;
 use vnode::atomic::Ending;
 use vnode::failure::Failure;
 use vnode::procedure::Round;
 use vnode::runaways::digest;
+use vnode_procedure::{Commit, Reads};
 use vnode_protocol::app::atomic::ATOMIC;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_replica::{ERASED_REPLY, Stamp};
-use vnode_ring::strong::decode;
 use vnode_wasm::app::{Call, Invocation};
 
-use self::retries::Note;
+use self::commit::Committed;
 use super::{Calls, Prepared};
-use crate::observe::hot_keys;
 use crate::registry::is_own_name;
-use crate::router::atomic::{self, Atomic, Located, Outcome, Ranges, Reservation};
+use crate::router::atomic::{Located, Ranges, Reservation};
 use crate::router::host_commands::{HostCommand, REVOKE};
-use crate::router::once;
-use crate::router::procedure::{CALLS_MAX, Liveness, query};
-use crate::router::{reply, retry, route};
+use crate::router::procedure::Liveness;
+use crate::router::{reply, route};
 
-/// After this many conflicts, a procedure reserves its entities before it reads them.
-const CONFLICTS_MAX: u32 = 2;
-
-/// What a procedure has read since its last transaction.
+/// What a procedure has read since its last transaction, and the locks that protect that.
 #[derive(Default)]
-pub(super) struct ReadSet {
-    stamps: BTreeMap<u64, Stamp>,
-    /// The reply to each read by its digest, if a client may retry.
-    replies: BTreeMap<u64, Vec<u8>>,
-    /// The hash beside which the transaction's anchor is, once that is agreed.
-    home: Option<u64>,
-    /// Whether the reads are already known to be inconsistent.
-    is_stale: bool,
-    /// Whether there were too many to record, which only a concurrent procedure can cause.
-    is_partial: bool,
-    /// Why the latest read without an answer has failed.
-    failure: Option<Failure>,
-    /// The entities of this run and of those that have met conflicts.
-    entities: BTreeSet<u64>,
-    conflicts: u32,
+pub(super) struct Tracked {
+    pub(super) reads: Reads<Stamp>,
     reservation: Option<Reservation>,
-    /// The note and the replies of a client's first attempt, whose course this run repeats.
-    earlier: Option<(Note, Vec<Vec<u8>>)>,
-    /// Whether that attempt has read an entity that is erased by now.
-    is_erased: bool,
 }
 
-impl ReadSet {
-    fn add(&mut self, entity: u64, stamp: Stamp, reply: Option<(u64, Vec<u8>)>) {
-        self.is_partial |= self.stamps.len().max(self.replies.len()) >= CALLS_MAX;
-        if !self.is_partial {
-            self.entities.insert(entity);
-            self.is_stale |= *self.stamps.entry(entity).or_insert(stamp) != stamp;
-            self.replies.extend(reply);
-        }
-    }
-
-    /// Takes the versions to check, unless some are missing.
-    fn take_stamps(&mut self) -> Result<BTreeMap<u64, Stamp>, Failure> {
-        match self.is_partial {
-            true => Err(uncovered(&format!("they exceed {CALLS_MAX}; split it"))),
-            false => Ok(mem::take(&mut self.stamps)),
-        }
-    }
-
+impl Tracked {
     fn owner(&self) -> u64 {
         self.reservation.as_ref().map_or(0, |one| one.owner)
     }
@@ -106,14 +67,14 @@ fn uncovered(why: &str) -> Failure {
 impl Calls<'_> {
     /// Makes later reads record their versions.
     pub(crate) fn track_reads(&self) {
-        self.reads.get_or_init(Box::default);
+        self.tracked.get_or_init(Box::default);
     }
 
     /// Ends the procedure's reservation, before it does something that could wait for that.
     #[inline]
     pub(crate) fn release_entities(&self) {
-        if let Some(reads) = self.reads.get() {
-            reads.lock().reservation = None;
+        if let Some(tracked) = self.tracked.get() {
+            tracked.lock().reservation = None;
         }
     }
 
@@ -206,10 +167,13 @@ impl Calls<'_> {
                 return None;
             }
         }
-        let (ranges, reads) = (self.own_ranges().ok()?, self.reads.get()?);
-        let reply = self.read(&ranges, reads, command).await;
-        let reply =
-            reply.unwrap_or_else(|failure| reply::encode(reads.lock().failure.insert(failure)));
+        let (ranges, tracked) = (self.own_ranges().ok()?, self.tracked.get()?);
+        let reply = self.read(&ranges, tracked, command).await;
+        let reply = reply.unwrap_or_else(|failure| {
+            let error = reply::encode(&failure);
+            tracked.lock().reads.note_failed_read(&error);
+            error
+        });
         Some(match self.liveness {
             Liveness::Query(query) => query.interpret(reply),
             _ => reply,
@@ -219,16 +183,15 @@ impl Calls<'_> {
     async fn read(
         &self,
         ranges: &Ranges,
-        reads: &parking_lot::Mutex<ReadSet>,
+        tracked: &Mutex<Tracked>,
         command: &Prepared,
     ) -> Result<Vec<u8>, Failure> {
         let mut read = Located::new(ranges, command.target, command.words.clone())?;
         let name = digest(read.words.iter());
-        let kept =
-            (reads.lock().earlier.as_ref()).and_then(|(note, _)| note.reads.get(&name).cloned());
+        let kept = tracked.lock().reads.replayed(name);
         if let Some(reply) = kept {
             if self.is_erased(ranges, &read) {
-                reads.lock().is_erased = true;
+                tracked.lock().reads.note_erased();
                 return Ok(ERASED_REPLY.to_vec());
             }
             return Ok(reply);
@@ -239,14 +202,14 @@ impl Calls<'_> {
             read.words = query.watch((self.runtime, self.service), read.hash, &read.words);
         }
         let (reply, stamp) = loop {
-            let owner = reads.lock().owner();
+            let owner = tracked.lock().owner();
             match ranges.read(&read, owner).await? {
                 Some(answer) => break answer,
                 None => self.release_entities(),
             }
         };
         let kept = self.may_run_again.then(|| (name, reply.clone()));
-        reads.lock().add(read.entity, stamp, kept);
+        tracked.lock().reads.add(read.entity, stamp, kept);
         Ok(reply)
     }
 
@@ -257,221 +220,80 @@ impl Calls<'_> {
                 "it runs beside other calls, in a long stream, or after a fetch or a sleep that \
                  followed them; put those reads in `consistent`, and read again before it",
             )),
-            false => Ok(self
-                .transactions
-                .fetch_add((!call.args.is_empty()).into(), Relaxed)),
+            false if call.args.is_empty() => Ok(self.ledger.lock().next_number()),
+            false => Ok(self.ledger.lock().take_number()),
         }
     }
 
     /// Runs the procedure's `nth` transaction, which covers no read.
     pub(super) async fn run_blind(&self, call: &Invocation, nth: u32) -> Result<Vec<u8>, Failure> {
         self.release_entities();
-        let ranges = Ranges::of(
-            self.runtime,
-            self.service_of(call)?.index.into(),
-            self.executor,
-        )?;
-        let result = self
-            .commit(&ranges, (call, nth), &mut ReadSet::default())
-            .await
-            .inspect_err(|failure| self.note_failed(&ranges, nth, failure))?;
-        result.ok_or_else(|| {
-            // Gives the number back, for the same reason as `run_covering`.
-            let _ = (self.transactions).compare_exchange(nth + 1, nth, Relaxed, Relaxed);
-            once::reused()
-        })
+        let service = self.service_of(call)?.index.into();
+        let ranges = Ranges::of(self.runtime, service, self.executor)?;
+        let mut commit = Commit::blind(nth, service);
+        match self.commit((&ranges, 0), call, &mut commit).await {
+            Committed::Result(result) => Ok(result),
+            Committed::Rerun(..) => Err(uncovered("it has none to repeat")),
+        }
     }
 
     /// Runs a transaction that covers the reads of these rounds.
     pub(crate) async fn run_covering(&self, calls: &[Call], rounds: &[Round]) -> Sequel {
-        let tried = self.try_covering(calls, rounds).await;
-        // An earlier attempt has made another transaction under this number. The guest may catch
-        // the error and go on to that one, which must not apply again under the next number.
-        let is_taken = matches!(&tried, Err(failure) if failure.code() == "IDREUSED");
-        let sequel = tried.unwrap_or_else(|failure| {
-            let error = reply::encode(&failure);
-            if let Liveness::Query(query) = self.liveness {
-                query.note_failure(&error);
+        let sequel = match self.try_covering(calls, rounds).await {
+            Ok(sequel) => sequel,
+            Err(failure) => {
+                self.ledger.lock().take_number();
+                Sequel::Resume(reply::encode(&failure))
             }
-            Sequel::Resume(error)
-        });
+        };
         self.has_read.store(false, Relaxed);
-        if let Sequel::Resume(_) = sequel {
-            self.transactions.fetch_add((!is_taken).into(), Relaxed);
-            drop(self.reads.get().map(|reads| mem::take(&mut *reads.lock())));
+        if let Sequel::Resume(result) = &sequel {
+            self.query().inspect(|query| query.note_failure(result));
+            drop(self.tracked.get().map(|one| mem::take(&mut *one.lock())));
         }
         sequel
     }
 
+    /// An error means that the transaction was refused before it got a number.
     async fn try_covering(&self, calls: &[Call], rounds: &[Round]) -> Result<Sequel, Failure> {
         let [Call::Command(call)] = calls else {
             return Err(route::no_such_command());
         };
-        let nth = self.transactions.load(Relaxed);
         let Some(first) = self.first_read(rounds)? else {
-            return Box::pin(self.run_blind(call, nth))
-                .await
-                .map(Sequel::Resume);
+            let nth = self.ledger.lock().take_number();
+            let result = Box::pin(self.run_blind(call, nth)).await;
+            return Ok(Sequel::Resume(
+                result.unwrap_or_else(|one| reply::encode(&one)),
+            ));
         };
         if !self.is_own(call) {
             return Err(uncovered("it belongs to another service"));
         }
         let ranges = self.own_ranges()?;
-        let Some(shared) = self.reads.get() else {
+        let Some(shared) = self.tracked.get() else {
             self.track_reads();
             return Ok(Sequel::Rewind(first));
         };
-        let mut reads = mem::take(&mut *shared.lock());
-        let committed = self.commit(&ranges, (call, nth), &mut reads).await;
-        if let Some(result) =
-            committed.inspect_err(|failure| self.note_failed(&ranges, nth, failure))?
-        {
-            return Ok(Sequel::Resume(result));
+        let tracked = mem::take(&mut *shared.lock());
+        let (owner, service) = (tracked.owner(), self.service.index.into());
+        let mut commit = Commit::covering(&mut self.ledger.lock(), service, tracked.reads);
+        let (rerun, entities) = match self.commit((&ranges, owner), call, &mut commit).await {
+            Committed::Result(result) => return Ok(Sequel::Resume(result)),
+            Committed::Rerun(rerun, entities) => (rerun, entities),
+        };
+        drop(tracked.reservation);
+        if rerun.was_stale {
+            ranges.service.transactions.count(Ending::Conflict);
         }
-        (reads.reservation, reads.is_stale) = (None, false);
-        reads.conflicts += 1;
-        if reads.conflicts >= CONFLICTS_MAX && reads.earlier.is_none() {
-            // Further conflicts come from a failover or a backup, which take time.
-            let pause_ms = u64::from(reads.conflicts - CONFLICTS_MAX).min(100);
-            if pause_ms > 0 {
-                tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+        let (mut reads, mut reservation) = (commit.into_reads(), None);
+        let entities = reads.entities_with(entities);
+        if let Some(pause) = rerun.reserves_after {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
-            let entities = Vec::from_iter(reads.entities.iter().copied());
-            reads.reservation = Reservation::take(&ranges, entities, !call.args.is_empty()).await;
+            reservation = Reservation::take(&ranges, entities, !call.args.is_empty()).await;
         }
-        *shared.lock() = reads;
+        *shared.lock() = Tracked { reads, reservation };
         Ok(Sequel::Rewind(first))
-    }
-
-    /// Checks the commands of a transaction like calls of their own.
-    fn locate(&self, ranges: &Ranges, call: &Invocation) -> Result<Vec<Located>, Failure> {
-        if matches!(self.liveness, Liveness::Query(_)) && !call.args.is_empty() {
-            return Err(query::refusal("it makes a transaction"));
-        }
-        let (table, mut located) = (self.runtime.registry.command_table(), Vec::new());
-        for command in atomic::commands(&call.args)? {
-            let (target, _, words) = self.check(&table, &ranges.service, command)?;
-            let one = Located::new(ranges, target, words)?;
-            hot_keys::offer_call(self.runtime, &table, (target, &one.words));
-            located.push(one);
-        }
-        if !located.is_empty() {
-            self.refuse_at_failpoint()?;
-            route::admit(self.runtime, &ranges.service, located.len())?;
-        }
-        Ok(located)
-    }
-
-    /// Returns the result of the procedure's `nth` transaction; `None` if it must read again.
-    async fn commit(
-        &self,
-        ranges: &Ranges,
-        (call, nth): (&Invocation, u32),
-        reads: &mut ReadSet,
-    ) -> Result<Option<Vec<u8>>, Failure> {
-        let mut transaction = Atomic::new(ranges, self.locate(ranges, call)?);
-        (transaction.reads, transaction.owner) = (reads.take_stamps()?, reads.owner());
-        if self.may_run_again && !call.args.is_empty() {
-            Box::pin(self.record_failures()).await?;
-        }
-        let is_empty = call.args.is_empty() && transaction.reads.is_empty();
-        let note = match self.may_run_again && (!is_empty || reads.earlier.is_some()) {
-            true => Box::pin(self.anchor(&mut transaction, nth, reads)).await?,
-            false => {
-                // If all its reads have failed, it uses up its number and stores nothing.
-                if let Some(failure) = &reads.failure {
-                    self.note_failed(ranges, nth, failure);
-                }
-                Note::default()
-            }
-        };
-        let writes = transaction.commands.iter().any(|one| one.writes);
-        let mut is_retry = reads.earlier.is_some();
-        let mut outcome = match reads.earlier.take() {
-            Some(_) if reads.is_erased => return Ok(Some(ERASED_REPLY.to_vec())),
-            // That attempt has only read, and has stopped short of this one, for example at a call
-            // that failed. Its reads are outdated, so this one starts over under the next number.
-            Some((_, replies)) if replies.is_empty() && !is_empty => {
-                self.transactions.fetch_add(1, Relaxed);
-                reads.home = None;
-                return Ok(None);
-            }
-            Some((first, replies)) if first.commands == note.commands => {
-                Outcome::Committed(replies)
-            }
-            Some(_) => return Err(once::reused()),
-            None if reads.is_stale => {
-                ranges.service.transactions.count(Ending::Conflict);
-                Outcome::Changed
-            }
-            None => {
-                let committed = match self.liveness {
-                    Liveness::Step(step) if writes => step.writer.commit(&mut transaction).await,
-                    _ => transaction.commit().await,
-                };
-                committed.inspect_err(|failure| {
-                    let is_uncertain = retry::is_lost(&reply::encode(failure));
-                    self.has_written.fetch_or(writes && is_uncertain, Relaxed);
-                })?
-            }
-        };
-        if let Outcome::Refused(error) = outcome {
-            outcome = transaction.refuse(error).await?;
-        }
-        let replies = match outcome {
-            Outcome::Committed(replies) => replies,
-            Outcome::Earlier(first, replies) => {
-                let first: Note = decode(&first).ok_or_else(once::reused)?;
-                if first != note {
-                    reads.earlier = Some((first, replies));
-                    return Ok(None);
-                }
-                is_retry = true;
-                replies
-            }
-            Outcome::Refused(error) => return Ok(Some(error)),
-            Outcome::Changed => {
-                reads
-                    .entities
-                    .extend(transaction.commands.iter().map(|one| one.entity));
-                return Ok(None);
-            }
-        };
-        self.has_written.fetch_or(writes, Relaxed);
-        if is_retry
-            && transaction
-                .commands
-                .iter()
-                .any(|one| self.is_erased(ranges, one))
-        {
-            return Ok(Some(ERASED_REPLY.to_vec()));
-        }
-        if let Liveness::Watched = self.liveness {
-            for one in transaction.commands.iter().filter(|one| one.writes) {
-                self.runtime
-                    .pubsub
-                    .note_written(ranges.service.placement.watched(one.hash));
-            }
-        }
-        Ok(Some(transaction.result(&replies)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_transaction_covers_more_reads_than_were_recorded() {
-        let stamp: Stamp = decode(&[0; 3]).unwrap();
-        for count in [CALLS_MAX, CALLS_MAX + 1] {
-            let (mut wide, mut deep) = (ReadSet::default(), ReadSet::default());
-            for nth in 0..count as u64 {
-                wide.add(nth, stamp, None);
-                deep.add(0, stamp, Some((nth, Vec::new())));
-            }
-            assert_eq!(wide.take_stamps().is_ok(), count == CALLS_MAX);
-            assert_eq!(deep.take_stamps().is_ok(), count == CALLS_MAX);
-        }
     }
 }

@@ -1,34 +1,39 @@
-//! The public API of release 0.1.2, recorded by tests/upgrade/record_api.py.
+//! The API of the releases from 0.1.1 on, recorded by tests/upgrade/record_api.py.
 
 items! {
     guest_sdk { Aggregate Bytes Command CommandSpec Consistency Context Details Error Format
         Identity Keys Kind Lifecycle Merge MergeFn Migrate Page Quorum Replica Reply Result Vnode
-        any app args caller commands config context coverage coverage_write each effects entity
-        export identity json log prelude procedure procedures read record routes schemars server
-        store table testing web workflow workflows write }
+        any args caller commands config coverage coverage_write each effects export log prelude read
+        store testing write app context entity identity json procedure procedures record routes
+        schemars server table web workflow workflows files indexes job }
     guest_sdk::app { App Commands Entity Policy Procedure Route Workflow prelude }
     guest_sdk::app::prelude { AnyIndex App Entity Error Index Page Pending Record Request Response
         Result Table app config context effects entity identity join join_all log procedures record
-        routes store workflow workflows }
+        routes store workflow workflows AnySharedIndex SharedIndex SharedPage atomic consistent
+        indexes job }
     guest_sdk::app::prelude::config { all get parse }
     guest_sdk::app::prelude::context { now_ms random }
     guest_sdk::app::prelude::effects { Call Http call_http cancel_http cancel_timer publish
-        repeat_timer send send_to set_timer start_http wait }
+        repeat_timer send send_to set_timer start_http wait delete_file schedule_timer }
     guest_sdk::app::prelude::identity { User hash_password hmac optional_user sign_token
-        sign_token_with user verify_hmac verify_hmac_hex verify_password }
+        sign_token_with user verify_hmac verify_hmac_hex verify_password revoke_tokens }
+    guest_sdk::app::prelude::job { Job cancel show start }
     guest_sdk::app::prelude::log { Level write }
     guest_sdk::app::prelude::store { Lifetime Object Projection Range Row Scan count deadline delete
         get get_int get_object private_prefix put put_for put_object scan }
     guest_sdk::app::prelude::workflow { Retry State Status Step Winner cancel event http patched
-        race signal sleep status step }
+        race signal sleep status step continue_as_new }
     guest_sdk::args { Arg Args Count Key }
     guest_sdk::caller { name }
     guest_sdk::config { all get parse }
     guest_sdk::context { now_ms random }
-    guest_sdk::effects { Call Http call_http cancel_http cancel_timer publish repeat_timer send
-        send_to set_timer start_http wait }
+    guest_sdk::effects { Call Http call_http cancel_timer publish repeat_timer send send_to
+        set_timer wait cancel_http start_http delete_file schedule_timer }
+    guest_sdk::files { FileInfo NewFile Part Parts UploadUrl info open open_range parts remove
+        respond url }
     guest_sdk::identity { User hash_password hmac optional_user sign_token sign_token_with user
-        verify_hmac verify_hmac_hex verify_password }
+        verify_hmac verify_hmac_hex verify_password revoke_tokens }
+    guest_sdk::job { Job cancel show start }
     guest_sdk::json { Json decode encode get put }
     guest_sdk::log { Level write }
     guest_sdk::prelude { Bytes Command CommandSpec Consistency Error Identity Lifecycle Merge
@@ -36,21 +41,24 @@ items! {
         effects log read store write }
     guest_sdk::prelude::caller { name }
     guest_sdk::prelude::config { all get parse }
-    guest_sdk::prelude::effects { Call Http call_http cancel_http cancel_timer publish repeat_timer
-        send send_to set_timer start_http wait }
+    guest_sdk::prelude::effects { Call Http call_http cancel_timer publish repeat_timer send send_to
+        set_timer wait cancel_http start_http delete_file schedule_timer }
     guest_sdk::prelude::log { Level write }
     guest_sdk::prelude::store { Lifetime Object Projection Range Row Scan count deadline delete get
         get_int get_object private_prefix put put_for put_object scan }
-    guest_sdk::procedure { Pending call join join_all }
+    guest_sdk::procedure { Pending call join join_all Calls Winner atomic attempt consistent
+        disconnected race sleep }
     guest_sdk::server { Event Server Setting clear count database is_single order range_prefix
         select stored_bytes swap wait_with }
     guest_sdk::store { Lifetime Object Projection Range Row Scan count deadline delete get get_int
         get_object private_prefix put put_for put_object scan }
-    guest_sdk::table { AnyIndex Index Page Query Record SortKey Table }
-    guest_sdk::testing { Door OtherServices TestVnode Words set_caller set_config sorted }
-    guest_sdk::web { Request Response }
+    guest_sdk::table { AnyIndex Index Page Query Record SortKey Table AnySharedIndex Found
+        SharedIndex SharedPage SharedQuery }
+    guest_sdk::testing { Door TestVnode Words set_caller set_config sorted OtherServices Endpoint
+        Limits TestNode }
+    guest_sdk::web { Request Response Body Fetched Writer fetch fetch_with }
     guest_sdk::workflow { Retry State Status Step Winner cancel event http patched race signal sleep
-        status step }
+        status step continue_as_new }
     vnode { Call Figures Ran Vnode args backup call caller cold comparison failure guard
         guest_version origin refuse_late replica request seed seeds service strong tag tasks trace
         transaction }
@@ -83,17 +91,17 @@ items! {
     vnode_access { AUDIT AccessControl Caller Counts Credentials Forbidden LoginError Resource Role
         Sessions secret }
     vnode_access::secret { PASSWORD_BYTES_MAX SecretError hash_password new_token }
-    vnode_api { backup changes cluster command differences effects node observe plan problem ring
-        rollout service shadow tasks transfers users web workflows }
-    vnode_api::backup { Binary Catalog CatalogEntry HoldAction HoldRequest INTERRUPTED ImportQuery
-        LeaseRequest LeaseStep LoadQuery ReadQuery RestoreQuery RestoreRequest ServiceDefinition
-        StepDone }
+    vnode_api { backup changes cluster command differences node observe plan problem ring rollout
+        service shadow tasks transfers users effects web workflows }
+    vnode_api::backup { Binary Catalog CatalogEntry HoldAction HoldRequest INTERRUPTED LoadQuery
+        ReadQuery RestoreRequest ServiceDefinition StepDone ImportQuery LeaseRequest LeaseStep
+        RestoreQuery }
     vnode_api::changes { Change ChangeAction ChangeOutcome ChangeRequest Cleared }
     vnode_api::cluster { Addresses Cluster Member MemberGuest MemberStatus Resize }
     vnode_api::command { Argument Arguments Binary CommandError CommandReply CommandRequest
         StreamLine TraceStep }
     vnode_api::differences { CommandDifferences Differences }
-    vnode_api::effects { AllEffects Effects }
+    vnode_api::effects { AllEffects Effects ScheduleReport ScheduleReports }
     vnode_api::node { CommandStats Draining Event EventKind HealthProblem ReadinessQuery Sample
         ServiceSample Stats StatsQuery Status Storage StorageBackend SyncMode Verdict }
     vnode_api::observe { HotKey HotKeys LimitQuery LogEntry LogLevel Logs LogsQuery SetLogLevel
@@ -117,9 +125,9 @@ items! {
         Transfers }
     vnode_api::users { Login RemoveUserQuery RevokeQuery Secret Session User UserChanged UserRequest
         Users }
-    vnode_api::web { Secrets Web WebService WebServiceChange }
+    vnode_api::web { Secrets Web WebService WebServiceChange Revocation Revoked }
     vnode_api::workflows { STATES Workflow WorkflowDetails WorkflowEvent WorkflowStep Workflows
-        WorkflowsQuery }
+        WorkflowsQuery ForceQuery }
     vnode_backup { Cluster ClusterError CreateOptions Error Listed Progress Repository
         RestoreOptions create format lines restore verify }
     vnode_backup::format { CHAIN_MAX CHUNK_BYTES_MAX Chunk FormatError MANIFEST_BYTES_MAX Manifest
@@ -134,11 +142,11 @@ items! {
     vnode_bench::graphs { of_report of_rows }
     vnode_bench::report { ClusterView Failure Latency Member Operation Report Row Service }
     vnode_bench::run { Outcome Progress Settings run }
-    vnode_cluster { Cluster ClusterError DataLinkDialer FeatureLevel Founding Greeter ProposeError
-        Vnodes cluster damping directory driver events failpoint fails features hello join link
-        liveness net peers raft recovery stream task tls wire }
-    vnode_cluster::cluster { Cluster ClusterError DataLinkDialer Founding Greeter ProposeError
-        Vnodes }
+    vnode_cluster { Cluster ClusterError FeatureLevel Founding Greeter ProposeError Vnodes cluster
+        damping directory driver events failpoint fails features hello join link liveness net peers
+        raft recovery stream task tls wire DataLinkDialer }
+    vnode_cluster::cluster { Cluster ClusterError Founding Greeter ProposeError Vnodes
+        DataLinkDialer }
     vnode_cluster::damping { Damping FLAP_WINDOW STAY_UP_FIRST STAY_UP_MAX Sight UNHEARD_UP_FOR
         Unheard }
     vnode_cluster::directory { create sync }
@@ -153,8 +161,8 @@ items! {
         QUEUE_BYTES_MAX RequestHandler SERVED_MAX SILENCE_MAX serve }
     vnode_cluster::liveness { ANNOUNCE_EVERY GONE_FOR Identity Liveness PROBE_ANSWER PROBE_EVERY
         SUSPECT_FOR }
-    vnode_cluster::net { Detached OwnedReadHalf OwnedWriteHalf TcpListener TcpStream }
-    vnode_cluster::peers { ACCEPTED_MAX ConnectionHandler Doors Handlers PeerError Peers Verdict }
+    vnode_cluster::net { OwnedReadHalf OwnedWriteHalf TcpListener TcpStream Detached }
+    vnode_cluster::peers { ACCEPTED_MAX ConnectionHandler Doors PeerError Peers Verdict Handlers }
     vnode_cluster::raft { Boxed Consensus ConsensusError ELECTION_MAX_MS ELECTION_MIN_MS
         ENTRIES_BEHIND_MAX ENTRIES_KEPT ENTRIES_PER_MESSAGE_MAX ENTRIES_PURGED_MIN Entry
         HEARTBEAT_MS LogId Membership Peer Proposal Raft SNAPSHOT_CHUNK_BYTES SNAPSHOT_EVERY_ENTRIES
@@ -183,6 +191,9 @@ items! {
     vnode_config::duration { months_warning parse }
     vnode_config::paths { expand_home }
     vnode_config::text_file { read }
+    vnode_files { Body CHUNK_BYTES Error FILE_BYTES_MAX Files Head Lanes LiveQuery NewFile Node
+        grant hex }
+    vnode_files::grant { Grant }
     vnode_handoff { HandoffManager aliases convert hinted ownership partition_sizes refill repair
         resize restore rows sending status survey transfers transitions trim unserved }
     vnode_handoff::aliases { run }
@@ -203,6 +214,14 @@ items! {
     vnode_handoff::transitions { flip give_up take_over }
     vnode_handoff::trim { check_ready run }
     vnode_handoff::unserved { objection }
+    vnode_history { History HistoryError entity erasure feed intents past retention snapshot }
+    vnode_history::entity { Changes Plan is_irreversible is_of_index }
+    vnode_history::erasure { erase finish }
+    vnode_history::feed { Cursor Page Start }
+    vnode_history::intents { settle }
+    vnode_history::past { Outline PastRequest Rows rows }
+    vnode_history::retention { run }
+    vnode_history::snapshot { Origin Page Position SnapshotRequest page }
     vnode_host { bench cli cluster config conformance coordinator data_dir descriptor executor http
         library metrics net node resp ring stats store vnode wasm }
     vnode_host::bench { Fault }
@@ -284,6 +303,12 @@ items! {
         FrameHead FrameWriter Frames Guest GuestError Hook Instance Limits LoadError Placement
         Refusal Schemas Scope TypedCommand Values VnodeState Written answers digest_of interface
         sanitize_refusal }
+    vnode_jobs { Filling Jobs Scope Start drive listing tables }
+    vnode_jobs::listing { keys types }
+    vnode_jobs::tables { page }
+    vnode_operations { Exchange Form Host Operations Streamed }
+    vnode_outbound { Admitted Body Client Counts Denial Error Headers Limits OpenRequests Payload
+        Policy Request Response SECRET_URLS authorize }
     vnode_protocol { descriptor resp }
     vnode_protocol::descriptor { Aggregate COMMANDS_MAX CommandKind CommandSpec Descriptor
         DescriptorError Details KeyRange MergePolicy Quorum changes check_service_name }
@@ -320,11 +345,11 @@ items! {
         NotClusterId NotPlanId Object ObjectError ObjectRef Order Outcome PartitionId Place Plan
         PlanId Quorum QuorumError REPLICAS_MAX Release Replica ReplicaKind Requirement Resize
         ResizeError ResizeEvent ResizeStage Ring RingError RingSize Role Rollout RolloutError
-        RolloutEvent RolloutOptions Safety Shortage Split Spread Stage Staged Terms Transfer
-        TransferLimits Tree TreeError TreeRow VERSIONS_MAX Version VersionRef Versions View WEIGHT
-        access claim coverage coverage_plan encode_successor etf hash index is_private map member
-        merge_encoded object partial_coverage_plan preflist preflist_from primaries private_hash
-        private_prefix quorum ring rollout safety service slot split strong tree view }
+        RolloutEvent Safety Shortage Split Spread Stage Staged Terms Transfer TransferLimits Tree
+        TreeError TreeRow VERSIONS_MAX Version VersionRef Versions View WEIGHT access claim coverage
+        coverage_plan encode_successor etf hash index is_private map member merge_encoded object
+        partial_coverage_plan preflist preflist_from primaries private_hash private_prefix quorum
+        ring rollout safety service slot split strong tree view RolloutOptions }
     vnode_ring::access { Denied Grant NAME_BYTES_MAX Resource Role SecretHash TOKENS_MAX USERS_MAX
         User UserError UserEvent Users check_name }
     vnode_ring::claim { ClaimError Claimer Cure Safety Spread claim safety }
@@ -334,7 +359,7 @@ items! {
     vnode_ring::hash { BITS_BELOW_SLOT HashId KeyHash slot }
     vnode_ring::index { GENERATIONS IndexError PartitionId RingSize }
     vnode_ring::map { ClusterId ClusterMap MEMBERS_MAX MapError MapEvent NotClusterId Transfer
-        change leases limits plan resize }
+        change limits plan resize leases }
     vnode_ring::map::change { Change Staged }
     vnode_ring::map::leases { Lease LeaseEvent Leases Purpose Switch }
     vnode_ring::map::limits { TransferLimits }
@@ -347,12 +372,12 @@ items! {
     vnode_ring::preflist { Replica ReplicaKind preflist preflist_from primaries }
     vnode_ring::quorum { Answer Collector Outcome Quorum QuorumError Requirement Shortage }
     vnode_ring::ring { NodeName Ring RingError }
-    vnode_ring::rollout { Order Release Rollout RolloutError RolloutEvent RolloutOptions Stage Terms
-        Versions gate guard shadow times }
+    vnode_ring::rollout { Order Release Rollout RolloutError RolloutEvent Stage Terms Versions gate
+        guard shadow times RolloutOptions }
     vnode_ring::rollout::gate { Baseline DURATION_BUCKETS_US Sample Thresholds Verdict judge }
     vnode_ring::rollout::guard { Cause Distance Findings Probe Tolerance diagnose }
-    vnode_ring::rollout::shadow { Compared Difference Expected FailureBudget Pace Patience Side
-        Tally Throttle breach slower }
+    vnode_ring::rollout::shadow { Compared Difference Expected Pace Patience Side Tally breach
+        slower FailureBudget Throttle }
     vnode_ring::rollout::times { Times }
     vnode_ring::service { Adoption CONFIG_BYTES_MAX Change Deployment Endpoints Entry Guarding
         Limits Mode NAMES_MAX N_MAX Placement Restoration SERVICES_MAX ServiceError ServiceEvent
@@ -394,7 +419,7 @@ items! {
     vnode_runtime::peer::health { PeerHealth PeerReport }
     vnode_runtime::peer::inbound { Arriving }
     vnode_runtime::peer::net { Detached OwnedReadHalf OwnedWriteHalf TcpListener TcpStream attach
-        detach forget_with listen set_zero_linger split unite }
+        detach forget_with listen split unite set_zero_linger }
     vnode_runtime::peer::rpc { Rpc call_optional call_optional_within from_bytes messages observe
         query request to_bytes }
     vnode_runtime::peer::rpc::messages { ComponentRpc Receive UndoRpc Verify }
@@ -412,13 +437,13 @@ items! {
     vnode_runtime::replication::lineage { Action Summary announce answer }
     vnode_runtime::replication::repair_metrics { RepairMetrics }
     vnode_runtime::replication::replicas { Replica To confirm entrust holders inspect local_rows
-        merge_durably page_words preflist request }
+        page_words preflist request merge_durably }
     vnode_runtime::replication::state { Location Manifest ReplicaState Report ServiceReport Survey
         persist }
     vnode_runtime::replication::state::persist { SAVE_RETRY_AFTER keep_saved save }
     vnode_runtime::replication::throttle { Rate Throttle Turns }
     vnode_runtime::replication::tombstone_gc { reap }
-    vnode_runtime::replication::transfer { Amount Kind Limits TransferKey Which }
+    vnode_runtime::replication::transfer { Amount Kind Limits Which TransferKey }
     vnode_runtime::router { Router call coverage once options remote_coverage reply retry route
         trace }
     vnode_runtime::router::call { execute execute_once run run_traced }
@@ -430,7 +455,7 @@ items! {
     vnode_runtime::router::route { Route locate }
     vnode_runtime::scheduler { Scheduler Topology blocking_pool cell executor idle inbox load
         restart row_loads vnodes }
-    vnode_runtime::scheduler::blocking_pool { BlockingPool Loan PageRequest PoolJob Work }
+    vnode_runtime::scheduler::blocking_pool { BlockingPool Loan PageRequest Work PoolJob }
     vnode_runtime::scheduler::cell { CellView NO_CELL SERVICE_SLOTS VnodeCell VnodeTable }
     vnode_runtime::scheduler::executor { Executor }
     vnode_runtime::scheduler::idle { stop_idle }
@@ -458,10 +483,11 @@ items! {
         inspect lacks_guests run run_with }
     vnode_server::stats { EVERY Sample ServiceSample Stats keep }
     vnode_server::vnodes { VnodeStatus of_node }
+    vnode_sql { Checkpoint Database Error Layout Reader Update bytes_of statement_end }
     vnode_store { Acknowledge Ahead BATCH_BYTES_MAX Batch Change Changes Commit DiskSettings Dot
         Durability Durable Engine Health Histogram KEY_BYTES_MAX Liveness Load Mark MemoryBudget
-        MemoryLimits Misses OBJECT_BYTES_MAX Page RowKey Scan Stats Store StoreError
-        Verdict Visit data_dir prefetch sealed vital }
+        MemoryLimits Misses OBJECT_BYTES_MAX Page RowKey Scan Stats Store StoreError Verdict Visit
+        data_dir prefetch sealed vital }
     vnode_store::data_dir { DataDir DataDirError Identity track_feature_level }
     vnode_store::prefetch { prefetch }
     vnode_store::sealed { read write }
@@ -470,7 +496,7 @@ items! {
         Engine FrameHead FrameWriter Guest GuestBacktrace GuestError GuestLog Hook Instance Lifetime
         Lifetimes Limits LoadError LogEntry LogPage Placement Prepared Refusal Schemas Scope
         TypedCommand Values VnodeState Written answers component_store digest_of interface random
-        sanitize_refusal }
+        sanitize_refusal Budget thread_cpu_time }
     vnode_wasm::component_store { ComponentStore ComponentStoreError }
     vnode_wasm::interface { NAME }
     vnode_wasm::random { seed }
@@ -479,31 +505,41 @@ items! {
     vnode_workflow { Action Call Code Entry Event Fault Head Kind Log Moment Phase Progress Refusal
         Retry SENSITIVE State Step advance check commands error error_text tasks }
     vnode_workflow::commands { Command spec }
-    vnode_workflow::tasks { Attempt count_stuck is_own of_attempt record timer }
+    vnode_workflow::tasks { Attempt count_stuck is_own of_attempt record timer withdrawal }
 }
 
 methods! {
     guest_sdk::Bytes { int into_vec text }
-    guest_sdk::Command { bytes context float get index int is keys name new rest text unknown words
-        wrong_arity }
-    guest_sdk::CommandSpec { all_ok arity blind concat covers cursor key key_positions keys n
-        no_fixed_keys prefix r sum summary syntax takes w writes }
-    guest_sdk::Details { NONE flat_pairs key_count keys_after map_as_pairs null_array_from
+    guest_sdk::Command { bytes context float get index int is keys name rest text unknown words
+        wrong_arity new }
+    guest_sdk::CommandSpec { all_ok arity blind concat covers cursor key key_positions keys n prefix
+        r sum summary syntax takes w writes no_fixed_keys }
+    guest_sdk::Details { NONE flat_pairs key_count null_array_from keys_after map_as_pairs
         optional_key runs_code unlisted_keys_with }
     guest_sdk::Error { code message not_an_integer overflow syntax }
     guest_sdk::Quorum { DEFAULT }
     guest_sdk::Reply { as_bytes count int items nil ok }
     guest_sdk::app::App { entities error_page files new policies procedures routes statuses
-        workflows }
+        workflows indexes }
     guest_sdk::app::Policy { anonymous internal of public sensitive }
-    guest_sdk::app::prelude::Request { body client cookie header method new path with_token }
-    guest_sdk::app::prelude::Response { empty header status text with_cookie with_status }
-    guest_sdk::app::prelude::effects::Http { secret_header then }
+    guest_sdk::app::prelude::Request { body client cookie header method new path with_token
+        into_upload }
+    guest_sdk::app::prelude::Response { empty header status text with_cookie with_status of_type
+        send }
+    guest_sdk::app::prelude::effects::Http { secret_header then batched follow_redirects keep_alive
+        response_bytes response_headers timeout }
     guest_sdk::app::prelude::identity::User { id issuer subject }
     guest_sdk::app::prelude::store::Range { delete keys limit reverse rows }
     guest_sdk::app::prelude::workflow::Retry { attempts delays }
     guest_sdk::args::Args { finish of word }
+    guest_sdk::effects::Http { then }
+    guest_sdk::files::NewFile { max_bytes put upload_url }
+    guest_sdk::files::Parts { next_part }
+    guest_sdk::prelude::store::Range { delete keys limit reverse rows }
     guest_sdk::server::Server { NONE databases large_limits settings single_placement }
+    guest_sdk::web::Body { bytes chunk open text }
+    guest_sdk::web::Fetched { header }
+    guest_sdk::web::Writer { close pipe }
     vnode::Call { is_full }
     vnode::Figures { runs }
     vnode::Vnode { admit assign check_idle check_surplus confirm confirm_changed count_keys cover
@@ -519,9 +555,9 @@ methods! {
     vnode::cold::Load { run }
     vnode::comparison::Comparison { is_over new seen standing }
     vnode::comparison::Seen { total }
-    vnode::failure::Failure { code ended is_transient of_answer of_guest of_store passes write }
+    vnode::failure::Failure { code ended of_answer of_guest of_store passes write is_transient }
     vnode::guard::Assignment { guard_state plain }
-    vnode::guard::Guard { compared_writes findings new rollout undo }
+    vnode::guard::Guard { compared_writes findings new rollout undo note_done }
     vnode::guard::undo::UndoLog { mark_restored page unrecorded }
     vnode::guest_version::Counters { coverage of sample }
     vnode::guest_version::GuestVersion { command comparable consistency counters details digest
@@ -593,7 +629,8 @@ methods! {
         is_forgotten is_joining is_orphaned is_standalone join join_at_start map maps me
         next_incarnation open peers propose set_join_credentials view voters was_removed }
     vnode_cluster::DataLinkDialer { new open_requests }
-    vnode_cluster::FeatureLevel { LATEST V1 V2 V3 get }
+    vnode_cluster::FeatureLevel { LATEST V1 V2 get V3 V4 }
+    vnode_cluster::Greeter { new open_requests }
     vnode_cluster::damping::Damping { due restarted saw seen settle sight }
     vnode_cluster::events::Feed { add last since }
     vnode_cluster::hello::Me { cluster hello name new set_cluster tls }
@@ -623,6 +660,10 @@ methods! {
     vnode_config::Limits { thread_stack_bytes }
     vnode_config::Placement { word }
     vnode_config::Replication { narrowed }
+    vnode_files::Files { delete describe download_url find get grant_of list owner_of put read
+        upload_url }
+    vnode_files::NewFile { bytes_max identified }
+    vnode_files::grant::Grant { sign verify }
     vnode_handoff::HandoffManager { carry_rest has_unserved_rows is_carried new next_carried receive
         transfers }
     vnode_handoff::resize::Resizer { new resizing }
@@ -632,10 +673,23 @@ methods! {
     vnode_handoff::transfers::Transfers { all await_up begin count cursor enter explain fail finish
         forget forget_all_but hold hurry incoming is_due limits moved new oldest_wait own_limits
         paused receive received rest set_cluster_limits set_own_limits share totals wait }
+    vnode_history::History { of plan restore serve summaries }
+    vnode_history::feed::Cursor { from_bytes to_bytes }
     vnode_host::cli::Invocation { colours execute node run_command wants_json }
     vnode_host::cli::Session { new }
-    vnode_protocol::descriptor::CommandSpec { behaves_like calls covers is_as key_positions looks
-        runs_per_key takes writes }
+    vnode_jobs::Jobs { cancel fillings invalidate_indexes list new show start wake }
+    vnode_operations::Form { new next_part }
+    vnode_operations::Operations { begin enforce_policy has_responded is_client_gone new poll_ended
+        shut_down }
+    vnode_outbound::Admitted { track }
+    vnode_outbound::Client { send }
+    vnode_outbound::Error { code }
+    vnode_outbound::Limits { STORED_TIMEOUT_MS of_fetch of_stored }
+    vnode_outbound::OpenRequests { admit counts limit }
+    vnode_outbound::Request { get set_default }
+    vnode_outbound::Response { bytes header_pairs }
+    vnode_protocol::descriptor::CommandSpec { calls covers is_as key_positions looks runs_per_key
+        takes writes behaves_like }
     vnode_protocol::descriptor::Descriptor { check command }
     vnode_protocol::descriptor::Details { resp2_form }
     vnode_protocol::descriptor::changes::Changes { new }
@@ -736,6 +790,8 @@ methods! {
     vnode_ring::rollout::shadow::Compared { and }
     vnode_ring::rollout::shadow::Expected { has }
     vnode_ring::rollout::shadow::FailureBudget { fail is_over succeed }
+    vnode_ring::rollout::shadow::Pace { new take }
+    vnode_ring::rollout::shadow::Patience { fail is_over succeed }
     vnode_ring::rollout::shadow::Tally { and }
     vnode_ring::rollout::shadow::Throttle { new take }
     vnode_ring::rollout::times::Times { add and count mean within }
@@ -753,12 +809,13 @@ methods! {
         findings_here finish_restore gate gate_here has_applied has_cluster_services keep_versions
         missing_services new open_versions pauses prepare remove samples_here shadow shadowed
         undo_page writes }
+    vnode_rollout::shadows::Asked { is_open }
     vnode_rollout::shadows::ShadowRun { is_open }
     vnode_rollout::swap::Pauses { counts }
     vnode_runtime::Runtime { causal_services new ring_size served service_at services view }
     vnode_runtime::backup::read::Position { from_bytes to_bytes }
     vnode_runtime::backup::read::Walk { page }
-    vnode_runtime::clock::Clock { now_ms steady_ms }
+    vnode_runtime::clock::Clock { now_ms steady_ms verified }
     vnode_runtime::observe::counters::Refusals { full_mailbox no_replicas protocol_errors }
     vnode_runtime::observe::counters::ReplicaOutcome { ALL }
     vnode_runtime::observe::counters::ReplicaRequests { get }
@@ -790,6 +847,7 @@ methods! {
     vnode_runtime::replication::throttle::Turns { after }
     vnode_runtime::replication::transfer::Kind { ALL as_str }
     vnode_runtime::replication::transfer::TransferKey { ownership }
+    vnode_runtime::replication::transfer::Which { ownership }
     vnode_runtime::router::Router { drain is_draining is_idle next_id next_ids publish ring_size
         view views }
     vnode_runtime::router::once::Token { new }
@@ -818,20 +876,24 @@ methods! {
     vnode_server::node::Node { drain is_new_directory shared start started_in wait }
     vnode_server::node::Shared { rollouts runtime }
     vnode_server::stats::Stats { last_commands since }
+    vnode_sql::Database { checkpoint into_reader open share temporary update }
+    vnode_sql::Reader { interrupter }
+    vnode_sql::Update { commit put remove }
     vnode_store::Acknowledge { changed disk_changed hurry verdict verdict_for wait_for }
     vnode_store::Batch { as_bytes changes clear forget is_empty len mark new pass_on put remove
         truncate }
     vnode_store::Changes { is_whole new }
     vnode_store::Commit { NONE }
     vnode_store::Engine { acknowledge close directory disk disk_bytes durable forget forget_all
-        has_room_for health memory memory_budget memory_within open open_all partitions
-        sync_times used_bytes }
+        has_room_for health memory memory_budget memory_within open open_all partitions sync_times
+        used_bytes }
     vnode_store::Histogram { BOUNDS_US counts record sum }
     vnode_store::Liveness { delta }
     vnode_store::MemoryBudget { is_exhausted is_full max refusal used }
     vnode_store::Misses { are_deferred count defer take }
     vnode_store::data_dir::DataDir { brought_cache cache_path cluster_path guests_path identity
         name_of open path store_path }
+    vnode_wasm::Budget { left new started }
     vnode_wasm::CompileCache { folder keep open path }
     vnode_wasm::Effects { is_empty with_lifetimes }
     vnode_wasm::Engine { limits new }
@@ -861,9 +923,11 @@ methods! {
     vnode_web::Mount { parse }
     vnode_web::Site { describe manifest }
     vnode_web::Sites { clash iter named }
-    vnode_web::Web { connections failing_issuers has_tls live_figures new responses sites }
+    vnode_web::Web { connections failing_issuers has_tls live_figures new responses sites
+        failing_channel_peer }
+    vnode_workflow::Call { is_continuation }
     vnode_workflow::Entry { label result }
-    vnode_workflow::Head { error id is_cancelled is_finished state_name value }
+    vnode_workflow::Head { error id is_cancelled is_finished state_name value is_stuck }
     vnode_workflow::Kind { name }
     vnode_workflow::Log { cancel end_attempt is_expired new retry signal terminate }
     vnode_workflow::Refusal { code }
@@ -883,6 +947,11 @@ structs! {
     guest_sdk::app::prelude::store::Object { context values }
     guest_sdk::app::prelude::store::Row { key value }
     guest_sdk::app::prelude::store::Scan { rows next }
+    guest_sdk::effects::Call { command args }
+    guest_sdk::effects::Http { method url headers body on_response }
+    guest_sdk::prelude::store::Object { context values }
+    guest_sdk::prelude::store::Row { key value }
+    guest_sdk::prelude::store::Scan { rows next }
     guest_sdk::server::Setting { name default is_size }
     vnode::Figures { version digest withheld down memory_bytes store traps restarts overruns }
     vnode::call::BatchMember { seat vnode mailbox ran }
@@ -944,6 +1013,8 @@ structs! {
     vnode_api::command::TraceStep { node partition kind outcome microseconds version }
     vnode_api::differences::CommandDifferences { command tally example }
     vnode_api::differences::Differences { rollout commands }
+    vnode_api::effects::ScheduleReport { name cron zone run args next last outcome error }
+    vnode_api::effects::ScheduleReports { paused schedules }
     vnode_api::node::CommandStats { service command ok error trap timeout busy latency_counts }
     vnode_api::node::Draining { node draining }
     vnode_api::node::Event { id at kind text node epoch }
@@ -1060,6 +1131,8 @@ structs! {
     vnode_api::users::UserChanged { name token access_control unconfirmed warnings }
     vnode_api::users::UserRequest { name role services prefixes channels password }
     vnode_api::users::Users { users }
+    vnode_api::web::Revocation { user }
+    vnode_api::web::Revoked { user until_ms }
     vnode_api::web::Secrets { names }
     vnode_api::web::Web { url services }
     vnode_api::web::WebService { service mount cors issuers may_call routes public files }
@@ -1096,6 +1169,7 @@ structs! {
     vnode_cluster::hello::Dialled { stream node cluster }
     vnode_cluster::join::Survey { seeds referred }
     vnode_cluster::join::Target { address ring }
+    vnode_cluster::peers::Doors { request message connection }
     vnode_cluster::peers::Handlers { request message connection }
     vnode_cluster::raft::Peer { name peer_address }
     vnode_cluster::raft::Proposal { id event }
@@ -1116,17 +1190,31 @@ structs! {
         }
     vnode_config::Replication { n r w demands }
     vnode_config::ServiceSettings { quorum demands request_timeout last_write_wins }
+    vnode_files::NewFile { id owner name media_type max_bytes }
     vnode_handoff::status::ClusterTransfers { all silent }
     vnode_handoff::status::TransferStatus { id kind service partition from_size to_size from to
         state phase done_ratio objects bytes moved_objects moved_bytes rate_bytes_per_second
         eta_seconds reason since next_try }
     vnode_handoff::transfers::Totals { sent finished failed }
+    vnode_history::past::Outline { era since_ms now_ms ring_size hash hashed_name settings }
+    vnode_history::past::Rows { rows next }
+    vnode_history::snapshot::Origin { storage prefixes hash hashed_name is_redis }
+    vnode_history::snapshot::Page { rows corrects next }
     vnode_host::cli::Cli { global run command }
     vnode_host::cli::Global { endpoint format color timeout }
     vnode_host::cli::guest::Doors { batch lifecycle }
     vnode_host::cli::guest::Inspection { name version digest bytes interface imports exports doors
         descriptor }
     vnode_host::conformance::Finding { name outcome detail }
+    vnode_jobs::Filling { service indexes progress }
+    vnode_jobs::Scope { runtime service }
+    vnode_jobs::Start { id prefix run is_from_guest }
+    vnode_operations::Exchange { is_route upload response }
+    vnode_operations::Streamed { status headers body }
+    vnode_outbound::Counts { open ended }
+    vnode_outbound::Limits { timeout_ms response_bytes redirect }
+    vnode_outbound::Request { method url headers payload }
+    vnode_outbound::Response { status url is_redirected headers body }
     vnode_protocol::descriptor::CommandSpec { name summary syntax arity kind keys blind aggregate
         quorum }
     vnode_protocol::descriptor::Descriptor { name version schema_reads_from schema_writes merge
@@ -1201,6 +1289,7 @@ structs! {
     vnode_ring::Shortage { requirement wanted got }
     vnode_ring::Spread { wanted bad unavoidable after_loss }
     vnode_ring::Staged { node change }
+    vnode_ring::Terms { n w canary_percent all_at_once soak_ms forced expected }
     vnode_ring::Transfer { to attempt }
     vnode_ring::TransferLimits { out_max in_max bytes_per_second paused }
     vnode_ring::TreeRow { digest live }
@@ -1238,6 +1327,7 @@ structs! {
     vnode_ring::strong::Request { term seq body }
     vnode_ring::strong::Span { from until }
     vnode_rollout::driver::Gate { rollout state text watched_ms new old compared }
+    vnode_rollout::shadows::Asked { running comparison partitions within ended }
     vnode_rollout::shadows::ShadowRun { running comparison partitions within ended }
     vnode_rollout::undo::Writes { keys gaps }
     vnode_runtime::Limits { mailbox_commands_max pipeline_commands_max output_buffer_bytes_max
@@ -1272,11 +1362,13 @@ structs! {
     vnode_runtime::replication::transfer::Amount { objects bytes }
     vnode_runtime::replication::transfer::Limits { out_max in_max bytes_per_second }
     vnode_runtime::replication::transfer::TransferKey { kind partition service }
+    vnode_runtime::replication::transfer::Which { kind partition service }
     vnode_runtime::router::coverage::Part { node range items count version }
     vnode_runtime::router::options::RequestOptions { n r w pr pw dw node_confirms timeout_ms partial
         }
     vnode_runtime::router::options::WithOptions { target words wishes traced }
     vnode_runtime::router::reply::Items { bytes count }
+    vnode_runtime::scheduler::blocking_pool::Loan { cell vnode lender runtime stats work }
     vnode_runtime::scheduler::blocking_pool::PageRequest { command cursor reply }
     vnode_runtime::scheduler::blocking_pool::PoolJob { cell vnode lender runtime stats work }
     vnode_runtime::scheduler::cell::CellView { service partition figures mailbox lent owned }
@@ -1292,6 +1384,8 @@ structs! {
     vnode_server::stats::ServiceSample { commands failed p50_us p99_us }
     vnode_server::vnodes::VnodeStatus { service partition node state kind why mailbox version
         objects bytes guest_memory_bytes traps restarts overruns }
+    vnode_sql::Checkpoint { origin cursor }
+    vnode_sql::Layout { hash is_redis }
     vnode_store::Change { row object live }
     vnode_store::DiskSettings { durability object_cache_bytes block_cache_bytes write_buffer_bytes
         journal_bytes table_bytes }
@@ -1326,6 +1420,13 @@ structs! {
 }
 
 open_structs! {
+    guest_sdk::app::prelude::job::Job { id state done failed }
+    guest_sdk::files::FileInfo { id owner name media_type size sha256 created_ms }
+    guest_sdk::files::Part { name filename media_type body }
+    guest_sdk::files::UploadUrl { id url }
+    guest_sdk::testing::Limits { key_bytes_max value_bytes_max args_max reply_bytes_max
+        host_calls_max }
+    guest_sdk::web::Fetched { status url headers body }
     vnode::comparison::Comparison { edition per_second until since }
     vnode::guard::undo::Undo { restored }
     vnode::guest_version::GuestVersion { guest }
@@ -1338,20 +1439,22 @@ open_structs! {
     vnode_api::effects::AllEffects { services }
     vnode_api::effects::Effects { service paused removed timers messages requests dead_letters
         stranded complete }
+    vnode_api::workflows::ForceQuery { force }
     vnode_bench::report::Latency { mean median p95 p99 p99_9 max }
     vnode_bench::report::Operation { name failed rate_per_second latency_microseconds }
     vnode_bench::report::Report { interrupted elapsed_seconds successful not_sent operations
         failures }
-    vnode_config::Config { vnodes name port resp http peer advertise join auto_commit founding_delay
-        assume_restored recover_users tls_dir client_tls_dir client_tls_optional tls_expiry_warning
-        http_allow data ring_size hash replication services consistency placement storage sync
-        sync_interval tombstone_grace cache_bytes memory_max executors memory_per_vnode
-        command_budget instance_idle_timeout guest_gc dead_node_timeout location log log_format
-        slowlog_threshold slowlog_entries_max metrics_per_vnode limits }
+    vnode_config::Config { vnodes name port resp http peer advertise join auto_commit recover_users
+        tls_dir client_tls_dir client_tls_optional tls_expiry_warning http_allow data ring_size hash
+        replication services consistency placement storage sync sync_interval tombstone_grace
+        cache_bytes memory_max executors memory_per_vnode command_budget instance_idle_timeout
+        location log log_format slowlog_threshold slowlog_entries_max metrics_per_vnode limits
+        founding_delay assume_restored guest_gc dead_node_timeout secrets_key_file }
     vnode_config::Setting { key flag env kind value_name help show }
     vnode_handoff::resize::Resizing { since_ms total moved reason }
     vnode_handoff::transfers::Transfer { from to attempt phase total moved cursors reason since_ms
         next_try_ms }
+    vnode_history::entity::Plan { rows commands transactions effects effect_count }
     vnode_host::cli::Session { out }
     vnode_protocol::resp::builtin::Builtin { name arity group summary syntax key before_auth
         subcommands }
@@ -1383,6 +1486,9 @@ enums! {
     guest_sdk::app::prelude::store::Projection { Keys Rows }
     guest_sdk::app::prelude::workflow::State { Running Stuck Completed Failed Cancelled }
     guest_sdk::args::Count { Zero One Optional Many }
+    guest_sdk::log::Level { Error Warn Info Debug Trace }
+    guest_sdk::prelude::Projection { Keys Rows }
+    guest_sdk::prelude::store::Lifetime { Unlimited Until(0) Unchanged }
     guest_sdk::testing::Door { Batch Typed }
     vnode::Ran { All Left(0) Overran(0) }
     vnode::backup::BackupAnswer { Done Lost Page(0 1) }
@@ -1487,9 +1593,14 @@ enums! {
     vnode_config::Placement { Sharded Single }
     vnode_config::StorageKind { Disk Memory }
     vnode_config::SyncMode { Always Interval Never }
+    vnode_files::grant::Grant { Download(0 1) Upload(0 1) }
     vnode_handoff::sending::Stop { Held(0) Failed(0) }
     vnode_handoff::status::TransferState { Running Waiting }
     vnode_handoff::transfers::Phase { Waiting Copying Dual Flip Cleanup }
+    vnode_history::HistoryError { Off Gone TooOld(0) Erased Failed(0) }
+    vnode_history::feed::Start { Oldest Latest At(0) }
+    vnode_history::past::PastRequest { Begin Rows(0 1) Records(0 1) }
+    vnode_history::snapshot::SnapshotRequest { Describe Read(0 1) }
     vnode_host::cli::Color { Auto Always Never }
     vnode_host::cli::Command { Run(0) Call(0) Status Cluster(0) Ring(command) Transfers(watch
         command) Vnode(0) Service(0) Guest(0) Node(0) Inspect(file) Check(file) New(0) Build(dir)
@@ -1498,6 +1609,10 @@ enums! {
     vnode_host::cli::Exit { Ok Failed Usage Unhealthy WaitRanOut Refused }
     vnode_host::cli::Format { Text Json }
     vnode_host::conformance::Outcome { Passed Failed Skipped }
+    vnode_outbound::Denial { Url(0) Restricted(name) Secret(0 1) }
+    vnode_outbound::Error { Denied(0) Timeout(0) ResponseTooBig(0) Redirect(0) Failed(0) TooBig(0)
+        Aborted(0) Invalid(0) Refused(0 1) }
+    vnode_outbound::Payload { Whole(0) Streamed(0) }
     vnode_protocol::descriptor::Aggregate { Single Sum Concat AllOk Cursor }
     vnode_protocol::descriptor::CommandKind { Read Write Each Coverage CoverageWrite Any }
     vnode_protocol::descriptor::DescriptorError { ServiceName(0) Reserved(0) CommandCount(count max)
@@ -1627,6 +1742,7 @@ enums! {
     vnode_server::node::NodeError { Guest(0) Listen(address purpose source) DataDir(0)
         OtherRing(setting found wanted place) Tls(0) Cluster(0) Join(address source) Index(0)
         Name(0) Store(0) System(what source) }
+    vnode_sql::Error { Foreign Overtaken ReadOnly Query(why) Sqlite(0) File(0) }
     vnode_store::Ahead { Far Near }
     vnode_store::Durability { Always Interval(0) Never }
     vnode_store::Health { Good ReadOnly(path why) }
