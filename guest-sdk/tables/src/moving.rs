@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::entries::Values;
+use crate::fill::STEP_BYTES;
 use crate::layout::{HEADER, Header, HexKey};
 use crate::{Answer, Declaration, Reading, Result, Row, Stop, Table, key, write};
 
@@ -81,23 +82,33 @@ impl Table<'_, '_> {
         (header.keys.adapted(declared, header.count)).require_moved(declared)
     }
 
-    /// Finds the records that are in the way of these, with one question to the guest.
-    pub(crate) fn occupants(&mut self, rows: &[Row], answers: &[Answer]) -> Result<Occupants> {
-        let mut stored = BTreeMap::new();
+    /// Finds the records that are in the way of these, with one question to the guest. Also returns
+    /// how many of the rows it has looked at, which is fewer if the guest would have too much to read.
+    pub(crate) fn occupants(
+        &mut self,
+        rows: &[Row],
+        answers: &[Answer],
+    ) -> Result<(Occupants, usize)> {
+        let (mut stored, mut bytes, mut covered) = (BTreeMap::new(), 0, 0);
         for ((key, _), answer) in rows.iter().zip(answers) {
             if let Some(record) = answer.as_ref().ok().filter(|record| record.key != *key)
                 && write::check_record(&self.layout, self.session.limits, &record.key, 0).is_ok()
                 && let Some(json) = self.row(&self.layout.record(&record.key))?
             {
+                bytes += json.len();
+                if bytes > STEP_BYTES && !stored.is_empty() {
+                    break;
+                }
                 stored.insert(record.key.clone(), json);
             }
+            covered += 1;
         }
         let answers = self.ask(stored.values().map(Vec::as_slice), None)?;
         let misplaced = stored.into_iter().zip(answers).filter_map(|(row, answer)| {
             let (record, (key, json)) = (answer.ok()?, row);
             (record.key != key).then_some((key, (json, record)))
         });
-        Ok(misplaced.collect())
+        Ok((misplaced.collect(), covered))
     }
 
     /// Why a record must stay under a primary key that is no longer its own.
@@ -133,6 +144,7 @@ impl Table<'_, '_> {
             self.reindex(header, place, &held, &Values::new())?;
         }
         self.set_row(self.layout.record(own), Some(stored));
+        occupants.remove(key);
         let Some((json, occupant)) = occupants.remove(own) else {
             self.set_row(self.layout.record(key), None);
             return Ok(false);

@@ -214,10 +214,10 @@ impl Table<'_, '_> {
             return Ok(next);
         }
         let answers = self.ask(rows.iter().map(|(_, one)| one.as_slice()), None)?;
-        let mut occupants = self.occupants(&rows, &answers)?;
-        for ((key, stored), answer) in rows.into_iter().zip(answers) {
+        let (mut occupants, covered) = self.occupants(&rows, &answers)?;
+        let next = rows.get(covered).map(|(key, _)| key.clone()).or(next);
+        for ((key, stored), answer) in rows.into_iter().zip(answers).take(covered) {
             header.advance(&from, Some(&key::successor(&key)));
-            occupants.remove(&key);
             if !self.repair_record(header, cursor, (&key, stored), &answer, &mut occupants)? {
                 return Ok(Some(key));
             }

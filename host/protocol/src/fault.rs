@@ -49,6 +49,21 @@ pub enum Cause {
     NoRoom,
 }
 
+impl Cause {
+    /// This cause, if an error with this code can have it. A guest's error may end with a user's
+    /// text, which must not be able to give it one.
+    fn within(self, code: Code) -> Cause {
+        let own = match self {
+            Cause::Other => return self,
+            Cause::CommandTimeLimit | Cause::ProcedureTimeLimit | Cause::NoAnswer => Code::Timeout,
+            Cause::Damage => Code::TryAgain,
+            Cause::Refilling => Code::ClusterDown,
+            Cause::NoRoom => Code::Oom,
+        };
+        if code == own { self } else { Cause::Other }
+    }
+}
+
 /// A failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault<'a> {
@@ -82,9 +97,10 @@ impl<'a> Fault<'a> {
         Fault { effect, ..self }
     }
 
-    /// Sets the cause.
+    /// Sets the cause, if it is one of this code.
     #[must_use]
     pub fn with_cause(self, cause: Cause) -> Fault<'a> {
+        let cause = cause.within(self.code);
         Fault { cause, ..self }
     }
 
@@ -126,7 +142,6 @@ impl<'a> Fault<'a> {
     /// Whether a write's idempotency token does not keep this error, because it is not the guest's
     /// answer. A retry with that token may then apply the write.
     pub fn is_unkept(&self) -> bool {
-        use Code::{Diverged, GuestTrap, Oom, Timeout};
-        self.is_unanswered() || matches!(self.code, Diverged | GuestTrap | Oom | Timeout)
+        self.is_unanswered() || !self.code.row().is_kept
     }
 }

@@ -23,9 +23,9 @@ use vnode_protocol::app::additions::Additions;
 use vnode_protocol::app::evolution::Evolution;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::entities::shared;
-use vnode_ring::Rollout;
 use vnode_ring::rollout::guard::{Distance, Example, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
+use vnode_ring::{Release, Rollout};
 use vnode_wasm::GuestError;
 
 use self::undo::UndoLog;
@@ -86,6 +86,8 @@ pub(crate) enum Role {
 /// guarded rollout.
 pub struct Guard {
     rollout: u64,
+    /// The old version.
+    from: Release,
     /// The digest of the new version.
     version: String,
     /// The role of each command, by command number.
@@ -152,7 +154,8 @@ impl Guard {
             let name = spec.map(|spec| spec.name.clone()).unwrap_or_default();
             // Each version fills its own indexes.
             let is_expected = expected.has(&name) || shared::is_command(&name);
-            let role = match (comparable, is_expected) {
+            // The old version's repair would count as done, and leave the tables as it needs them.
+            let role = match (comparable && name != shared::FILL, is_expected) {
                 (false, _) => Role::New,
                 (true, true) => Role::Declared,
                 (true, false) => Role::Compared,
@@ -170,6 +173,7 @@ impl Guard {
         let sensitive = policies.filter(|(_, policy)| policy.is_sensitive);
         Guard {
             rollout,
+            from: old.guest.release(),
             version: new.guest.digest().into(),
             settles: new.guest.settles(),
             sensitive: sensitive.map(|(name, _)| name.clone()).collect(),
@@ -191,6 +195,11 @@ impl Guard {
     /// The id of the guarded rollout.
     pub fn rollout(&self) -> u64 {
         self.rollout
+    }
+
+    /// The old version, whose values a restore brings back.
+    pub fn old_version(&self) -> &Release {
+        &self.from
     }
 
     /// Whether its rollout has brought the version that a later one replaces.

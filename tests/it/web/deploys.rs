@@ -227,8 +227,23 @@ fn the_writes_of_a_version_can_be_restored_after_later_deploys_have_failed() {
     assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
     assert_eq!(client.run("BALANCE changed"), Reply::Int(11));
 
-    // Finalizing gives up the record.
+    // Only a return takes writes back.
     deploy(node, "clerk-two", "");
+    assert_eq!(client.run("DOUBLE changed"), Reply::Int(22));
+    deploy(node, "clerk-two", "config.A = 1");
+    let serving = rollout(node, "clerk")["to"]["digest"].clone();
+    let stay = [
+        "guest",
+        "rollback",
+        "clerk",
+        "--restore",
+        "--to",
+        serving.as_str().unwrap(),
+    ];
+    node.refuses(&stay, &["only after a return"]);
+    assert_eq!(client.run("BALANCE changed"), Reply::Int(22));
+
+    // Finalizing gives up the record.
     assert_eq!(client.run("DOUBLE undone"), Reply::Int(10));
     host(node, "guest finalize clerk");
     node.refuses(

@@ -80,7 +80,7 @@ GET "/v1/services/{service}/rollouts/replaced/writes" needs Service(Read);
 fn list_replaced_writes(service) -> Writes {
     200: "The keys",
     404: "The service has had no rollout, or no node has a record of those writes",
-    409: "The last rollout is not done",
+    409: "The last rollout is not done, or is no return to the version before that one",
 }
 
 /// Restore the keys that the version which the last rollout has replaced wrote
@@ -90,7 +90,7 @@ POST "/v1/services/{service}/rollouts/replaced/restore" needs Service(Deploy);
 fn restore_replaced_writes(service) -> Writes {
     200: "The keys that were restored, and those that were not",
     404: "The service has had no rollout, or no node has a record of those writes",
-    409: "The last rollout is not done",
+    409: "The last rollout is not done, or is no return to the version before that one",
 }
 
 /// Compare the two guest versions of the current or last rollout

@@ -51,6 +51,9 @@ pub struct Row {
     pub retry: Retry,
     /// What the request has changed, unless the place that fails knows better.
     pub effect: Effect,
+    /// Whether an idempotency token stores such an error as its write's reply. It never stores one
+    /// that invites a retry.
+    pub is_kept: bool,
     /// What an end user sees.
     pub exposure: Exposure,
     /// The admin API's advice when a command fails with it. Without one, that API takes the error
@@ -68,6 +71,7 @@ const OF_GUEST: Row = Row {
     status: 400,
     retry: Retry::Never,
     effect: Effect::NoneInPart,
+    is_kept: true,
     exposure: Exposure::Own,
     hint: None,
     meaning: "the guest has refused the command",
@@ -138,6 +142,7 @@ codes! {
         status: 503,
         retry: Retry::AfterFailover,
         effect: Effect::Unknown,
+        is_kept: false,
         exposure: UNAVAILABLE,
         hint: Some(TOO_FEW_REPLICAS),
         meaning: "too few replicas for the quorum",
@@ -170,6 +175,7 @@ codes! {
         status: 504,
         retry: Retry::IfRepeatable,
         effect: Effect::Unknown,
+        is_kept: false,
         exposure: Exposure::Timeout,
         hint: Some("the command may have run; repeat it with the same Idempotency-Key, or else \
                     check its effect before sending it again"),
@@ -181,6 +187,7 @@ codes! {
     Oom => Row {
         word: "OOM",
         status: 507,
+        is_kept: false,
         exposure: Exposure::Fixed(507, "the service has run out of storage"),
         hint: Some("delete keys, add nodes, or raise the limit that the error names"),
         meaning: "the memory store is full, or the service is at its storage quota or \
@@ -200,6 +207,7 @@ codes! {
     GuestTrap => Row {
         word: "GUESTTRAP",
         status: 500,
+        is_kept: false,
         exposure: Exposure::Trap,
         hint: Some("the guest failed; its panic is in the node's log"),
         meaning: "the guest failed",
@@ -227,6 +235,7 @@ codes! {
         word: "DIVERGED",
         status: 409,
         effect: Effect::Unknown,
+        is_kept: false,
         exposure: Exposure::Fixed(
             409,
             "an earlier attempt of this request has taken another course, and its changes stay",

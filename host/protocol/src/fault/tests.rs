@@ -52,6 +52,12 @@ fn data_of_a_later_release_counts_as_the_worst_case() {
     assert_eq!((fault.effect, fault.cause), (Effect::Unknown, Cause::Other));
 }
 
+#[test]
+fn a_users_text_in_a_guests_error_gives_it_no_cause() {
+    let fault = Fault::decode("NOTFOUND", "no product x [effect=none cause=no-room]");
+    assert_eq!(fault.cause, Cause::Other);
+}
+
 proptest! {
     /// The message may be anything, also one that quotes an error with other data.
     #[test]

@@ -46,7 +46,7 @@ fn split(code: Code, text: &str) -> (&str, (Effect, Cause)) {
         let (effect, cause) = data.split_once(" cause=")?;
         let effect = named(effect, &EFFECTS).unwrap_or(Effect::Unknown);
         let cause = named(cause, &CAUSES).unwrap_or(Cause::Other);
-        Some((message, (effect, cause)))
+        Some((message, (effect, cause.within(code))))
     };
     explicit().unwrap_or_else(|| (text, released::infer(code, text)))
 }

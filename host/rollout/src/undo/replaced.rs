@@ -3,20 +3,21 @@
 //! The cluster map has only the last rollout, so a failed deploy removes the one before from it. The
 //! nodes keep that rollout's record, so that a return to the earlier version can still restore keys.
 
-use vnode_ring::Versions;
+use vnode_ring::{Release, Versions};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc;
 
 use crate::RolloutManager;
 
 vnode_runtime::rpc! {
-    /// Requests the id of the rollout that has brought the version which the last one replaces.
-    pub FindReplaced { service: String } -> Option<u64>, tag [250, 21], within rpc::QUICK
+    /// Requests the rollout that has brought the version which the last one replaces: its id, and
+    /// the version before it.
+    pub FindReplaced { service: String } -> Option<(u64, Release)>, tag [250, 21], within rpc::QUICK
 }
 
 impl RolloutManager {
-    /// The id of that rollout, if any live node still has its record.
-    pub async fn replaced_rollout(&self, service: &str) -> Option<u64> {
+    /// That rollout, if any live node still has its record.
+    pub async fn replaced_rollout(&self, service: &str) -> Option<(u64, Release)> {
         let view = self.runtime.view();
         let request = &FindReplaced {
             service: service.to_owned(),
@@ -25,15 +26,16 @@ impl RolloutManager {
         let others = others.filter(|node| *node != view.me() && view.is_up(node));
         let calls = others.map(|node| rpc::call(&self.runtime, node, request));
         let found = join_all(calls.collect()).await.into_iter().flatten();
-        found.chain([self.replaced_rollout_here(service)]).max()?
+        let found = found.chain([self.replaced_rollout_here(service)]);
+        found.flatten().max_by_key(|(id, _)| *id)
     }
 
     /// Answers [`FindReplaced`].
-    pub fn replaced_rollout_here(&self, service: &str) -> Option<u64> {
+    pub fn replaced_rollout_here(&self, service: &str) -> Option<(u64, Release)> {
         let view = self.runtime.view();
         let versions = view.map().versions().get(service);
         let last = versions.and_then(Versions::rollout)?;
         let guard = self.runtime.registry.service(service)?.guard_before(last)?;
-        Some(guard.rollout())
+        Some((guard.rollout(), guard.old_version().clone()))
     }
 }

@@ -4,8 +4,9 @@ use axum::Json;
 use axum::extract::{Path, State};
 use vnode::service::Service;
 use vnode_api::rollout as api;
-use vnode_ring::Stage;
 use vnode_ring::service::Guarding;
+use vnode_ring::{Release, Stage};
+use vnode_wasm::tables::DeployNotes;
 
 use super::body::IgnoredBody;
 use super::problem::Problem;
@@ -72,11 +73,33 @@ async fn replaced_writes(node: &Shared, name: &str, restore: bool) -> Result<api
         let detail = format!("{replaced} has not been replaced; nothing was changed");
         return Err(Problem::conflict(detail).hint("`host guest show` shows the last rollout"));
     }
-    let id = node.rollouts().replaced_rollout(service.name()).await;
-    let id = id.ok_or_else(|| {
+    let found = node.rollouts().replaced_rollout(service.name()).await;
+    let (id, before) = found.ok_or_else(|| {
         let detail = format!("no node has a record of the writes of {replaced}");
         Problem::not_found(detail)
             .hint("only a guarded rollout has one, until it is finalized or the nodes restart")
     })?;
-    unchecked_writes(node, &service, id, restore).await
+    if !is_same_build(node, &before, &last.to).await {
+        let detail = format!(
+            "the writes of {replaced} can be restored only after a return to version {}, which \
+             served before it; no key was changed",
+            before.version
+        );
+        return Err(Problem::conflict(detail).hint("`host guest show` lists the versions"));
+    }
+    let mut writes = unchecked_writes(node, &service, id, restore).await?;
+    if restore || !writes.kept.is_empty() {
+        let gap =
+            format!("the writes of {replaced} were recorded only until the next deploy began");
+        writes.gaps.push(gap);
+    }
+    Ok(writes)
+}
+
+/// A version that has returned has other notes on its tables, and so another digest.
+async fn is_same_build(node: &Shared, one: &Release, other: &Release) -> bool {
+    let bytes = |release| node.rollouts().component_bytes(release);
+    one.digest == other.digest
+        || matches!((bytes(one).await, bytes(other).await), (Ok(one), Ok(other))
+            if DeployNotes::strip(&one) == DeployNotes::strip(&other))
 }

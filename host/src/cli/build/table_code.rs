@@ -50,9 +50,19 @@ fn inputs(project: &Path, component: &Path) -> Option<Vec<Vec<u8>>> {
     let compiler = Command::new("rustc").arg("--version").output().ok()?;
     let mut inputs = vec![used.code.into(), manifests(&project)?, compiler.stdout];
     for file in others {
-        inputs.push(fs::read(file).ok()?);
+        let bytes = fs::read(&file).ok()?;
+        if may_read_settings(&file, &bytes) {
+            return None;
+        }
+        inputs.push(bytes);
     }
     Some(inputs)
+}
+
+/// Whether a file of another local crate than the SDK could pass a setting on to a table.
+fn may_read_settings(file: &Path, bytes: &[u8]) -> bool {
+    let is_of_sdk = file.iter().any(|part| part == "sdk" || part == "guest-sdk");
+    !is_of_sdk && has_extension(file, &["rs"]) && String::from_utf8_lossy(bytes).contains("config")
 }
 
 fn has_extension(file: &Path, extensions: &[&str]) -> bool {

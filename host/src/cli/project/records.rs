@@ -112,8 +112,10 @@ pub(super) fn require_way_back(check: &RecordCheck) -> Result<(), Failure> {
          records back in a rollback",
         check.moved_tables.join(", ")
     );
-    Err(Failure::refused(one_line(&what))
-        .next("nothing was changed; first deploy with the current SDK and the present keys"))
+    Err(Failure::refused(one_line(&what)).next(
+        "nothing was changed; first deploy with the current SDK and the present keys, or use \
+         `host guest upgrade`, which moves the records without a way back",
+    ))
 }
 
 /// Why a deploy without `--force` stops after this check, if it does.

@@ -326,16 +326,17 @@ impl Deploy<'_> {
                 Err(error) => warn(&format!("the return is not finalized: {error}")),
             }
         }
-        let service = self.service;
-        report.writes = match self.restore {
-            true => Some(
-                self.client
-                    .fetch(routes::restore_replaced_writes(service))?,
-            ),
-            false => self
-                .client
-                .fetch(routes::list_replaced_writes(service))
-                .ok(),
+        let writes = match self.restore {
+            true => routes::restore_replaced_writes(self.service),
+            false => routes::list_replaced_writes(self.service),
+        };
+        report.writes = match self.client.fetch(writes) {
+            Err(error) if self.restore => {
+                let (service, why) = (self.service, explain(&error.into()).what);
+                let what = format!("{service} has returned, but its keys are not restored: {why}");
+                bail!(Failure::new(what).next("`host status` shows the repair of its indexes"));
+            }
+            writes => writes.ok(),
         };
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! The retry runs the procedure again, with the time and the seed of the first attempt. The tokens
 //! of its writes derive from that seed, so each write that has happened returns its stored reply.
-//! A write whose arguments have changed meanwhile fails with `IDREUSED`.
+//! A write whose arguments have changed meanwhile fails with `DIVERGED`.
 
 use vnode::Serial;
 use vnode::failure::Failure;

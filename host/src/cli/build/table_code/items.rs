@@ -9,6 +9,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// Code that mentions one of these may depend on the service's settings or the build's environment.
 const UNKNOWN_INPUTS: [&str; 3] = ["config", "env", "option_env"];
+/// `#[serde(with = "module")]` calls these without naming them.
+const IMPLIED: [&str; 2] = ["serialize", "deserialize"];
 const EMBEDDING_MACROS: [&str; 2] = ["include_bytes", "include_str"];
 /// The words that tell what an item is.
 const KEYWORDS: [&str; 11] = [
@@ -56,6 +58,7 @@ pub(super) fn used_by_tables(sources: &[(String, String)]) -> Option<Used> {
         _ => None,
     }));
     let (mut names, mut statics) = (names_in(&lists), Names::new());
+    names.extend(IMPLIED.map(String::from));
     let (mut used, mut unused) = (Vec::new(), Vec::from_iter(items.iter().enumerate()));
     loop {
         let is_used = |(_, item): &mut (usize, &Item)| {
@@ -147,13 +150,13 @@ fn classify(tokens: &[TokenTree], place: &str, items: &mut Vec<Item>) {
         Some(("impl", _)) => Kind::TraitImpl(names_in(header)),
         Some(("static", Some(name))) => Kind::Static(name.to_string()),
         Some(("use" | "mod", _)) => {
-            // An import changes what a name means. Only an alias leads to another name.
-            mentions = aliased(tokens);
+            // An import changes what a name means. Other code names what it imports.
+            mentions = hidden_by_import(tokens);
             Kind::Always
         }
         // A function that implements a trait inside it does so for all code.
         Some(_) if implements_trait(last) => Kind::Always,
-        Some((word, Some(name))) if word != "trait" && !is_word(name, "_") => {
+        Some((word, Some(name))) if !matches!(word, "trait" | "type") && !is_word(name, "_") => {
             Kind::Named(name.to_string())
         }
         _ => Kind::Always,
@@ -217,6 +220,8 @@ fn names_in(tokens: &[TokenTree]) -> Names {
             other => {
                 let text = other.to_string();
                 let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+                // The width in `{id:0WIDTH$}` follows a digit.
+                let words = words.map(|word| word.trim_start_matches(char::is_numeric));
                 names.extend(words.map(String::from));
                 names.insert(text);
             }
@@ -225,14 +230,14 @@ fn names_in(tokens: &[TokenTree]) -> Names {
     names
 }
 
-/// The names that an import renames.
-fn aliased(tokens: &[TokenTree]) -> Names {
+/// The names that code need not repeat after an import: those that it renames, and its paths.
+fn hidden_by_import(tokens: &[TokenTree]) -> Names {
     let pairs = tokens.iter().zip(tokens.iter().skip(1));
-    let renamed = pairs.filter(|(_, next)| is_word(next, "as"));
-    let mut names = Names::from_iter(renamed.map(|(name, _)| name.to_string()));
+    let hidden = pairs.filter(|(_, next)| is_word(next, "as") || is_punct(next, ':'));
+    let mut names = Names::from_iter(hidden.map(|(name, _)| name.to_string()));
     for token in tokens {
         if let TokenTree::Group(group) = token {
-            names.extend(aliased(&Vec::from_iter(group.stream())));
+            names.extend(hidden_by_import(&Vec::from_iter(group.stream())));
         }
     }
     names
@@ -330,8 +335,27 @@ mod tests {
     }
 
     #[test]
+    fn what_a_table_uses_without_naming_it_counts() {
+        for source in [
+            r#"struct Book(#[serde(with = "cents")] u8); mod cents { fn deserialize() { 17 } }"#,
+            r#"impl Record for Book { fn key() { format!("{id:0WIDTH$}") } } const WIDTH: u8 = 17;"#,
+            "use Genre::*; enum Genre { Poetry = 17 } impl Record for Book { const A: u8 = Poetry; }",
+            "type Row = Book; impl Record for Row { fn key() { 17 } }",
+        ] {
+            let code = |number| {
+                let source = format!("{source} struct Book; app! {{ indexes![Book] }}");
+                used_by_tables(&[("lib.rs".into(), source.replace("17", number))])
+                    .unwrap()
+                    .code
+            };
+            assert_ne!(code("17"), code("18"), "{source}");
+        }
+    }
+
+    #[test]
     fn it_is_unknown_if_a_table_may_read_the_settings() {
         assert_eq!(code_after("1815", "config::get(\"year\")"), None);
+        assert_eq!(code_after("use text", "use config::parse; use text"), None);
         assert_eq!(code_after("indexes![Book]", "TABLES"), None);
         assert!(code_after("\"welcome\"", "config::get(\"greeting\")").is_some());
     }

@@ -1,6 +1,6 @@
 //! Performs the tasks of a [`Commit`], which decides how a transaction applies once.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use vnode::atomic::Once;
 use vnode::failure::Failure;
@@ -44,6 +44,18 @@ async fn agree_on_home(ranges: &Ranges, token: Token, proposed: u64) -> Result<u
     .await?;
     let home = String::from_utf8_lossy(&first).trim_end().parse().ok();
     home.ok_or_else(once::reused)
+}
+
+/// Notes a possible write when it is dropped, as it is if a limit stops the procedure meanwhile.
+struct InFlight<'a> {
+    has_written: &'a AtomicBool,
+    may_have_committed: bool,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.has_written.fetch_or(self.may_have_committed, Relaxed);
+    }
 }
 
 fn answer_of(outcome: Result<Outcome, Failure>) -> Answer {
@@ -128,13 +140,17 @@ impl Calls<'_> {
             Box::pin(self.anchor(transaction, place, note)).await?;
         }
         let writes = transaction.commands.iter().any(|one| one.writes);
+        let mut in_flight = InFlight {
+            has_written: self.has_written,
+            may_have_committed: writes,
+        };
         let committed = match self.liveness {
             Liveness::Step(step) if writes => step.writer.commit(transaction).await,
             _ => transaction.commit().await,
         };
-        committed.inspect_err(|failure| {
-            (self.has_written).fetch_or(writes && failure.fault().is_lost(), Relaxed);
-        })
+        let is_lost = |failure: &Failure| failure.fault().is_lost();
+        in_flight.may_have_committed &= committed.as_ref().is_err_and(is_lost);
+        committed
     }
 
     /// Makes an error the outcome of an earlier transaction, unless that has one.
