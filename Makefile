@@ -36,7 +36,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
 
 .PHONY: run build guests host faults test test-all slow compile lint check-pure unit simulate conformance-guests
 .PHONY: plain-guests app-guests sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
-.PHONY: scale bench measure costs costs-baseline pgo dist dist-check install-check clean
+.PHONY: forum forum-in-rust scale bench measure costs costs-baseline pgo dist dist-check install-check clean
 .PHONY: check check-changes times macos-check workflow-check
 
 run: plain-guests
@@ -52,7 +52,8 @@ guests: plain-guests app-guests
 
 plain-guests: BUILT = $(GUESTS)
 app-guests: BUILT = $(APPS)
-plain-guests app-guests: target/.wasm-targets
+forum-in-rust: BUILT = forum
+plain-guests app-guests forum-in-rust: target/.wasm-targets
 	@echo "== guests: $(BUILT)"
 	@$(GUEST_CARGO) build $(GUEST_FLAGS) $(addprefix -p ,$(BUILT))
 	@mkdir -p $(OUT)
@@ -61,6 +62,11 @@ plain-guests app-guests: target/.wasm-targets
 	  named=$(OUT)/$${guest%-guest}.wasm; \
 	  cmp -s $$built $$named || cp $$built $$named || exit; \
 	done
+
+# The application of the benchmark `forum`, in each language.
+forum: forum-in-rust
+	@cp $(OUT)/forum.wasm $(OUT)/forum-rust.wasm
+	@tests/conformance/build-guests.sh forum
 
 host: guests
 	@echo "== host, fully optimised"
@@ -127,7 +133,7 @@ ifeq ($(CLIPPY_IN_BUILD),)
 	@$(CARGO) clippy $(TESTED) --all-targets -- -D warnings
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 endif
-	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS)) -- -D warnings
+	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) $(addprefix -p ,$(GUESTS) $(APPS) forum) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
 	@shellcheck $(wildcard .ci/* tests/*.sh tests/clients/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/libraries/typescript/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
 
@@ -248,15 +254,15 @@ bench: guests conformance-guests target/dist/host
 	@$(RUNNER) durable defaults start platforms overload
 
 # Runs the scenarios in ARGS, for example: make measure ARGS='durable --rows "three SET"'.
-measure: guests
+measure: guests $(if $(findstring forum,$(ARGS)),forum)
 	@$(RUNNER) $(ARGS)
 
 # Fails if a command costs over 3 % more than host/benches/costs.txt says. It measures a build
 # without PGO, whose code would depend on the training run.
-costs: host
+costs: host forum
 	@$(RUNNER) costs --host target/release/host $(ARGS)
 
-costs-baseline: host
+costs-baseline: host forum
 	@$(RUNNER) costs --host target/release/host --record $(ARGS)
 
 # Builds target/dist/host with a freshly trained profile, even if no source has changed.

@@ -14,6 +14,7 @@ __all__ = ["Batch", "Service", "Vnode"]
 if "app" in program.FEATURES:
     from vnode._exports.procedures import App as App
     from vnode._exports.procedures import Signatures as Signatures
+    from vnode._exports.text import Text as Text
     from vnode._exports.workflows import Workflows as Workflows
 if "migration" in program.FEATURES:
     from vnode._exports.migration import Migration as Migration

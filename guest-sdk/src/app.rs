@@ -57,7 +57,7 @@ use crate::{Error, Reply, Result};
 
 /// Everything that a web application usually needs.
 pub mod prelude {
-    pub use super::{App, Entity};
+    pub use super::{App, CommandRoute, Entity};
     pub use crate::procedure::{Pending, atomic, consistent, join, join_all};
     pub use crate::table::{
         AnyIndex, AnySharedIndex, Index, Page, Record, SharedIndex, SharedPage, Table,
@@ -92,6 +92,7 @@ pub struct App {
     workflows: &'static [&'static [Workflow]],
     policies: &'static [Policy],
     pub(crate) routes: &'static [Route],
+    pub(crate) command_routes: &'static [CommandRoute],
     pub(crate) files: &'static [(&'static str, &'static [u8])],
     statuses: &'static [(&'static str, u16)],
     pub(crate) error_page: Option<fn(&Error, u16) -> Result<Response>>,
@@ -120,6 +121,7 @@ impl App {
             workflows: &[],
             policies: &[],
             routes: &[],
+            command_routes: &[],
             files: &[],
             statuses: &[],
             error_page: None,
@@ -157,6 +159,14 @@ impl App {
     /// Sets the routes, as listed by [`routes!`](crate::routes).
     pub const fn routes(self, routes: &'static [Route]) -> App {
         App { routes, ..self }
+    }
+
+    /// Sets the routes that lead straight to a command. They need host 0.1.4.
+    pub const fn command_routes(self, command_routes: &'static [CommandRoute]) -> App {
+        App {
+            command_routes,
+            ..self
+        }
     }
 
     /// Static files that are part of the component, such as
@@ -330,6 +340,42 @@ pub struct Route {
     pub upload: Option<Upload>,
     #[doc(hidden)]
     pub types: Option<types::Describe>,
+}
+
+/// A route that the host serves with one command of an entity, and no handler.
+///
+/// The command's arguments come from the path, and then from the query of a `GET` or `DELETE`, or
+/// else from the members of the JSON body. The one parameter of the path that the command lacks is
+/// the entity's id. The response is the reply in JSON. Only a real node serves such a route, and
+/// not [`TestVnode`](crate::testing::TestVnode).
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct CommandRoute {
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) command: &'static str,
+    pub(crate) is_anonymous: bool,
+}
+
+impl CommandRoute {
+    /// A route for signed-in users, such as `("POST", "/boards/{board}/posts", "ADD_POST")`.
+    pub const fn new(method: &'static str, path: &'static str, command: &'static str) -> Self {
+        CommandRoute {
+            method,
+            path,
+            command,
+            is_anonymous: false,
+        }
+    }
+
+    /// The route needs no signed-in user.
+    pub const fn for_anyone(self) -> Self {
+        let is_anonymous = true;
+        CommandRoute {
+            is_anonymous,
+            ..self
+        }
+    }
 }
 
 /// Marks a route that streams its request's body.

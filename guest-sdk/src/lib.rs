@@ -102,7 +102,7 @@ pub mod bindings {
          include vnode:host/guest-effects@0.1.0; import vnode:host/keyspace@0.1.0; \
          import vnode:host/operations@0.1.0; \
          import vnode:host/outbound@0.1.0; import vnode:host/request@0.1.0; \
-         import vnode:host/tables@0.1.0; }",
+         import vnode:host/tables@0.1.0; import vnode:host/usage@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,
         pub_export_macro: true,

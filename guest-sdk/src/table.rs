@@ -32,6 +32,8 @@ mod definition;
 mod index;
 mod key;
 mod query;
+mod reader;
+mod selection;
 mod shared;
 
 use std::marker::PhantomData;
@@ -44,6 +46,7 @@ pub use self::index::{AnyIndex, Index};
 pub use self::key::SortKey;
 use self::key::encode;
 pub use self::query::{Page, Query};
+pub use self::reader::{ReaderQuery, TableReader};
 #[doc(hidden)]
 pub use self::shared::commands::{Indexed, IndexedTables};
 pub use self::shared::{AnySharedIndex, Found, SharedIndex, SharedPage, SharedQuery};

@@ -72,6 +72,12 @@ pub trait Vnode: Default {
     #[cfg(feature = "app")]
     const APP: crate::app::App = crate::app::App::NONE;
 
+    /// Whether `APP` runs all commands. Those cannot see the context, so the host knows all that
+    /// their replies depend on.
+    #[cfg(feature = "app")]
+    #[doc(hidden)]
+    const IS_ONLY_APP: bool = false;
+
     /// Runs one command as a transaction. Its writes are committed atomically if it returns `Ok`,
     /// and discarded if it returns `Err` or panics.
     ///

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the guests that only tests use, and the examples in Python and TypeScript:
-# build-guests.sh [rust|python|python_extras|javascript|typescript]...
-# The default is the groups in GUEST_GROUPS, or all of them.
+# build-guests.sh [rust|python|python_extras|javascript|typescript|forum]...
+# The default is the groups in GUEST_GROUPS, or all but the benchmarks' forum.
 #
 # They go to target/guests. A guest is built again only when its sources, the contract or the
 # version of its compiler change. What a language needs is installed under target/. Exit code 75
@@ -147,6 +147,14 @@ with_typescript_sdk() {
   echo "== $2 with the TypeScript SDK"
   (cd "$2" && npm run --silent build)
   keep "$1" "$2/target/${1%-typescript}.wasm"
+}
+
+# The application of the benchmark `forum`. The Makefile builds the one in Rust.
+forum() {
+  build typescript
+  with_typescript_sdk forum-typescript host/benches/forum/typescript
+  build python
+  with_python_sdk forum-python host/benches/forum/python
 }
 
 javascript() {

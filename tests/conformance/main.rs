@@ -6,7 +6,8 @@
 //!   affect other services.
 //! - [`sandbox`] covers a guest that tries to use files, sockets and timers.
 //! - [`languages`] runs guests written in Python and JavaScript.
-//! - [`parity`] runs one application in each SDK, and [`relay`] its fetches and streams.
+//! - [`parity`] runs one application in each SDK, [`relay`] its fetches and streams, [`walls`]
+//!   its direct reads and routes to commands, and [`cache`] its cached routes.
 //! - [`corpus`] runs the same cases on a node and in the Rust test kit.
 //! - [`kit`] runs `host check` on correct and faulty guests.
 
@@ -18,6 +19,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod cache;
 mod corpus;
 mod files;
 mod guests;
@@ -32,3 +34,4 @@ mod replies;
 mod roles;
 mod sandbox;
 mod start;
+mod walls;

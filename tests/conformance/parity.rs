@@ -14,6 +14,7 @@ use tests::{Node, Starter, arg, eventually};
 
 use crate::guests::{foreign, rust};
 use crate::relay::relays;
+use crate::{cache, walls};
 
 #[test]
 fn rust_has_every_feature() {
@@ -89,6 +90,8 @@ fn conforms(file: &Path, more: fn(&Node)) {
     app.loops();
     app.requests();
     app.signatures();
+    walls::reads_and_routes(&app.site, &app.as_ada());
+    cache::agrees_on_one_node(&app.node);
     more(&app.node);
 }
 
@@ -407,7 +410,7 @@ impl App {
         let paths = document["paths"].as_object().unwrap().keys();
         let mut paths =
             Vec::from_iter(paths.map(|path| path.trim_start_matches("/_vnode/call/parity/")));
-        paths.retain(|path| !path.starts_with("/relay/"));
+        paths.retain(|path| !path.starts_with("/relay/") && !path.starts_with("/walls/"));
         paths.sort_unstable();
         let public = "/echo/{rest} /hooks/{id} /shelves/{name} /stock/{name} add_book adjust books gamble is_done login measure recall stocks whoami";
         assert_eq!(paths.join(" "), public);

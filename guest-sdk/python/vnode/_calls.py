@@ -14,10 +14,13 @@ from ._operations import Begun, Operations
 from ._runtime import Call, Context
 from ._signature import decode_reply
 from ._tasks import Scope, Signal, Slot, Task, current, without_host
+from ._values import Verbatim
 
 C = TypeVar("C", bound=Call)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
+
+_NO_PROCEDURE = "only a procedure or a route can await a call; a workflow passes it to workflow.step"
 
 in_event_loop: Callable[[Awaitable[Any], "ProcedureRun[Any]"], Awaitable[Any]] | None = None
 """Wraps each procedure of a guest that uses asyncio."""
@@ -64,17 +67,37 @@ class Pending(Deferred[T_co]):
         self.request, self.decode = request, decode
 
     def __await__(self) -> Generator[Signal, None, T_co]:
-        why = "only a procedure or a route can await a call; a workflow passes it to workflow.step"
         running = _runtime.transaction
         if not isinstance(running, _Round):
-            running = yield from current(_Round, why)
+            running = yield from current(_Round, _NO_PROCEDURE)
         _unused.mark_used(self)
         slot = Slot()
         running.calls.append(self.request)
         running.slots.append(slot)
         while slot.result is None:
             yield slot
-        return self.decode(_resp.read(slot.result))
+        return self.decode(_reply_in(slot))
+
+
+class PendingAll(Deferred[list[T]]):
+    """Calls with one decoder. Awaiting them is like `gather`, but needs no task for each."""
+
+    def __init__(self, requests: Sequence[HostCall], decode: Callable[[Any], T]) -> None:
+        self._requests, self._decode = requests, decode
+
+    def __await__(self) -> Generator[Signal, None, list[T]]:
+        running = yield from current(_Round, _NO_PROCEDURE)
+        slots = [Slot() for _ in self._requests]
+        running.calls += self._requests
+        running.slots += slots
+        for slot in slots:
+            while slot.result is None:
+                yield slot
+        return [self._decode(_reply_in(slot)) for slot in slots]
+
+
+def _reply_in(slot: Slot) -> Any:
+    return _resp.read(slot.result or b"") if slot.text is None else Verbatim(slot.text)
 
 
 class Invocation(Pending[T_co], Call):
@@ -133,14 +156,22 @@ class ProcedureRun(Generic[T]):
         self._open: list[Slot] = []
         self._background: list[Task[Any]] = []
 
-    def advance(self, context: Context, results: Sequence[bytes] = ()) -> Requested | None:
-        """Runs a round, given a result or no bytes for all that is open. None is the end."""
+    def advance(self, context: Context, results: Sequence[bytes | str] = ()) -> Requested | None:
+        """Runs a round, given a result or no bytes for all that is open. None is the end.
+
+        The result of a call may also be a reply of the interface `text`.
+        """
         still_open = []
         for at, slot in enumerate(self._open):
-            if results[at]:
-                slot.fill(results[at])
-            else:
+            if not (result := results[at]):
                 still_open.append(slot)
+            elif isinstance(result, bytes):
+                slot.fill(result)
+            elif result[0] == "=":
+                slot.text = result[1:]
+                slot.fill(b"=")
+            else:
+                slot.fill(result[1:].encode("latin-1"))
         running, hooks = _Round(context, self), sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(None, self._close_generator)
         running.run(self.task)

@@ -61,6 +61,10 @@ class Codec(ABC):
         """Converts to a JSON value."""
         return self.load(value)
 
+    def quick_test(self, variable: str) -> str:
+        """An expression that is true only if both conversions return the variable as it is."""
+        return "False"
+
     @abstractmethod
     def schema(self, definitions: Definitions) -> Schema: ...
 
@@ -97,6 +101,9 @@ class Exactly(Codec):
             raise Mismatch(f"expected {self._name}")
         return value
 
+    def quick_test(self, variable: str) -> str:
+        return f"{variable} is None" if self._kind is type(None) else f"type({variable}) is bool"
+
     def schema(self, definitions: Definitions) -> Schema:
         return {"type": self._name}
 
@@ -113,6 +120,9 @@ class Text(Codec):
             except UnicodeEncodeError:
                 raise Mismatch("expected a string without lone surrogates") from None
         return value
+
+    def quick_test(self, variable: str) -> str:
+        return f"type({variable}) is str and {variable}.isascii()"
 
     def schema(self, definitions: Definitions) -> Schema:
         return {"type": "string"}
@@ -166,6 +176,13 @@ class Number(Codec):
             bound = f"least {self._least}" if value < self._least else f"most {self._most}"
             raise Mismatch(f"expected at {bound}")
         return value if self._is_int else float(value)
+
+    def quick_test(self, variable: str) -> str:
+        bounds = (self._least, self._most)
+        if not all(type(one) in (int, float) and math.isfinite(one) for one in bounds):
+            return "False"
+        kind = "int" if self._is_int else "float"
+        return f"type({variable}) is {kind} and {self._least!r} <= {variable} <= {self._most!r}"
 
     def schema(self, definitions: Definitions) -> Schema:
         bounds = {name: one for name, one in vars(self._bounds).items() if one is not None}

@@ -63,6 +63,13 @@ def _of_records(table: "Definition[Any]") -> Schema:
 def _of_call(app: App, name: str, schema_of: Callable[[Codec], Schema]) -> Types:
     signature = app.signatures[name]
     parameters = [(one, schema_of(codec)) for one, codec in signature.parameters]
+    if any(route.command == name for route in app.command_routes):
+        # A request may leave out a parameter that is not the last one.
+        declared = zip(parameters, signature.parameters, signature.defaults, strict=True)
+        for (_, schema), (_, codec), default in declared:
+            with suppress(Mismatch):
+                if default is not inspect.Parameter.empty:
+                    schema["default"] = codec.dump(default)
     if name in app.prefixes:
         prefix = re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", app.prefixes[name])
         parameters.insert(0, ("key", {"type": "string", "pattern": f"^{prefix}"}))

@@ -20,6 +20,7 @@ from typing import (
 from uuid import UUID
 
 from . import _codecs as codecs
+from ._compiled import conversions_of
 from ._codecs import Codec, Mismatch, Within
 from ._pydantic import Validated, is_pydantic
 
@@ -132,6 +133,7 @@ def _record(hint: Any, kind: Any, args: tuple[Any, ...]) -> Codec:
         has_default = field.default is not missing or field.default_factory is not missing
         name = field.name.removesuffix("_")
         record.fields.append(codecs.Field(field.name, name, codec, has_default))
+    vars(record).update(conversions_of(record, kind))
     return record
 
 

@@ -4,7 +4,7 @@ import inspect
 import re
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import parse_qs
 
 from . import _json
@@ -19,6 +19,15 @@ from ._values import Invalid, NotFound, unsigned
 from .web import Request, Response
 
 _NAME_MAX = 32
+
+
+class CommandRoute(NamedTuple):
+    """A route that the host serves with one command."""
+
+    method: str
+    path: str
+    command: str
+    anonymous: bool
 
 
 class Route:

@@ -77,6 +77,7 @@ class Signature:
         self._names = [name for name, _ in self.parameters]
         self._codecs = [codec for _, codec in self.parameters]
         self.result = hinted_codec(function, hints, "return")
+        self.defaults = [one.default for one in declared]
         self._binder = inspect.Signature(declared)
         required = sum(one.default is one.empty for one in declared)
         self._without_default = required

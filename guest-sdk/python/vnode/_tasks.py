@@ -83,6 +83,8 @@ class Slot(Signal):
     """Where the result of one call or step arrives."""
 
     result: bytes | None = None
+    text: str | None = None
+    """The text of a verbatim string, if the host has given that in place of its bytes."""
 
     def fill(self, result: bytes) -> None:
         self.result = result

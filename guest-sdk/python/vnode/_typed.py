@@ -23,6 +23,13 @@ with suppress(ImportError):
     from wit_world.imports import request as request_context
 with suppress(ImportError):
     from . import _typed_tables as tables
+try:
+    from wit_world.imports.usage import note_context as _note_context
+except ImportError:
+
+    def _note_context() -> None:
+        """Only an application has the interface `usage`."""
+
 
 if TYPE_CHECKING:
     from .table._definition import Definition
@@ -32,7 +39,7 @@ T = TypeVar("T")
 
 
 def handle(command: Command, request: types.Command) -> list[types.Node]:
-    _runtime.transaction = _Transaction(request.context)
+    _runtime.transaction = Transaction(request.context.now_ms, request.context.seed)
     try:
         reply = command.run(request.args)
         if type(reply) is int and INT_MIN <= reply <= INT_MAX:
@@ -61,10 +68,21 @@ def _host(function: Callable[[*Ts], T], *args: *Ts) -> T:
         raise Error(refusal.value.message, refusal.value.code) from None
 
 
-class _Transaction:
-    def __init__(self, context: types.Context) -> None:
-        self.now_ms = context.now_ms
-        self.seed = context.seed
+class Transaction:
+    """The running command. The host must learn of each use of its context; see wit/usage.wit."""
+
+    def __init__(self, now_ms: int | str, seed: int | str) -> None:
+        self._now_ms, self._seed = now_ms, seed
+
+    @property
+    def now_ms(self) -> int:
+        _note_context()
+        return int(self._now_ms)
+
+    @property
+    def seed(self) -> int:
+        _note_context()
+        return int(self._seed)
 
     def get(self, key: bytes) -> bytes | None:
         return _host(store.get, key)
@@ -80,7 +98,7 @@ class _Transaction:
     def delete(self, key: bytes) -> bool:
         return _host(store.delete, key)
 
-    def extended(self) -> "_Transaction":
+    def extended(self) -> "Transaction":
         return self
 
     def context(self) -> Context:

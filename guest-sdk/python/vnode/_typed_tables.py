@@ -30,9 +30,9 @@ class HostTable:
     def count_of(self, index: int, value: bytes) -> int:
         return int(self._run(wit.Operation_CountOf((index, value))))
 
-    def query(self, selection: "Selection") -> tuple[list[wit.Row], bytes | None]:
+    def query(self, selection: "Selection") -> tuple[str, bytes | None]:
         page: wit.Page = self._run(wit.Operation_Query(wit.Selection(*selection)))
-        return page.rows, page.rest
+        return page.records, page.rest
 
     def insert(self, record: "Reading") -> None:
         self._run(wit.Operation_Insert(_reading(record)))

@@ -33,7 +33,7 @@ from ._command import Command
 from ._entity import Entity, EntityCommand, Method, Singleton, read, write
 from ._listing import declared_once
 from ._procedure import Procedure, Workflow
-from ._route import Route
+from ._route import CommandRoute, Route
 from ._runtime import Call, command_name
 from ._service import Consistency, Service
 from ._signature import Policy, Signature, Visibility
@@ -130,6 +130,7 @@ class App(Service):
         self.procedures: dict[str, Procedure] = {}
         self.workflows: dict[str, Workflow[...]] = {}
         self.routes: list[Route] = []
+        self.command_routes: list[CommandRoute] = []
         self._tables: list[Definition[Any]] = []
         self.handlers: dict[str, Route] = {}
         """The first route of each handler, by the name of its procedure."""
@@ -284,6 +285,22 @@ class App(Service):
             return function
 
         return declare
+
+    def route_to(
+        self, method: str, path: str, command: Callable[..., object], *, anonymous: bool = False
+    ) -> None:
+        """Declares a route that leads straight to a command of an entity, the fastest kind.
+
+            service.route_to("POST", "/boards/{board}/posts", Board.add_post)
+
+        The command's arguments come from the path, and then from the query of a `GET` or `DELETE`,
+        or else from the members of the JSON body. The one parameter of the path that the command
+        lacks is the entity's id. The response is the reply in JSON.
+        """
+        name = command_name(command)
+        if name not in self.prefixes:
+            raise TypeError(f"the route {method} {path}: {name} is not a command of an entity")
+        self.command_routes.append(CommandRoute(method.upper(), path, name, anonymous))
 
     def error_page(self, page: ErrorPage) -> ErrorPage:
         """Declares the function that answers for a route whose error has a status."""

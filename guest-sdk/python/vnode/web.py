@@ -84,9 +84,13 @@ class Request(_Message):
 
     def cookie(self, name: str) -> str | None:
         """The value of a cookie, as `Response.with_cookie` has set it."""
-        lines = (line for header, line in self.headers if header.lower() == "cookie")
-        pairs = (pair.strip().partition("=") for line in lines for pair in line.split(";"))
-        return next((unquote(value) for one, _, value in pairs if one == name), None)
+        return cookie_in(self.headers, name)
+
+
+def cookie_in(headers: list[tuple[str, str]], name: str) -> str | None:
+    lines = (line for header, line in headers if header.lower() == "cookie")
+    pairs = (pair.strip().partition("=") for line in lines for pair in line.split(";"))
+    return next((unquote(value) for one, _, value in pairs if one == name), None)
 
 
 class Response(_Message):

@@ -7,7 +7,7 @@ use super::{App, Policy};
 use crate::effects::Call;
 use crate::procedure::{Pending, decode_json};
 use crate::store::defer_if_batched;
-use crate::table::{Page, Record, Table};
+use crate::table::{Page, Record, Table, TableReader};
 use crate::{Command, CommandSpec, Error, Reply, Result};
 
 const COMMANDS_MAX: usize = 256;
@@ -28,6 +28,12 @@ pub trait Entity: Sized {
     /// One of the entity's tables. Only the entity's own commands can use it.
     fn table<R: Record>(&self) -> Result<Table<R>> {
         Table::of(self.key())
+    }
+
+    /// Reads one of the entity's tables from a procedure or a route. The table must be in
+    /// [`App::indexes`]. Needs host 0.1.4.
+    fn reader<R: Record>(&self) -> TableReader<R> {
+        TableReader::of(self.key())
     }
 
     /// Lists up to 1000 entities of this type, in no useful order. A page may be short although more

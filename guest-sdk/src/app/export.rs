@@ -22,6 +22,10 @@ impl<E: Export> wit::Guest for E {
         // refuses the guest instead of exposing the internal commands.
         #[cfg(target_family = "wasm")]
         std::hint::black_box(crate::context::now_ms as fn() -> u64);
+        #[cfg(target_family = "wasm")]
+        if E::Vnode::IS_ONLY_APP {
+            crate::bindings::vnode::host::usage::declare();
+        }
         manifest(&E::Vnode::APP)
     }
 
@@ -155,6 +159,13 @@ fn manifest(app: &App) -> wit::Manifest {
             anonymous: route.is_anonymous,
         });
     }
+    let command_routes = app.command_routes.iter().map(|route| wit::Route {
+        method: route.method.into(),
+        path: route.path.into(),
+        procedure: route.command.into(),
+        anonymous: route.is_anonymous,
+    });
+    manifest.routes.extend(command_routes);
     manifest
         .files
         .extend(app.files.iter().map(|(path, content)| wit::File {

@@ -26,6 +26,7 @@ macro_rules! app {
             const NAME: &'static str = $service;
             const CONSISTENCY: $crate::Consistency = $crate::Consistency::Strong;
             const APP: $crate::app::App = $app;
+            const IS_ONLY_APP: bool = true;
             const COMMANDS: &'static [$crate::CommandSpec] = {
                 const ALL: &$crate::app::SpecTable = &<$name as $crate::Vnode>::APP.specs();
                 ALL.as_slice()

@@ -168,11 +168,8 @@ fn selected(selection: wit::Selection) -> Selection {
 }
 
 fn page(page: vnode_tables::Page) -> wit::Page {
-    let rows = page.rows.into_iter();
     wit::Page {
-        rows: rows
-            .map(|(position, json)| wit::Row { position, json })
-            .collect(),
+        records: page.lines(),
         rest: page.rest,
     }
 }

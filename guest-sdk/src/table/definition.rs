@@ -1,20 +1,22 @@
 //! Tells the host what only the guest knows about a table: its declaration, and the key and the
 //! index values of each record. See wit/tables.wit.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use super::key::encode;
 use super::{Record, index, wit};
 use crate::store::defer_if_batched;
-use crate::{Result, json};
+use crate::{Result, json, log};
 
 /// The largest table that the host scans in place of an incomplete index.
 const SCAN_MAX: u32 = 20_000;
 
 /// Reads a stored record. With the position of an index, it gives only that value.
-pub(super) type Reader = fn(&str, Option<u32>) -> wit::Answer;
+pub(crate) type Reader = fn(&str, Option<u32>) -> wit::Answer;
 
 /// A call of the host that takes the answers to its earlier questions.
 type Call<'a> = &'a dyn Fn(&[wit::Answer]) -> Result<wit::Reply, wit::Error>;
@@ -31,11 +33,20 @@ struct Declaration {
 }
 
 pub(super) fn declare<R: Record>() -> String {
+    declaration::<R>(R::RENAMED)
+}
+
+/// A declaration with which the host leaves the stored names of fields.
+pub(super) fn declare_stored<R: Record>() -> String {
+    declaration::<R>(&[])
+}
+
+fn declaration<R: Record>(renamed: &[(&'static str, &'static str)]) -> String {
     let declaration = Declaration {
         name: R::TABLE,
         indexes: R::INDEXES.iter().map(|one| one.definition()).collect(),
         shared: R::SHARED.iter().map(|one| one.name()).collect(),
-        renamed: R::RENAMED.iter().copied().collect(),
+        renamed: renamed.iter().copied().collect(),
         listed: cfg!(target_family = "wasm"),
         scan_max: SCAN_MAX,
     };
@@ -44,6 +55,46 @@ pub(super) fn declare<R: Record>() -> String {
 
 pub(super) fn decode<R: Record>(json: &str) -> Result<R, String> {
     serde_json::from_str(json).map_err(|why| why.to_string())
+}
+
+/// A stored record with the field names of this version.
+pub(super) fn with_current_names<R: Record>(json: &str) -> Cow<'_, str> {
+    if R::RENAMED.is_empty() {
+        return json.into();
+    }
+    let Ok(mut fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) else {
+        return json.into();
+    };
+    let renamed = R::RENAMED.iter();
+    let renamed = Vec::from_iter(renamed.map(|(name, stored)| (*name, fields.remove(*stored))));
+    for (name, value) in renamed {
+        match value {
+            Some(value) => fields.insert(name.into(), value),
+            // Another version may have stored an unrelated field of that name.
+            None => fields.remove(name),
+        };
+    }
+    serde_json::to_string(&fields).unwrap_or_default().into()
+}
+
+/// Decodes the lines of a page. Notes why one does not fit, unless there is a problem already.
+pub(super) fn decode_lines<R>(
+    lines: &str,
+    decode: fn(&str) -> Result<R, String>,
+    problem: &mut Option<String>,
+) -> Vec<R> {
+    let mut note = |why| _ = problem.get_or_insert(why);
+    let lines = lines.split_terminator('\n');
+    lines
+        .filter_map(|line| decode(line).map_err(&mut note).ok())
+        .collect()
+}
+
+pub(super) fn warn_of<R: Record>(problem: Option<String>) {
+    if let Some(why) = problem {
+        let table = R::TABLE;
+        log::warn!("a query has left out a record of {table} that cannot be read: {why}");
+    }
 }
 
 pub(super) fn read<R: Record>(record: &R) -> Result<wit::Reading> {

@@ -8,11 +8,25 @@ use serde::de::DeserializeOwned;
 
 use super::{form, multipart};
 use crate::app_bindings::exports::vnode::host::app::HttpRequest;
+#[cfg(target_family = "wasm")]
+use crate::bindings::vnode::host::usage;
 use crate::{Error, Result, json};
 
 /// An HTTP request. A method that decodes a part of it fails with an error that the client may see.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Request(pub(crate) HttpRequest);
+
+impl std::fmt::Debug for Request {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // The text may become part of a response, which must not be cached for other clients.
+        #[cfg(target_family = "wasm")]
+        {
+            usage::note_headers();
+            usage::note_client();
+        }
+        out.debug_tuple("Request").field(&self.0).finish()
+    }
+}
 
 impl Request {
     /// The HTTP method. It is `GET` for a `HEAD` request.
@@ -27,6 +41,8 @@ impl Request {
 
     /// The client's IP address.
     pub fn client(&self) -> &str {
+        #[cfg(target_family = "wasm")]
+        usage::note_client();
         &self.0.client
     }
 
@@ -47,12 +63,16 @@ impl Request {
 
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
+        #[cfg(target_family = "wasm")]
+        usage::note_header(&name.to_ascii_lowercase());
         super::header(&self.0.headers, name)
     }
 
     /// The value of a cookie, as [`Response::with_cookie`](super::Response::with_cookie) has set
     /// it.
     pub fn cookie(&self, name: &str) -> Option<String> {
+        #[cfg(target_family = "wasm")]
+        usage::note_header("cookie");
         let lines = self
             .0
             .headers

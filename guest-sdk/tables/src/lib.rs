@@ -6,6 +6,7 @@
 //!
 //! - `layout` has the stored rows, `key` the encoding of keys, and `draft` the pending changes.
 //! - `query` reads records, and `numbers` fits its bounds to the stored types.
+//! - [`direct`] answers the command with which procedures read tables.
 //! - `write` changes one record. It uses `entries` for the indexes, `sharing` for the shared ones,
 //!   and `fields` to keep the fields that the guest does not know.
 //! - `fill` completes indexes in steps, and [`repair`] checks whole tables after a deploy.
@@ -16,6 +17,7 @@
 
 pub mod audit;
 mod declaration;
+pub mod direct;
 mod draft;
 mod entries;
 mod fields;

@@ -37,6 +37,22 @@ pub struct Page {
     pub rest: Option<Vec<u8>>,
 }
 
+impl Page {
+    /// The records, each followed by a line feed. JSON needs none inside a record.
+    pub fn lines(&self) -> String {
+        let bytes = self.rows.iter().map(|(_, record)| record.len() + 1).sum();
+        let mut lines = String::with_capacity(bytes);
+        for (_, record) in &self.rows {
+            match record.contains('\n') {
+                true => lines.push_str(&record.replace('\n', " ")),
+                false => lines.push_str(record),
+            }
+            lines.push('\n');
+        }
+        lines
+    }
+}
+
 /// The records that an index would have, by their positions, each with the length of its value.
 pub(crate) type Scanned = BTreeMap<Vec<u8>, (usize, Vec<u8>)>;
 

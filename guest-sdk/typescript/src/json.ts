@@ -22,16 +22,25 @@ export function stringifyExact(value: unknown): string | undefined {
   return `{${members.join()}}`;
 }
 
-/** Equals `stringifyExact`, and is several times faster for a value that JSON can express. */
+function toBase64(this: Uint8Array): string {
+  return btoa(fromBytes(this));
+}
+
+/** Equals `stringifyExact`, and is several times faster for a value that has no `bigint`. */
 export function stringify(value: unknown): string | undefined {
+  // Without this, `JSON.stringify` writes bytes as an object with numbered members.
+  const bytes = Uint8Array.prototype as { toJSON?: () => string };
+  const outer = bytes.toJSON;
+  bytes.toJSON = toBase64;
   try {
-    const json = JSON.stringify(value);
-    // `JSON.stringify` writes bytes as an object with numbered members.
-    if (!json.includes('{"0":') && !json.includes('{}')) return json;
+    return JSON.stringify(value);
   } catch (error) {
     if (/circular/i.test(String(error))) throw error;
+    return stringifyExact(value);
+  } finally {
+    if (outer) bytes.toJSON = outer;
+    else delete bytes.toJSON;
   }
-  return stringifyExact(value);
 }
 
 /** Like `JSON.parse`, but an integer that a `number` would round becomes a `bigint`. */

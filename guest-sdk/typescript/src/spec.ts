@@ -25,6 +25,8 @@ export interface Spec {
   waits: boolean;
   /** Parses the arguments after the name, and runs the handler. */
   run: (words: readonly Binary[]) => Reply;
+  /** Does the same for arguments that are text, and gives a reply of the interface `text`. */
+  runText?: (words: readonly string[]) => string;
 }
 
 export function specOf(name: string, command: Command): Spec {

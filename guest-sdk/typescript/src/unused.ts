@@ -40,11 +40,11 @@ export function warnOfUnused({ calls }: UnusedCalls): void {
 }
 
 /** Runs a command's handler, and warns if that leaves a call unused. */
-export function runCommand<A, T>(command: { run(args: A): T }, args: A): T {
+export function runCommand<A, T>(run: (args: A) => T, args: A): T {
   const unused = {};
   const outer = track(unused);
   try {
-    const value = command.run(args);
+    const value = run(args);
     warnOfUnused(unused);
     return value;
   } finally {

@@ -21,8 +21,8 @@ const FEATURES = [
     module: 'app/application.ts',
     setup: 'promise-globals.ts',
     glue: 'app.ts',
-    imports: ['request'],
-    exports: ['app', 'signatures'],
+    imports: ['request', 'usage'],
+    exports: ['app', 'signatures', 'text'],
   },
   { module: 'app/workflow.ts', glue: 'workflows.ts', imports: ['request'], exports: ['workflows'] },
   {
@@ -39,7 +39,7 @@ const FEATURES = [
   },
 ];
 
-const OPTIONAL_IMPORT = /^vnode:host\/(operations|outbound|request|tables)@/;
+const OPTIONAL_IMPORT = /^vnode:host\/(operations|outbound|request|tables|usage)@/;
 
 /** Takes the guest's bundle. */
 export function worldOf({ code, output: { inputs } }) {

@@ -212,6 +212,8 @@ pub const SETTINGS: &[Setting] = &[
     WEB_PROXIES,
     setting!("web_body_bytes_max", "web-body-bytes-max", "VNODE_WEB_BODY_BYTES_MAX", Bytes<KIB, { 8 * MIB }>, "SIZE", web.body_bytes_max,
         "Largest body of a web request; a larger one gets 413"),
+    setting!("web_cache_bytes_max", "web-cache-bytes-max", "VNODE_WEB_CACHE_BYTES_MAX", Bytes<0, { 16 * GIB }>, "SIZE", web.cache_bytes_max,
+        "Memory for the cached results of routes and procedures; 0 turns the cache off"),
     setting!("web_client_connections_max", "web-client-connections-max", "VNODE_WEB_CLIENT_CONNECTIONS_MAX", Count<1, 1_000_000>, "N", web.client_connections_max,
         "Web connections of one address, and its requests in progress; loopback addresses are \
          exempt unless this or web_client_rate_max is set"),

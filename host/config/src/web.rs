@@ -24,6 +24,8 @@ pub struct Web {
     pub client_connections_max: usize,
     /// The requests per second of one address or one user.
     pub client_rate_max: usize,
+    /// The memory for the cached results of routes and procedures. Zero turns the cache off.
+    pub cache_bytes_max: usize,
 }
 
 impl Default for Web {
@@ -35,6 +37,7 @@ impl Default for Web {
             body_bytes_max: 1 << 20,
             client_connections_max: 256,
             client_rate_max: 1000,
+            cache_bytes_max: 32 << 20,
         }
     }
 }

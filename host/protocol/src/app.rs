@@ -5,6 +5,8 @@ pub mod additions;
 pub mod arguments;
 #[doc(hidden)]
 pub mod atomic;
+#[doc(hidden)]
+pub mod binding;
 pub mod end_user;
 pub mod evolution;
 pub mod files;
@@ -14,6 +16,7 @@ pub mod sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::binding::Binding;
 use self::files::Files;
 use self::pattern::Pattern;
 use crate::descriptor::Descriptor;
@@ -54,15 +57,17 @@ pub struct Policy {
     pub is_sensitive: bool,
 }
 
-/// Hands HTTP requests to a procedure.
+/// Hands HTTP requests to a procedure or a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The HTTP method.
     pub method: String,
     /// The path, relative to the service's mount.
     pub path: Pattern,
-    /// The name of the procedure.
+    /// The name of the procedure or the command.
     pub procedure: String,
+    /// Where a command's arguments come from. [`Manifest::finish`] sets it.
+    pub binding: Option<Binding>,
     /// Whether a request needs no signed-in user.
     pub is_anonymous: bool,
     /// Whether a page of any origin may send the request.
@@ -81,6 +86,7 @@ impl Route {
             method: method.to_owned(),
             path,
             procedure,
+            binding: None,
             is_anonymous,
             is_cross_site,
         }
@@ -115,6 +121,8 @@ pub struct Manifest {
     pub error_routes: Vec<Route>,
     /// Whether the guest imports `operations`, so that its procedures may fetch and stream.
     pub has_operations: bool,
+    /// Whether the guest reports the inputs that it uses, so that its results may be cached.
+    pub reports_usage: bool,
     /// The handlers that stream their request's body, with its maximum size.
     pub uploads: BTreeMap<String, u64>,
     /// The static files.
@@ -223,21 +231,33 @@ impl Manifest {
             return Err(format!("a guest may have at most {ROUTES_MAX} routes"));
         }
         self.routes.sort_by(|a, b| a.path.precedence(&b.path));
-        let mut seen = BTreeSet::new();
-        for route in &self.routes {
-            let is_special = route.is_for_errors() || route.is_catch_all();
-            let why = if !METHODS.contains(&route.method.as_str()) && !is_special {
-                format!("needs one of the methods {}", METHODS.join(", "))
-            } else if !self.procedures.contains(&route.procedure) {
-                format!("names the unknown procedure {:?}", route.procedure)
-            } else if !seen.insert((&route.method, route.path.shape())) {
-                "is declared twice".to_owned()
-            } else {
-                continue;
-            };
-            return Err(format!("the route {:?} {} {why}", route.method, route.path));
+        let (mut seen, mut routes) = (BTreeSet::new(), std::mem::take(&mut self.routes));
+        let invalid =
+            |route: &Route, why| format!("the route {:?} {} {why}", route.method, route.path);
+        for route in &mut routes {
+            route.binding = (self.bind(route, descriptor)).map_err(|why| invalid(route, why))?;
         }
-        (self.error_routes, self.routes) = self.routes.into_iter().partition(Route::is_for_errors);
+        let mut repeated = routes.iter();
+        if let Some(route) = repeated.find(|one| !seen.insert((&one.method, one.path.shape()))) {
+            return Err(invalid(route, "is declared twice".into()));
+        }
+        (self.error_routes, self.routes) = routes.into_iter().partition(Route::is_for_errors);
         Ok(self)
+    }
+
+    /// Validates a route, and returns its binding if it leads to a command.
+    fn bind(&self, route: &Route, descriptor: &Descriptor) -> Result<Option<Binding>, String> {
+        let is_special = route.is_for_errors() || route.is_catch_all();
+        if !METHODS.contains(&route.method.as_str()) && !is_special {
+            return Err(format!("needs one of the methods {}", METHODS.join(", ")));
+        }
+        if self.procedures.contains(&route.procedure) {
+            return Ok(None);
+        }
+        let mut commands = descriptor.commands.iter();
+        match commands.find(|one| one.name == route.procedure && !is_special) {
+            Some(spec) => Binding::of(route, spec, self).map(Some),
+            None => Err(format!("names the unknown procedure {:?}", route.procedure)),
+        }
     }
 }

@@ -273,6 +273,12 @@ impl Replica {
         self.indexes.stamps.of_entity(self.rows.first_dot(), entity)
     }
 
+    /// Makes every entity count as changed.
+    #[doc(hidden)]
+    pub fn forget_entity_stamps(&mut self) {
+        self.indexes.stamps.forget_entities();
+    }
+
     /// Allocates the dot for a version that the caller builds itself.
     pub fn next_dot(&mut self) -> Result<Dot, StoreError> {
         self.rows.next_dot()

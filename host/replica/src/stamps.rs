@@ -66,6 +66,10 @@ impl Stamps {
         self.numbers.clear();
     }
 
+    pub(crate) fn forget_entities(&mut self) {
+        self.numbers.retain(|(_, key), _| *key != ENTITY);
+    }
+
     /// Returns the version that `WATCH` compares for a row, or for its whole tag if `whole_tag` is
     /// set. `dot` must be different each time the replica is opened.
     pub(crate) fn stamp(&mut self, dot: Dot, row: RowKey<'_>, whole_tag: bool) -> Stamp {

@@ -24,6 +24,8 @@ pub(crate) mod read;
 pub mod remote_coverage;
 pub(crate) mod renumber;
 pub mod reply;
+#[doc(hidden)]
+pub mod results;
 pub mod retry;
 pub mod route;
 pub(crate) mod routes;
@@ -50,6 +52,9 @@ pub struct Router {
     /// Set when the node is assembled.
     #[doc(hidden)]
     pub host_commands: OnceLock<host_commands::Handler>,
+    /// The cached results of routes and procedures.
+    #[doc(hidden)]
+    pub results: results::ResultCache,
     views: watch::Sender<Arc<View>>,
     next_id: AtomicU64,
     draining: AtomicBool,
@@ -62,6 +67,7 @@ impl Router {
     pub(crate) fn new(view: Arc<View>, first_id: u64) -> Router {
         Router {
             host_commands: OnceLock::new(),
+            results: results::ResultCache::default(),
             views: watch::Sender::new(view),
             next_id: AtomicU64::new(first_id),
             draining: AtomicBool::new(false),

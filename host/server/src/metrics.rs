@@ -197,6 +197,7 @@ impl Collector for NodeCollector {
         certificates::encode(&self.coordinator.health, out)?;
         access::encode(&self.coordinator.runtime.access.counts, out)?;
         web::encode(&self.coordinator.health, out)?;
+        web::encode_cache(&self.coordinator.runtime.router.results, out)?;
         outbound::encode(&self.coordinator.runtime, out)?;
         effects::encode(&self.coordinator.runtime, out)?;
         transactions::encode(&self.coordinator.runtime, out)?;

@@ -587,6 +587,7 @@ impl Parts {
             ),
         );
         coordinator.runtime.allow_large_requests(&config);
+        (coordinator.runtime.router.results).set_budget(config.web.cache_bytes_max);
         coordinator
             .rollouts
             .open_versions(coordinator.runtime.view().map());

@@ -44,6 +44,19 @@ pub enum Visit {
     Prepare(Part, Rank),
     /// Runs the last part, and commits the transaction.
     Decide(Part, Box<Proposal>),
+    /// Like `Read`, for a result that may be cached. Only a guest that needs host 0.1.4 causes it.
+    ReadForCache(Vec<u8>),
+}
+
+/// Who may get the reply of a read again, for as long as its entity is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Reuse {
+    /// Every caller.
+    Anybody,
+    /// Only the caller that has sent it.
+    SameCaller,
+    /// Nobody.
+    Nobody,
 }
 
 /// What a transaction does in one range.
@@ -143,6 +156,8 @@ pub enum Answer {
     Undecided(bool),
     /// The answer to [`Control::Survey`].
     Survey(Survey),
+    /// The answer to [`Visit::ReadForCache`].
+    ReadForCache(Vec<u8>, Stamp, Reuse),
 }
 
 impl Answer {

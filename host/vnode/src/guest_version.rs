@@ -81,7 +81,9 @@ impl GuestVersion {
                 position: u16::try_from(position).ok()?,
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(
-                    !guest.has_batch() || workflow::serves(guest.manifest(), &spec.name),
+                    !guest.has_batch()
+                        || workflow::serves(guest.manifest(), &spec.name)
+                        || guest.lists_tables() && spec.name == vnode_wasm::tables::READ,
                 ),
                 may_wait: guest.may_wait(&spec.name),
                 is_procedure: guest.manifest().procedures.contains(&spec.name),

@@ -209,7 +209,13 @@ impl GuestRunner {
         let mut started = Ok(());
         self.guest = match self.take_guest() {
             Guest::Ended(state) | Guest::Down { state, .. } => match Instance::start(*state) {
-                Ok(instance) => Guest::Running(Box::new(instance)),
+                Ok(mut instance) => {
+                    // The two versions of a guard must have equal histories in their memories.
+                    if self.candidate.is_none() {
+                        instance.join_pool();
+                    }
+                    Guest::Running(Box::new(instance))
+                }
                 Err(failed) => {
                     let (state, error) = *failed;
                     let why = error.to_string();

@@ -8,8 +8,7 @@ use std::time::Duration;
 use vnode_protocol::trace_context::TraceContext;
 use vnode_replica::tasks::Chain;
 use vnode_store::{Commit, StoreError};
-use vnode_wasm::app::watch_identity;
-use vnode_wasm::{CoveragePage, Done, Refusal};
+use vnode_wasm::{CoveragePage, Done, Refusal, usage};
 
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
@@ -114,7 +113,7 @@ pub(crate) fn invoke(
             }
         }
     };
-    let (done, is_personal) = watch_identity(run);
+    let (done, used) = usage::watch(run);
     set_trace(runner, request, false);
     if is_of_task && let Some(replica) = runner.replica() {
         replica.tasks().lineage.chain = None;
@@ -127,7 +126,7 @@ pub(crate) fn invoke(
         }
     };
     Ok(match trigger {
-        Some(Trigger::Query(_)) if !is_personal => (share(reply), Some(ended)),
+        Some(Trigger::Query(_)) if !used.is_personal => (share(reply), Some(ended)),
         _ if is_timed => {
             let time_ms = runner.service().timeline.time(request.now_ms);
             let timed =

@@ -14,15 +14,16 @@ use crate::imports::Scratch;
 use crate::imports::operations::Collected;
 pub use crate::imports::operations::Operation;
 pub use crate::imports::procedure::Context;
-pub use crate::imports::request::watch_identity;
 pub use crate::optional_exports::app_types::{
     Call, HttpRequest, HttpResponse, Input, Invocation, Step, Token,
 };
 use crate::optional_exports::{
-    AppExport, AppExportIndices, SignaturesExportIndices, WorkflowsExportIndices, app_types as wit,
+    AppExport, AppExportIndices, SignaturesExportIndices, TextExport, TextExportIndices,
+    WorkflowsExportIndices, app_types as wit,
 };
 use crate::{
-    Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal, signatures, workflow,
+    Engine, Guest, GuestError, LoadError, bindings, budget, sanitize_refusal, signatures, text,
+    workflow,
 };
 
 /// A guest's manifest, and its exports if it has procedures or workflows.
@@ -31,6 +32,7 @@ pub(crate) struct App {
     pub(crate) manifest: Manifest,
     exports: Option<AppExportIndices>,
     pub(crate) workflows: Option<WorkflowsExportIndices>,
+    pub(crate) text: Option<TextExportIndices>,
 }
 
 impl App {
@@ -49,6 +51,8 @@ impl App {
             let workflows =
                 has_export(interface::WORKFLOWS).then(|| WorkflowsExportIndices::new(pre));
             app.workflows = workflows.transpose().map_err(types)?;
+            let text = has_export(interface::TEXT).then(|| TextExportIndices::new(pre));
+            app.text = text.transpose().map_err(types)?;
             let typed =
                 has_export(interface::SIGNATURES).then(|| SignaturesExportIndices::new(pre));
             let typed = typed.transpose().map_err(types)?;
@@ -72,6 +76,7 @@ impl App {
                 Ok((manifest, workflows.transpose()?, types.transpose()?))
             });
             let declarations = store.data_mut().collected.declarations.take();
+            let reports_usage = store.data().reports_usage;
             let (manifest, workflows, types) = described.map_err(|error| {
                 let stderr = store.into_data().into_stderr();
                 LoadError::Describe(GuestError::from_wasmtime(&error, stderr))
@@ -82,6 +87,7 @@ impl App {
                 Ok(manifest)
             });
             app.manifest = converted.map_err(LoadError::Invalid)?;
+            app.manifest.reports_usage = reports_usage;
             let declarations = declarations.into_iter().flatten();
             app.manifest.uploads = declarations
                 .filter_map(|(name, one)| Some((name, one.upload?)))
@@ -207,6 +213,7 @@ impl Cursor {
 pub struct ProcedureInstance {
     store: Store<Scratch>,
     exports: AppExport,
+    text: Option<TextExport>,
     reply_limits: ReplyLimits,
 }
 
@@ -221,9 +228,14 @@ impl ProcedureInstance {
         let exports = exports.ok_or_else(|| GuestError::Contract("no procedures".into()))?;
         let mut store = Scratch::for_procedures(guest, hash_seed, budget);
         let instance = guest.scratch().instance_pre().instantiate(&mut store);
-        let exports = instance.and_then(|instance| exports.load(&mut store, &instance));
+        let loaded = instance.and_then(|instance| {
+            let text = (guest.app().text.as_ref()).map(|one| one.load(&mut store, &instance));
+            Ok((exports.load(&mut store, &instance)?, text.transpose()?))
+        });
+        let (exports, text) = loaded.map_err(|error| failure(&mut store, &error))?;
         Ok(ProcedureInstance {
-            exports: exports.map_err(|error| failure(&mut store, &error))?,
+            exports,
+            text,
             store,
             reply_limits: guest.reply_limits(),
         })
@@ -252,7 +264,19 @@ impl ProcedureInstance {
         is_quiet: bool,
     ) -> Result<Progress, GuestError> {
         self.begin_round(cursor.random, is_quiet);
-        let step = (self.exports.vnode_host_app()).call_start(&mut self.store, id, name, input);
+        let (store, text) = (&mut self.store, self.text.as_ref());
+        let called = text.map(TextExport::vnode_host_text).and_then(|exports| {
+            Some(match input {
+                Input::Args(args) => exports.call_start(store, id, &text::call(name, args)?),
+                Input::Request(request) => {
+                    exports.call_start_route(store, id, &text::request(name, request)?)
+                }
+            })
+        });
+        let step = match called {
+            Some(text) => self.decode(id, text)?,
+            None => (self.exports.vnode_host_app()).call_start(&mut self.store, id, name, input),
+        };
         self.end_round(step, cursor)
     }
 
@@ -268,8 +292,26 @@ impl ProcedureInstance {
         is_quiet: bool,
     ) -> Result<Progress, GuestError> {
         self.begin_round(cursor.random, is_quiet);
-        let step = (self.exports.vnode_host_app()).call_resume(&mut self.store, id, results);
+        let exports = self.text.as_ref().filter(|_| !cursor.is_concurrent());
+        let step = match exports.and_then(|exports| Some((exports, text::results(results)?))) {
+            Some((exports, results)) => {
+                let text = (exports.vnode_host_text()).call_resume(&mut self.store, id, &results);
+                self.decode(id, text)?
+            }
+            None => (self.exports.vnode_host_app()).call_resume(&mut self.store, id, results),
+        };
         self.end_round(step, cursor)
+    }
+
+    /// The step for a result of the interface `text`, or the guest's trap.
+    fn decode(
+        &mut self,
+        id: u64,
+        result: wasmtime::Result<String>,
+    ) -> Result<wasmtime::Result<Step>, GuestError> {
+        let text = result.map_err(|error| failure(&mut self.store, &error))?;
+        let fetch = || (self.exports.vnode_host_app()).call_resume(&mut self.store, id, &[]);
+        Ok(text::step(text)?.map_or_else(fetch, Ok))
     }
 
     /// Drops the entered procedure, which is waiting.

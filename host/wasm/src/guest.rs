@@ -29,6 +29,7 @@ use super::declared::Declared;
 use super::engine::{Engine, Limits};
 use super::imports::{self, Scratch};
 use super::instance::Bound;
+use super::lending::Lender;
 use super::migration::Migration;
 use super::state::VnodeState;
 use super::tables::DeployNotes;
@@ -42,6 +43,7 @@ pub mod interface {
     pub(crate) const APP: &str = "vnode:host/app@0.1.0";
     pub(crate) const WORKFLOWS: &str = "vnode:host/workflows@0.1.0";
     pub(crate) const SIGNATURES: &str = "vnode:host/signatures@0.1.0";
+    pub(crate) const TEXT: &str = "vnode:host/text@0.1.0";
     pub(super) const SOURCE: &str = "vnode:host/source@0.1.0";
     pub(super) const OUTBOUND: &str = "vnode:host/outbound@0.1.";
     pub(crate) const OPERATIONS: &str = "vnode:host/operations@0.1.";
@@ -54,7 +56,7 @@ pub mod interface {
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
     pub(super) const TABLES: &str = "vnode:host/tables@0.1.";
-    pub(super) const OFFERED: [&str; 13] = [
+    pub(super) const OFFERED: [&str; 14] = [
         TABLES,
         OPERATIONS,
         SOURCE,
@@ -68,6 +70,7 @@ pub mod interface {
         "vnode:host/types@0.1.",
         "vnode:host/store@0.1.",
         "vnode:host/log@0.1.",
+        "vnode:host/usage@0.1.",
     ];
 }
 
@@ -100,7 +103,7 @@ pub enum LoadError {
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
          vnode:host/operations, vnode:host/source, vnode:host/keyspace, vnode:host/tables, \
-         wasi:config/store and what the standard library needs"
+         vnode:host/usage, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The name of the import.
@@ -173,6 +176,8 @@ pub struct Guest {
     pub(crate) suspended: Arc<crate::workflow::Suspensions>,
     /// The workflows that have failed lately on this node, likewise.
     pub(crate) workflow_failures: Arc<vnode_workflow::failures::Failures>,
+    /// The instances that its vnodes share, likewise.
+    pub(crate) lender: Arc<Lender>,
     digest: String,
     bytes: usize,
     settles: bool,
@@ -253,6 +258,7 @@ impl Guest {
             is_in_strong_service: false,
             suspended: Arc::default(),
             workflow_failures: Arc::default(),
+            lender: Arc::default(),
             limits: Arc::clone(if is_large {
                 engine.large_limits()
             } else {
@@ -297,6 +303,7 @@ impl Guest {
             is_in_strong_service: settings.mode == Mode::Strong,
             suspended: Arc::default(),
             workflow_failures: Arc::default(),
+            lender: Arc::default(),
             ..Guest::clone(origin)
         };
         if guest.descriptor.name != name {
@@ -539,6 +546,10 @@ impl Guest {
                 None => false,
             },
             batch,
+            text: match &self.app.text {
+                Some(exports) => Some(exports.load(&mut *store, instance)?),
+                None => None,
+            },
             lifecycle: match &self.lifecycle {
                 Some(exports) => Some(exports.load(&mut *store, instance)?),
                 None => None,

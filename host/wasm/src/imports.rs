@@ -20,10 +20,13 @@ use wasmtime::component::{HasData, HasSelf, Linker};
 use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
-use super::optional_exports::{self, keyspace_import, operations_import, outbound_import};
+use super::optional_exports::{
+    self, keyspace_import, operations_import, outbound_import, usage_import,
+};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
+use super::usage::{self, Usage};
 use super::wasi::{Stream, WasiState};
 use output::Origin;
 
@@ -43,11 +46,13 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
     outbound_import::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
     optional_exports::tables_import::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
     optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    usage_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)
 }
 
 pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::Result<()> {
     optional_exports::request::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
+    usage_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     operations_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     optional_exports::tables_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     contract::caller::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
@@ -141,6 +146,7 @@ impl contract::store::Host for HostCall<'_> {
         limit: u32,
         projection: Projection,
     ) -> Answer<Page> {
+        usage::note(Usage::VOLATILE);
         self.answer(|state| {
             let mut rows = Vec::new();
             let limit = limit.clamp(1, PAGE_ROWS_MAX) as usize;
@@ -160,10 +166,12 @@ impl contract::store::Host for HostCall<'_> {
     }
 
     fn count(&mut self) -> Answer<u64> {
+        usage::note(Usage::VOLATILE);
         self.answer(|state| state.databases.count(&mut state.txn))
     }
 
     fn get_object(&mut self, key: Vec<u8>) -> Answer<Object> {
+        usage::note(Usage::VOLATILE);
         self.answer_for(&key, |state, row| {
             let (context, values) = state.txn.get_object(row)?;
             let context = match context.is_empty() {
@@ -205,6 +213,7 @@ impl VnodeState {
 
 impl contract::log::Host for VnodeState {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
+        usage::note(Usage::VOLATILE);
         if let Some(origin) = self.log_origin() {
             self.output.line(level, &message, &origin);
         }
@@ -214,14 +223,17 @@ impl contract::log::Host for VnodeState {
 
 impl WasiState for VnodeState {
     fn print(&mut self, stream: Stream, text: &[u8]) {
+        usage::note(Usage::VOLATILE);
         self.output.print(stream, text, self.log_origin());
     }
 
     fn now_ms(&self) -> u64 {
+        usage::note(Usage::VOLATILE);
         self.scope().now_ms
     }
 
     fn random(&mut self) -> u64 {
+        usage::note(Usage::VOLATILE);
         VnodeState::random(self)
     }
 

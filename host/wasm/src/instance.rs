@@ -8,16 +8,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode_protocol::descriptor::server::split_database;
+use vnode_protocol::resp::wire::{self, ReplyLimits};
 use vnode_store::{Commit, StoreError};
+use vnode_tables::direct;
 use wasmtime::Store;
 
 use super::bindings::exports::vnode::host::vnode as exported;
 use super::bindings::vnode::host::types as contract;
 use super::budget;
 use super::command::{CommandRef, Handlers, Lowered, TypedCommand};
+use super::lending::Pool;
 use super::state::{Scope, VnodeState};
+use super::usage::{self, Usage};
 use super::workflow::{self, Workflows};
-use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
+use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply, text};
 
 /// The result of a command that did not trap.
 #[derive(Debug)]
@@ -77,6 +81,11 @@ pub struct Instance {
     uses_effects: bool,
     /// `None` if the guest has no workflows.
     workflows: Option<Box<Workflows>>,
+    lists_tables: bool,
+    /// The shared instances, if those may run this vnode's commands.
+    pool: Option<Arc<Pool>>,
+    /// The memory of the shared instance that has last done so.
+    borrowed_bytes: usize,
 }
 
 /// The exports of one instance.
@@ -87,6 +96,7 @@ pub(super) struct Bound {
     /// commands of any vnode.
     pub(super) serves_any: bool,
     pub(super) lifecycle: Option<optional_exports::LifecycleExport>,
+    pub(super) text: Option<optional_exports::TextExport>,
 }
 
 impl Instance {
@@ -147,6 +157,9 @@ impl Instance {
                 handlers,
                 node: identity.node,
                 uses_effects: guest.uses_effects(),
+                lists_tables: guest.lists_tables(),
+                pool: None,
+                borrowed_bytes: 0,
                 workflows: guest
                     .manifest()
                     .has_workflows()
@@ -161,6 +174,18 @@ impl Instance {
             }
             Err(error) => Err(Box::new((store.into_data(), error))),
         }
+    }
+
+    /// Lets shared instances run this vnode's commands, if the guest allows that. It may start one.
+    #[doc(hidden)]
+    pub fn join_pool(&mut self) {
+        if self.guest.text.is_none() || !self.guest.serves_any {
+            return;
+        }
+        let (state, guest) = (self.store.data(), self.store.data().guest());
+        let pool = guest.lender.pool();
+        pool.replenish(|| Instance::start(state.without_rows(Arc::clone(guest)).ok()?).ok());
+        self.pool = Some(pool);
     }
 
     /// The vnode's state, with its rows and limits.
@@ -198,7 +223,7 @@ impl Instance {
 
     /// The size of the guest's linear memory without the component's data, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.store.data().memory.memory_bytes()
+        (self.store.data().memory.memory_bytes()).max(self.borrowed_bytes)
     }
 
     /// Whether the guest has the batch interface.
@@ -360,15 +385,75 @@ impl Instance {
         if let Some(workflows) = &mut self.workflows
             && workflow::serves(self.store.data().guest().manifest(), command.name)
         {
+            usage::note(Usage::VOLATILE);
             return workflows.serve((self.store.data_mut(), command), budget, out);
         }
         self.state().txn.confinement.set_active(is_confined);
-        let command = Lowered::new(command, self.store.data(), &self.node);
-        let called = call(&mut self.store, budget, 1, |store| {
-            self.handlers.command.call(store, (command,))
-        });
+        let result = match self.lists_tables && command.name == direct::COMMAND {
+            true => self.read_table(command, budget, out),
+            false => self.run_in_guest(command, budget, out),
+        };
         self.state().txn.confinement.set_active(false);
-        let (answer,) = called?;
+        result
+    }
+
+    /// Runs `TABLE.READ`, without the guest if that is possible.
+    #[inline(never)]
+    fn read_table(
+        &mut self,
+        command: &CommandRef<'_>,
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        if let Some(prepared) = self.state().read_table(command.args, out) {
+            return Ok(prepared);
+        }
+        let result = self.run_in_guest(command, budget, out);
+        self.state().learn_table(command.args);
+        result
+    }
+
+    /// Calls the guest in a shared instance if there is one, and else in this one.
+    #[inline]
+    fn run_in_guest(
+        &mut self,
+        command: &CommandRef<'_>,
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        let Some((pool, mut shared)) = self.pool.as_ref().and_then(|one| Some((one, one.lend()?)))
+        else {
+            return self.call_handler(command, budget, out);
+        };
+        self.store.data_mut().trade(shared.instance.state());
+        let result = shared.instance.call_handler(command, budget, out);
+        self.store.data_mut().trade(shared.instance.state());
+        if result.is_ok() {
+            self.borrowed_bytes = shared.instance.memory_bytes();
+            pool.take_back(shared);
+        }
+        result
+    }
+
+    #[inline]
+    fn call_handler(
+        &mut self,
+        command: &CommandRef<'_>,
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        if let Some(exports) = &self.guest.text
+            && let Some(fields) = text::command(command)
+        {
+            let reply = call(&mut self.store, budget, 1, |store| {
+                exports.vnode_host_text().call_handle(store, &fields)
+            })?;
+            return write_text_reply(&reply, self.store.data().reply_bytes_max(), out);
+        }
+        let command = Lowered::new(command, self.store.data(), &self.node);
+        let (answer,) = call(&mut self.store, budget, 1, |store| {
+            self.handlers.command.call(store, (command,))
+        })?;
         let nodes = match answer {
             Ok(nodes) => nodes,
             Err(error) => return refused(error),
@@ -494,4 +579,33 @@ fn call<R>(
 /// a valid one-line error.
 fn refused<T>(error: contract::Error) -> Result<Prepared<T>, GuestError> {
     Ok(Err(super::sanitize_refusal(&error.code, &error.message)))
+}
+
+/// Validates a reply of the interface `text`, and appends it to `out` unless it is an error.
+fn write_text_reply(
+    reply: &str,
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> Result<Prepared<()>, GuestError> {
+    if let Some(error) = reply.strip_prefix('-') {
+        let (code, message) = error.split_once(' ').unwrap_or((error, ""));
+        return Ok(Err(super::sanitize_refusal(code, message)));
+    }
+    let start = out.len();
+    text::reply(reply, out)?;
+    let resp = out.get(start..).unwrap_or_default();
+    if resp.len() > bytes_max {
+        let why = format!("the reply is larger than {bytes_max} bytes (reply_bytes_max)");
+        return Err(GuestError::TooBig(why));
+    }
+    let limits = ReplyLimits {
+        bytes_max,
+        ..ReplyLimits::default()
+    };
+    // An error in RESP3 would leave the command's writes in place.
+    match wire::check(resp, &limits) {
+        Ok(()) if !resp.starts_with(b"-") => Ok(Ok(())),
+        Ok(()) => Err(GuestError::Contract("a reply must not be an error".into())),
+        Err(error) => Err(GuestError::Contract(error.to_string())),
+    }
 }

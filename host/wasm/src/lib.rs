@@ -28,6 +28,7 @@ mod guest;
 mod guest_log;
 mod imports;
 mod instance;
+mod lending;
 mod memory;
 mod migration;
 mod optional_exports;
@@ -41,6 +42,9 @@ mod signatures;
 mod state;
 #[doc(hidden)]
 pub mod tables;
+mod text;
+#[doc(hidden)]
+pub mod usage;
 mod values;
 mod wasi;
 #[doc(hidden)]

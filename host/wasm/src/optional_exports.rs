@@ -14,6 +14,20 @@ mod app {
     });
 }
 
+mod text {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world text-export { export vnode:host/text@0.1.0; }",
+    });
+}
+
+mod usage {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world usage-import { import vnode:host/usage@0.1.0; }",
+    });
+}
+
 mod workflows {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -128,5 +142,7 @@ pub(super) use service::exports::vnode::host::service::Consistency;
 pub(super) use signatures::SignaturesExportIndices;
 pub(super) use signatures::exports::vnode::host::signatures as signature_types;
 pub(super) use tables::vnode::host::tables as tables_import;
+pub(super) use text::{TextExport, TextExportIndices};
+pub(super) use usage::vnode::host::usage as usage_import;
 pub(super) use workflows::exports::vnode::host::workflows as workflow_types;
 pub(super) use workflows::{WorkflowsExport, WorkflowsExportIndices};

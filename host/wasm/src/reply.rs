@@ -9,7 +9,7 @@ use super::{GuestError, sanitize_refusal};
 const RESP3: Protocol = Protocol::Resp3;
 
 /// Deepest nesting of a reply.
-const DEPTH_MAX: usize = 32;
+pub(super) const DEPTH_MAX: usize = 32;
 
 /// Appends `nodes` to `out` as RESP3, and returns the number of top-level values. Fails if the
 /// nodes are malformed or the output exceeds `bytes_max`. If `values` is set, also fails unless

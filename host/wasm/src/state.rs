@@ -151,7 +151,15 @@ impl VnodeState {
     pub fn set_guest(&mut self, guest: Arc<Guest>) {
         self.memory = MemoryLimiter::new(guest.engine(), guest.limits());
         self.tables = None;
+        // The new version may reply differently from the same rows.
+        self.txn.replica.forget_entity_stamps();
         self.txn.values.set_guest(guest);
+    }
+
+    /// Exchanges the states of two instances. Each keeps the count of its own memory.
+    pub(super) fn trade(&mut self, other: &mut VnodeState) {
+        std::mem::swap(self, other);
+        std::mem::swap(&mut self.memory, &mut other.memory);
     }
 
     /// How this service's keys map to the ring.

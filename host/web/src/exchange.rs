@@ -8,6 +8,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use vnode_protocol::app::binding::Binding;
 use vnode_protocol::app::request_options::is_instruction;
 use vnode_protocol::app::{Manifest, Signature};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -185,6 +186,31 @@ pub(crate) fn respond(
             format!(r#"{{"value":{}}}"#, value(reply, manifest)?),
         )),
     }
+}
+
+/// The response of a route that leads straight to a command.
+pub(crate) fn respond_with_value(
+    outcome: Outcome,
+    manifest: &Manifest,
+) -> Result<Response, Refusal> {
+    // An internal command replies with JSON in a verbatim string.
+    if let Outcome::Reply(reply) = &outcome
+        && reply.starts_with(b"=")
+        && let Ok(Value::Verbatim { text, .. }) = Value::parse(reply, &ReplyLimits::default())
+    {
+        return Ok(json_response(StatusCode::OK, text));
+    }
+    Ok(json_response(StatusCode::OK, value(outcome, manifest)?))
+}
+
+/// The decoded query of a request, if the route's command takes arguments from there.
+pub(crate) fn query_pairs(
+    request: &Parts,
+    binding: &Binding,
+) -> Result<Vec<(String, String)>, Refusal> {
+    let query = request.uri.query().filter(|_| !binding.has_body);
+    serde_html_form::from_str(query.unwrap_or_default())
+        .map_err(|_| Refusal::invalid("the query is invalid"))
 }
 
 /// The reply of a procedure or a command, as JSON.

@@ -425,6 +425,13 @@ impl<'a> Handler<'a> {
             None => exchange::read_body(body, settings, ticket).await?,
         };
         self.has_run = true;
+        if let Some(binding) = &route.binding {
+            let query = exchange::query_pairs(self.request, binding)?;
+            let args = binding
+                .arguments(&params, &query, &body)
+                .map_err(Refusal::invalid)?;
+            return self.call_command(site, route, args, caller).await;
+        }
         let response = self.call_route(site, (route, params), body, caller).await?;
         if !names_file(&response) {
             return Ok(response);
@@ -474,6 +481,24 @@ impl<'a> Handler<'a> {
             .await
     }
 
+    /// Serves a route that leads straight to a command.
+    async fn call_command(
+        &mut self,
+        site: &Site,
+        route: &Route,
+        args: Vec<Vec<u8>>,
+        caller: Option<Arc<str>>,
+    ) -> Result<Response, Refusal> {
+        let target = site.command(&self.sites.table, &route.procedure);
+        let (target, input) = (target.ok_or_else(Refusal::not_found)?, Input::Args(args));
+        let token = exchange::idempotency_token(self.request)?;
+        let (invoke, _) = self.admit(target, input, (caller, token))?;
+        let (runtime, trace) = (&self.web.runtime, self.trace());
+        let serving =
+            spans::continuing_untrusted(runtime, trace, procedure::serve(runtime, invoke));
+        exchange::respond_with_value(serving.await, site.manifest())
+    }
+
     async fn run_public(
         &mut self,
         site: &Site,
@@ -508,13 +533,13 @@ impl<'a> Handler<'a> {
         caller
     }
 
-    async fn invoke(
+    /// The call of a request that has arrived completely, and its session.
+    fn admit(
         &mut self,
-        site: &Site,
         target: GuestCommand,
         input: Input,
         (caller, token): (Option<Arc<str>>, Option<Token>),
-    ) -> Result<Response, Refusal> {
+    ) -> Result<(Invoke, Option<Session>), Refusal> {
         // The token may have been revoked while the body arrived.
         let session = self.session.take().filter(|_| caller.is_some());
         session.as_ref().map_or(Ok(()), |one| one.check(self.web))?;
@@ -528,11 +553,21 @@ impl<'a> Handler<'a> {
             liveness: Liveness::None,
             exchange: None,
         };
-        let trace = self
-            .request
-            .headers
-            .get(spans::HEADER)
-            .map(HeaderValue::as_bytes);
+        Ok((invoke, session))
+    }
+
+    fn trace(&self) -> Option<&'a [u8]> {
+        (self.request.headers.get(spans::HEADER)).map(HeaderValue::as_bytes)
+    }
+
+    async fn invoke(
+        &mut self,
+        site: &Site,
+        target: GuestCommand,
+        input: Input,
+        sender: (Option<Arc<str>>, Option<Token>),
+    ) -> Result<Response, Refusal> {
+        let ((invoke, session), trace) = (self.admit(target, input, sender)?, self.trace());
         let (runtime, manifest) = (&self.web.runtime, site.manifest());
         let Some(departure) = self.departure.take_if(|_| manifest.has_operations) else {
             let serving =

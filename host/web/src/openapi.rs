@@ -1,8 +1,11 @@
 //! Describes a service's public calls and routes in OpenAPI 3.1. `host client generate` reads this
 //! document, including the member `x-vnode` of each call.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
-use vnode_protocol::app::{Manifest, Route, Visibility};
+use vnode_protocol::app::binding::Binding;
+use vnode_protocol::app::{Manifest, Route, Signature, Visibility};
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_wasm::Guest;
 
@@ -17,12 +20,16 @@ pub fn describe(service: &str, guest: &Guest, (mount, is_strong): (&Mount, bool)
             paths.insert(path, json!({"post": call(manifest, spec, is_strong)}));
         }
     }
+    let mut schemas = manifest.definitions.clone();
     for route in manifest.routes.iter().filter(|one| !one.is_catch_all()) {
+        let signature = manifest.signatures.get(&route.procedure);
+        let bound = (route.binding.as_ref().zip(signature))
+            .map(|(binding, command)| as_handler(binding, command, &mut schemas));
         let path = format!("{}{}", mount.prefix(), route.path).replace("{*", "{");
         if let Value::Object(methods) = paths.entry(path).or_insert_with(|| json!({})) {
             methods.insert(
                 route.method.to_ascii_lowercase(),
-                self::route(manifest, route),
+                self::route(route, bound.as_ref().or(signature)),
             );
         }
     }
@@ -33,7 +40,7 @@ pub fn describe(service: &str, guest: &Guest, (mount, is_strong): (&Mount, bool)
         "info": {"title": service, "version": guest.descriptor().version},
         "paths": paths,
         "components": {
-            "schemas": manifest.definitions,
+            "schemas": schemas,
             "responses": {"Error": with_json("An error", &object(json!({"error": error})))},
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}},
         },
@@ -109,11 +116,47 @@ fn untyped_parameters(spec: &CommandSpec, count: usize) -> Vec<(String, Value)> 
         .collect()
 }
 
-fn route(manifest: &Manifest, route: &Route) -> Value {
-    let (path, signature) = (
-        route.path.to_string(),
-        manifest.signatures.get(&route.procedure),
-    );
+/// The signature that a handler would have in place of a route's command. The definitions of a
+/// private command's types move to `schemas`.
+fn as_handler(
+    binding: &Binding,
+    command: &Signature,
+    schemas: &mut BTreeMap<String, Value>,
+) -> Signature {
+    let mut publish = |schema: &Value| {
+        let mut schema = schema.clone();
+        if let Some(Value::Object(own)) = schema.as_object_mut().and_then(|one| one.remove("$defs"))
+        {
+            for (name, definition) in own {
+                schemas.entry(name).or_insert(definition);
+            }
+        }
+        schema
+    };
+    let (mut parameters, mut members, mut required) = (Vec::new(), Map::new(), Vec::new());
+    let declared = command.parameters.iter().skip(1).zip(&binding.parameters);
+    for ((name, schema), parameter) in declared.filter(|(_, one)| !one.is_in_path) {
+        let mut schema = publish(schema);
+        if binding.has_body {
+            required.extend(parameter.is_required.then_some(name));
+            members.insert(name.clone(), schema);
+            continue;
+        }
+        if let Some(schema) = schema.as_object_mut().filter(|_| !parameter.is_required) {
+            schema.entry("default").or_insert(Value::Null);
+        }
+        parameters.push((format!("?{name}"), schema));
+    }
+    if !members.is_empty() {
+        let body = json!({"type": "object", "properties": members, "required": required});
+        parameters.push(("body".into(), body));
+    }
+    let reply = publish(&command.reply);
+    Signature { parameters, reply }
+}
+
+fn route(route: &Route, signature: Option<&Signature>) -> Value {
+    let path = route.path.to_string();
     let names = path
         .split('/')
         .filter_map(|one| one.strip_prefix('{')?.strip_suffix('}'));

@@ -4,17 +4,19 @@
 mod baseline;
 mod profile;
 
-use std::cell::OnceCell;
+use std::cell::{LazyCell, OnceCell};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tests::resp::Reply;
+use tests::site::Site;
 
 use self::baseline::{Baseline, Counts};
 use self::profile::Profile;
 use crate::Bench;
 use crate::load::{Session, Target};
 use crate::nodes::Nodes;
+use crate::scenarios::forum::{Forum, NO_CACHE};
 use crate::scenarios::{DEPOSIT, DEPOSIT_IN_HTTP, GET, SET, SIZES, deposit_over_http};
 use crate::system::{self, Process, output, program};
 
@@ -43,6 +45,14 @@ const ROWS: [(&str, &str, &str, u64); 9] = [
     ("causal GET, P16", "kv", GET, 16),
 ];
 
+/// The rows of the forum in TypeScript, which run without the cache.
+const FORUM_ROWS: [&str; 3] = ["read", "list", "write"];
+const FORUM: Forum = Forum {
+    boards: 2,
+    posts: 50,
+    users: 200,
+};
+
 pub(crate) fn run(bench: &Bench) {
     assert!(
         bench.against.is_none(),
@@ -52,6 +62,14 @@ pub(crate) fn run(bench: &Bench) {
     let mut baseline = Baseline::parse(&std::fs::read_to_string(&file).expect("the baseline"));
     let mut risen = Vec::new();
     println!("{}", baseline::header());
+    let mut report = |name: &str, samples: &[Counts]| {
+        if samples.is_empty() {
+            return println!("{name:30} not counted: this machine was slow enough to hedge reads");
+        }
+        println!("{}", baseline.report(name, samples));
+        risen.extend(baseline.risen(name, samples));
+        baseline.record(name, samples);
+    };
     for (size, count) in SIZES {
         let mut counted = None;
         for (name, service, command, pipeline) in ROWS {
@@ -61,20 +79,26 @@ pub(crate) fn run(bench: &Bench) {
             if (command == DEPOSIT_IN_HTTP && count > 1) || !bench.selects(&name) {
                 continue;
             }
-            let counted = counted.get_or_insert_with(|| Counted::start(bench, count));
+            let counted = counted.get_or_insert_with(|| Counted::of_commands(bench, count));
             let target = match command {
                 DEPOSIT_IN_HTTP => deposit_over_http(&counted.nodes),
                 _ => counted.prepare(service, command),
             };
             let hedges = (service, command) == ("kv", GET) && count > 1;
-            let samples = counted.sample(&name, target, pipeline, hedges && !bench.quick);
-            if samples.is_empty() {
-                println!("{name:30} not counted: this machine was slow enough to hedge reads");
-                continue;
-            }
-            println!("{}", baseline.report(&name, &samples));
-            risen.extend(baseline.risen(&name, &samples));
-            baseline.record(&name, &samples);
+            let batches = bench.size(if pipeline == 1 { 4 } else { 8 }, 1);
+            let size = (pipeline, batches * KEYS);
+            report(
+                &name,
+                &counted.sample(&name, target, size, hedges && !bench.quick),
+            );
+        }
+    }
+    let forum = LazyCell::new(|| Counted::of_forum(bench));
+    for row in FORUM_ROWS {
+        let name = format!("one node, forum {row}");
+        if bench.selects(&name) {
+            let target = FORUM.target(Site::of(&forum.nodes[0]).address(), row);
+            report(&name, &forum.sample(&name, target, (1, KEYS), false));
         }
     }
     println!(
@@ -102,7 +126,21 @@ struct Counted<'a> {
 }
 
 impl<'a> Counted<'a> {
-    fn start(bench: &'a Bench, count: usize) -> Counted<'a> {
+    fn of_commands(bench: &'a Bench, count: usize) -> Counted<'a> {
+        let counted = Counted::start(bench, count, &["redis", "wallet", "kv"], "");
+        counted.add_ballast();
+        counted.control("instrumentation on");
+        counted
+    }
+
+    fn of_forum(bench: &'a Bench) -> Counted<'a> {
+        let counted = Counted::start(bench, 1, &["forum-typescript"], NO_CACHE);
+        FORUM.fill(&Site::of(&counted.nodes[0]));
+        counted.control("instrumentation on");
+        counted
+    }
+
+    fn start(bench: &'a Bench, count: usize, guests: &[&str], flags: &str) -> Counted<'a> {
         for (name, package) in [
             ("valgrind", "valgrind"),
             ("strace", "strace"),
@@ -127,20 +165,18 @@ impl<'a> Counted<'a> {
         let data = tempfile::tempdir_in("/dev/shm").expect("a folder in /dev/shm");
         // Use a small ring, because Valgrind has address space for only a few guest instances.
         // Keep commands out of the slow log, and passes whole, whatever the machine's speed.
-        let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s \
-            --slowlog-threshold 1h";
-        let nodes = bench.build().cluster(&["redis", "wallet", "kv"], flags);
-        let nodes = nodes.wrapped(wrapper, data).grown_to(count);
-        let counted = Counted {
+        let flags = format!(
+            "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s \
+             --slowlog-threshold 1h {flags}"
+        );
+        let nodes = bench.build().cluster(guests, &flags);
+        Counted {
             bench,
-            nodes,
+            nodes: nodes.wrapped(wrapper, data).grown_to(count),
             started: Instant::now(),
             dumps,
             idle: OnceCell::new(),
-        };
-        counted.add_ballast();
-        counted.control("instrumentation on");
-        counted
+        }
     }
 
     /// Stores so much live data that the overwritten rows never make the store reclaim space. Its
@@ -177,16 +213,21 @@ impl<'a> Counted<'a> {
         self.nodes.resp(&format!("{service}.{command}"))
     }
 
-    /// Measures the costs per command for the report row `name`, with one sample per round. Keeps
-    /// the callgrind profiles of the last round. If the command `hedges`, leaves out the rounds
-    /// that were slow enough for that.
-    fn sample(&self, name: &str, target: Target, pipeline: u64, hedges: bool) -> Vec<Counts> {
+    /// Measures the costs per command for the report row `name`, with one sample per round of so
+    /// many `commands`. Keeps the callgrind profiles of the last round. If the command `hedges`,
+    /// leaves out the rounds that were slow enough for that.
+    fn sample(
+        &self,
+        name: &str,
+        target: Target,
+        (pipeline, commands): (u64, u64),
+        hedges: bool,
+    ) -> Vec<Counts> {
         let mut session = self
             .bench
             .load(pipeline, KEYS)
             .connections(1)
             .connect(target);
-        let commands = self.bench.size(if pipeline == 1 { 4 } else { 8 }, 1) * KEYS;
         let kept = self
             .bench
             .dir

@@ -71,6 +71,17 @@ fn npm_install(manifest: &Path, folder: &Path) {
     }
 }
 
+/// A command for Node.js, which must have version 22 or later.
+fn node_22() -> Command {
+    let node = || program("node", "conda-forge's nodejs");
+    let version = tests::finish(node().args(["-e", "Promise.withResolvers()"]));
+    assert!(
+        version.status.success(),
+        "this peer needs conda-forge's nodejs 22 or later"
+    );
+    node()
+}
+
 /// Runs `count` BullMQ jobs through a server, and returns their rate. BullMQ is installed in
 /// `folder`.
 pub(crate) fn bullmq_jobs(folder: &Path, server: SocketAddr, count: u64) -> f64 {
@@ -244,6 +255,40 @@ impl Peer {
         (peer, token.expect("a token").into())
     }
 
+    /// Starts the forum on Fastify and SQLite, which are installed in `folder`.
+    pub(crate) fn forum_on_node(folder: &Path) -> Peer {
+        let sources = tests::root().join("host/benches/forum/node");
+        npm_install(&sources.join("package.json"), folder);
+        tests::copy(&sources, folder);
+        let (address, mut node) = (address(), node_22());
+        node.arg(folder.join("server.mjs"));
+        Peer {
+            protocol: Protocol::Http,
+            address,
+            processes: vec![start(node.arg(address.port().to_string()), "ready")],
+        }
+    }
+
+    /// Starts the forum on FastAPI, uvicorn and SQLite, which are installed in `folder`.
+    pub(crate) fn forum_on_fastapi(folder: &Path) -> Peer {
+        let sources = tests::root().join("host/benches/forum/fastapi");
+        let (address, venv) = (address(), folder.join("venv"));
+        let mut python = program("python3", "Debian's python3-venv");
+        output(python.args(["-m", "venv"]).arg(&venv));
+        let mut pip = Command::new(venv.join("bin/pip"));
+        output((pip.args(["install", "-r"])).arg(sources.join("requirements.txt")));
+        let mut uvicorn = Command::new(venv.join("bin/uvicorn"));
+        uvicorn.args(["server:site", "--no-access-log", "--port"]);
+        uvicorn.arg(address.port().to_string());
+        uvicorn.env("PYTHONDONTWRITEBYTECODE", "1");
+        let server = start(uvicorn.arg("--app-dir").arg(sources), "Uvicorn running");
+        Peer {
+            protocol: Protocol::Http,
+            address,
+            processes: vec![server],
+        }
+    }
+
     /// Starts workerd, which is installed in `packages`.
     pub(crate) fn workerd(packages: &Path) -> Peer {
         let (address, mut command) = (address(), npm_binary(packages, "workerd"));
@@ -266,12 +311,7 @@ impl Peer {
     /// Starts Restate, which is installed in `packages`. Its wallet object runs in a Node.js
     /// process.
     pub(crate) fn restate(packages: &Path) -> Peer {
-        let node = || program("node", "conda-forge's nodejs");
-        let version = tests::finish(node().args(["-e", "Promise.withResolvers()"]));
-        assert!(
-            version.status.success(),
-            "Restate needs conda-forge's nodejs 22 or later"
-        );
+        let mut node = node_22();
         let mut command = npm_binary(packages, "restate-server");
         let [object, fabric, admin, ingress] = [(); 4].map(|()| address());
         let settings = format!(
@@ -283,7 +323,7 @@ impl Peer {
         std::fs::write(&file, settings).expect("a file");
         std::fs::copy(source("restate.mjs"), &script).expect("a file");
         let port = object.port().to_string();
-        let code = Process::start(node().arg(script).arg(port).env("RESTATE_LOGGING", "WARN"));
+        let code = Process::start(node.arg(script).arg(port).env("RESTATE_LOGGING", "WARN"));
         let mut server = Process::start(
             command
                 .arg("--config-file")

@@ -6,6 +6,7 @@ mod entities;
 mod failures;
 mod files;
 mod footprint;
+pub(crate) mod forum;
 mod operations;
 mod overload;
 mod platforms;
@@ -45,6 +46,8 @@ pub(crate) enum Scenario {
     Defaults,
     /// Performance of deposit commands, compared with workerd, Restate, Valkey and etcd
     Platforms,
+    /// A forum in TypeScript, Python and Rust, compared with Node.js or FastAPI, and SQLite
+    Forum,
     /// Conduit compared with Node.js and PostgreSQL, and procedures compared with commands
     Web,
     /// Transactions of the bank guest compared with PostgreSQL
@@ -99,6 +102,7 @@ impl Scenario {
             Scenario::Sustained => sustained::run(bench),
             Scenario::Defaults => throughput::defaults(bench),
             Scenario::Platforms => platforms::run(bench),
+            Scenario::Forum => forum::run(bench),
             Scenario::Web => web::run(bench),
             Scenario::Transfers => transfers::run(bench),
             Scenario::Live => apps::live(bench),

@@ -2,26 +2,40 @@
 
 import json
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import cache
-from typing import Any
+from typing import Any, TypeAlias
 
 from wit_world import exports
 from wit_world.exports import app as wit
 from wit_world.exports import signatures as wit_signatures
-from wit_world.imports import request
+from wit_world.imports import request, usage
 
 from .. import _json, app
 from .._calls import CommandCall, HostCall, ProcedureRun
 from .._describe import describe, describe_private
 from .._failure import as_error
 from .._resp import resp, resp_error
+from .._values import Error, Reply
 from ..web import Request, Response
 from .program import FEATURES, service
+from .request import SentRequest
 
 if "fetch" in FEATURES:
     from wit_world.imports import operations
 
+
+@dataclass
+class Replied:
+    reply: Reply
+
+
+Step: TypeAlias = list[HostCall] | Response | Replied | Error
+"""Where a procedure has stopped."""
+
 _waiting: dict[int, ProcedureRun[Any]] = {}
+withheld: list[Step] = []
+"""The step that the interface `text` could not express, until the host gets it from `resume`."""
 
 
 @cache
@@ -33,6 +47,7 @@ def application() -> app.App:
 
 class App(exports.App):
     def describe_app(self) -> wit.Manifest:
+        usage.declare()
         guest = application()
         named = [one.signature for one in guest.procedures.values()]
         handlers = [
@@ -49,43 +64,67 @@ class App(exports.App):
                 wit.Policy(name, wit.Visibility[policy.visibility.upper()], policy.sensitive)
                 for name, policy in guest.policies.items()
             ],
-            [wit.Route(one.method, one.path, one.procedure, one.anonymous) for one in guest.routes],
+            [wit.Route(one.method, one.path, one.procedure, one.anonymous) for one in guest.routes]
+            + [wit.Route(*one) for one in guest.command_routes],
             [wit.File(path, content) for path, content in guest.files.items()],
             list(guest.statuses.items()),
         )
 
     def start(self, id: int, name: str, input: wit.Input) -> wit.Step:
         if isinstance(input, wit.Input_Args):
-            return _advance(id, ProcedureRun(application().procedures[name].run(input.value)))
-        return _advance(id, ProcedureRun(application()._respond(name, _request(input.value))))
+            return _wit_step(start(id, name, input.value))
+        return _wit_step(start_route(id, name, _request(input.value)))
 
     def resume(self, id: int, results: list[bytes]) -> wit.Step:
-        return _advance(id, _waiting.pop(id), results)
+        return _wit_step(withheld.pop() if withheld else resume(id, results))
 
     def cancel(self, id: int) -> None:
         if run := _waiting.pop(id, None):
             run.drop()
 
 
-def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes] = ()) -> wit.Step:
+def start(id: int, name: str, args: list[bytes]) -> Step:
+    return _advance(id, ProcedureRun(application().procedures[name].run(args)))
+
+
+def start_route(id: int, name: str, sent: Request) -> Step:
+    return _advance(id, ProcedureRun(application()._respond(name, sent)))
+
+
+def resume(id: int, results: Sequence[bytes | str]) -> Step:
+    return _advance(id, _waiting.pop(id), results)
+
+
+def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes | str] = ()) -> Step:
     try:
         if requested := run.advance(request, results):
             _waiting[id] = run
             for one in requested.operations:
                 # This JSON is ASCII: the bindings would trap on a lone surrogate.
                 operations.begin(one.id, one.name, json.dumps(one.options), one.data)
-            return wit.Step_Waiting([_call(call) for call in requested.calls])
+            return requested.calls
         value = run.task.result()
-        if isinstance(value, Response):
-            return wit.Step_Responded(wit.HttpResponse(value.status, value.headers, value.body))
-        return wit.Step_Replied(resp(value))
+        return value if isinstance(value, Response) else Replied(value)
+    except BaseException as exception:
+        return as_error(exception)
+
+
+def _wit_step(step: Step) -> wit.Step:
+    if isinstance(step, list):
+        return wit.Step_Waiting([_call(call) for call in step])
+    if isinstance(step, Response):
+        return wit.Step_Responded(wit.HttpResponse(step.status, step.headers, step.body))
+    try:
+        return wit.Step_Replied(resp_error(step) if isinstance(step, Error) else resp(step.reply))
     except BaseException as exception:
         return wit.Step_Replied(resp_error(as_error(exception)))
 
 
 def _request(sent: wit.HttpRequest) -> Request:
     params = dict(sent.params)
-    return Request(sent.method, sent.path, params, sent.query, sent.headers, sent.body, sent.client)
+    return SentRequest(
+        sent.method, sent.path, params, sent.query, sent.headers, sent.body, sent.client
+    )
 
 
 def _call(call: HostCall) -> wit.Call:

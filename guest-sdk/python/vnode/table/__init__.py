@@ -8,21 +8,29 @@
     books.insert(Book(7, "Emma", "Austen", 1815))
     latest = books.by(BY_AUTHOR).equal("Austen").reverse().first()
 
+    # In a procedure or a route:
+    emma = await BOOKS.of(Library("town")).get(7)
+
 Records are dataclasses and are stored as JSON, so a new field needs a default.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Generic, Protocol, TypeVar, overload
 
 from .. import _listing, _runtime
-from .._values import Error, encode
+from .._values import Key, encode
 from ._definition import Definition, Index, K, R
 from ._key import SortKey, encode_key
 from ._query import Page, Query
+from ._reader import Reader, ReaderQuery, Readers
 
-__all__ = ["Index", "Page", "Query", "Records", "SortKey", "Table"]
+__all__ = ["Index", "Page", "Query", "Reader", "ReaderQuery", "Readers", "Records", "SortKey", "Table"]
 
 V = TypeVar("V", bound=SortKey)
+
+
+class _Entity(Protocol):
+    key: Key
 
 
 class Table(Generic[R, K]):
@@ -54,9 +62,25 @@ class Table(Generic[R, K]):
         self._definition.add(index := Index(name, value, unique, counted))
         return index
 
-    def of(self, key: bytes | str) -> "Records[R, K]":
-        """The records of the entity with this key, which must be that of the running command."""
-        return Records(self._definition, encode(key))
+    @overload
+    def of(self, key: bytes | str) -> "Records[R, K]": ...  # type: ignore[overload-overlap]
+    @overload
+    def of(self, key: _Entity) -> Reader[R, K]: ...
+    @overload
+    def of(self, key: Sequence[_Entity]) -> Readers[R, K]: ...
+    def of(
+        self, key: bytes | str | _Entity | Sequence[_Entity]
+    ) -> "Records[R, K] | Reader[R, K] | Readers[R, K]":
+        """The table of an entity.
+
+        A command passes its own key, as in `of(self.key)`. A procedure or a route passes an entity
+        or a list of entities, and can then await reads.
+        """
+        if isinstance(key, (bytes, str, int, float)):
+            return Records(self._definition, encode(key))
+        if isinstance(key, Sequence):
+            return Readers(self._definition, [entity.key for entity in key])
+        return Reader(self._definition, key.key)
 
 
 class Records(Generic[R, K]):
@@ -72,10 +96,7 @@ class Records(Generic[R, K]):
     def get(self, key: K) -> R | None:
         """The record with this primary key. Raises `Error` if it does not fit its type."""
         json = self.raw(key)
-        try:
-            return None if json is None else self._table.decode(json)
-        except ValueError as why:
-            raise Error(f"a record of {self._table.name} cannot be read: {why}") from None
+        return None if json is None else self._table.read(json)
 
     def raw(self, key: K) -> str | None:
         """The JSON of the record with this primary key, whether or not it fits its type."""

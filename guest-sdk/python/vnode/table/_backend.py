@@ -3,7 +3,6 @@
 See wit/tables.wit. Keys and index values are encoded, and records are JSON.
 """
 
-from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 
@@ -32,11 +31,6 @@ class Selection(NamedTuple):
     limit: int
 
 
-class StoredRow(Protocol):
-    position: bytes
-    json: str
-
-
 class StoredTable(Protocol):
     """One table of one entity. A call that raises has changed nothing."""
 
@@ -48,5 +42,5 @@ class StoredTable(Protocol):
     def delete(self, key: bytes) -> str | None: ...
     def fill(self) -> bool: ...
 
-    def query(self, selection: Selection) -> tuple[Sequence[StoredRow], bytes | None]:
-        """The first records, and the `after` of the next page if more may follow."""
+    def query(self, selection: Selection) -> tuple[str, bytes | None]:
+        """The first records as lines, and the position of the last one if more may follow."""

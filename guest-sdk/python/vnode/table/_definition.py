@@ -1,12 +1,14 @@
 """What a guest declares about a table: its name, its records and its indexes."""
 
 from collections.abc import Callable, Mapping
+from copy import copy
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
-from .. import _json
+from .. import _json, log
 from .._codecs import Definitions, Mismatch
 from .._hints import codec_of
+from .._values import Error
 from ._backend import Reading
 from ._key import NONE, SortKey, encode_key
 
@@ -75,6 +77,25 @@ class RecordType(Generic[R]):
             raise ValueError(repr(failure)) from None
         return record
 
+    def read(self, json: str) -> R:
+        """Like `decode`, but raises `Error`."""
+        try:
+            return self.decode(json)
+        except ValueError as why:
+            raise Error(f"a record of {self.name} cannot be read: {why}") from None
+
+    def read_all(self, lines: list[str]) -> list[R]:
+        """A record that does not fit the type is left out, and logged."""
+        records, problem = [], None
+        for json in lines:
+            try:
+                records.append(self.decode(json))
+            except ValueError as why:
+                problem = problem or str(why)
+        if problem is not None:
+            log.warn(f"a query has left out a record of {self.name} that cannot be read: {problem}")
+        return records
+
 
 class Definition(RecordType[R]):
     """What only the guest knows about a table: its type, and the functions of its indexes."""
@@ -89,6 +110,7 @@ class Definition(RecordType[R]):
         self.is_listed = False
         """Whether the guest's `INDEX.FILL` covers the table."""
         self._key = key
+        self._rename_answers: Callable[[str], str] = str
         self._declare()
 
     def add(self, index: Index[R, Any] | Shared[R]) -> None:
@@ -103,6 +125,28 @@ class Definition(RecordType[R]):
     def mark_listed(self) -> None:
         self.is_listed = True
         self._declare()
+
+    def with_stored_names(self) -> Self:
+        """The same table, for a host that leaves the stored names of fields."""
+        if not self.renamed:
+            return self
+        table = copy(self)
+        table.renamed, table._rename_answers = {}, self.with_current_names
+        table._declare()
+        return table
+
+    def with_current_names(self, json: str) -> str:
+        """A stored record with the field names of this version."""
+        if not self.renamed:
+            return json
+        try:
+            fields = _json.loads(json)
+            moved = {new: fields.pop(old) for new, old in self.renamed.items() if old in fields}
+            # Another version may have stored an unrelated field under a new name.
+            others = {name: one for name, one in fields.items() if name not in self.renamed}
+            return _json.dumps(others | moved)
+        except (ValueError, TypeError, AttributeError):
+            return json
 
     def modules(self) -> set[str]:
         """The modules that define its type and its key."""
@@ -126,7 +170,7 @@ class Definition(RecordType[R]):
     def answer(self, json: str, index: int | None = None) -> Reading | str:
         """Reads a stored record, or says why it cannot. With an index, it gives only that value."""
         try:
-            record = self.decode(json)
+            record = self.decode(self._rename_answers(json))
             if index is None:
                 return self.prepare(record)
             return Reading(b"", "", [encode_key(self.indexes[index].value(record))], [])

@@ -3,7 +3,7 @@
 import mimetypes
 from urllib.parse import unquote
 
-from .._route import Route
+from .._route import CommandRoute, Route
 from .._values import Error, NotFound
 from ..app import App
 from ..web import Request, Response
@@ -24,9 +24,12 @@ _HOST_STATUSES = {
 def find_route(app: App, request: Request) -> tuple[Route, dict[str, str]] | None:
     """The route of a request, with the values of its parameters."""
     path = [unquote(segment) for segment in _segments(request.path)]
-    for route in sorted(app.routes, key=_precedence):
+    routes: list[Route | CommandRoute] = [*app.routes, *app.command_routes]
+    for route in sorted(routes, key=_precedence):
         method = route.method.removeprefix("CROSS_SITE_")
         if method == request.method and (params := _match(route, path)) is not None:
+            if isinstance(route, CommandRoute):
+                raise RuntimeError("only a real node serves a `route_to`; use `RealNode`")
             return route, params
     return None
 
@@ -66,12 +69,12 @@ def _segments(path: str) -> list[str]:
     return path.removesuffix("/").split("/")[1:]
 
 
-def _precedence(route: Route) -> list[tuple[bool, bool]]:
+def _precedence(route: Route | CommandRoute) -> list[tuple[bool, bool]]:
     """Sorts a literal before a parameter, and that before the rest of a path."""
     return [(one.startswith("{"), one.startswith("{*")) for one in _segments(route.path)]
 
 
-def _match(route: Route, path: list[str]) -> dict[str, str] | None:
+def _match(route: Route | CommandRoute, path: list[str]) -> dict[str, str] | None:
     params = {}
     for segment in _segments(route.path):
         count = len(path) if segment.startswith("{*") else 1

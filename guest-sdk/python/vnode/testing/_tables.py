@@ -6,7 +6,6 @@ that a version does not know. Test those with `RealNode`.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -51,12 +50,6 @@ def _rename(json: str, names: Mapping[str, str]) -> str:
     return _json.dumps({names.get(name, name): one for name, one in _json.loads(json).items()})
 
 
-@dataclass
-class _Row:
-    position: bytes
-    json: str
-
-
 class MemoryTable:
     def __init__(
         self, host: "MemoryTransaction", limits: Limits, entity: bytes, table: Definition[Any]
@@ -75,20 +68,21 @@ class MemoryTable:
     def count_of(self, index: int, value: bytes) -> int:
         return sum(_comparable(one) == _comparable(value) for one, _, _ in self._values(index))
 
-    def query(self, selection: Selection) -> tuple[list[_Row], bytes | None]:
+    def query(self, selection: Selection) -> tuple[str, bytes | None]:
         index, start, end, reverse, after, offset, limit = selection
         found = self._records()
         if index is not None:
             found = [(value + key, json) for value, key, json in self._values(index)]
         lowest, above = self._sortable(start), self._sortable(end)
         rows = [
-            _Row(position, json)
+            (position, json)
             for position, json in sorted(found, reverse=reverse)
             if lowest <= self._sortable(position) < above
             and (after is None or (position < after if reverse else position > after))
         ]
         page = rows[offset : offset + limit]
-        return page, page[-1].position if len(rows) > offset + limit else None
+        lines = "".join(json.replace("\n", " ") + "\n" for _, json in page)
+        return lines, page[-1][0] if len(rows) > offset + limit else None
 
     def insert(self, record: Reading) -> None:
         with self._host.as_one_call():

@@ -6,8 +6,10 @@ use super::Entry;
 use super::query::Selection;
 use crate::app::types::Describe;
 use crate::app::{Commands, Policy};
-use crate::table::definition::{Reader, answer, converse, declare, unexpected};
-use crate::table::{Record, Table, host, wit};
+use crate::table::definition::{
+    Reader, answer, converse, declare, declare_stored, unexpected, with_current_names,
+};
+use crate::table::{Record, Table, host, reader, wit};
 use crate::{Command, CommandSpec, Reply, Result, json};
 
 const SPECS: &[CommandSpec] = &[
@@ -31,6 +33,11 @@ const SPECS: &[CommandSpec] = &[
         .key(1)
         .syntax("key selection")
         .summary("Read a shared index"),
+    crate::read(reader::COMMAND)
+        .arity(-4)
+        .key(1)
+        .syntax("key table operation [argument ...]")
+        .summary("Read a table for a procedure"),
 ];
 
 const POLICIES: &[Policy] = &[
@@ -38,6 +45,7 @@ const POLICIES: &[Policy] = &[
     Policy::of("INDEX.FILL").internal(),
     Policy::of("INDEX.SET").internal(),
     Policy::of("INDEX.READ").internal(),
+    Policy::of(reader::COMMAND).internal(),
 ];
 
 /// Lists the types of records, for [`App::indexes`](crate::app::App::indexes):
@@ -65,7 +73,9 @@ pub trait IndexedTables: Sized {
     const COMMANDS: Commands = Commands {
         specs: SPECS,
         policies: POLICIES,
-        handlers: &[names::<Self>, fill::<Self>, set, read],
+        handlers: &[names::<Self>, fill::<Self>, set, read, |command| {
+            reader::serve(Self::ALL, command)
+        }],
         tables: Self::ALL,
     };
 }
@@ -79,6 +89,9 @@ pub struct Indexed {
     pub(crate) renamed: &'static [(&'static str, &'static str)],
     declare: fn() -> String,
     reader: Reader,
+    /// Like those two, for records with the stored names of their fields.
+    pub(crate) declare_stored: fn() -> String,
+    pub(crate) stored_reader: Reader,
 }
 
 impl Indexed {
@@ -94,6 +107,8 @@ impl Indexed {
             renamed: R::RENAMED,
             declare: declare::<R>,
             reader: answer::<R>,
+            declare_stored: declare_stored::<R>,
+            stored_reader: |json, index| answer::<R>(&with_current_names::<R>(json), index),
         }
     }
 }

@@ -4,12 +4,12 @@ import type { Data } from '../binary.ts';
 import { CommandError, unwrapped } from '../error.ts';
 import { service, type Declaration, type Service } from '../service.ts';
 import type { Spec } from '../spec.ts';
-import { requireListed, withAllTables } from '../table/listing.ts';
+import { readCommand, requireListed, withAllTables } from '../table/listing.ts';
 import { runCommand } from '../unused.ts';
 import { COMMANDS, type EntityType } from './entity.ts';
 import type { Procedure } from './procedure.ts';
 import type { Response } from './response.ts';
-import type { Route } from './route.ts';
+import type { CommandRoute, Route } from './route.ts';
 import type { Policy } from './signature.ts';
 import { describeTypes, type Description } from './types.ts';
 import type { Workflow } from './workflow.ts';
@@ -22,7 +22,7 @@ export interface AppDeclaration extends Omit<Declaration, 'commands'> {
   indexes?: Declaration['commands'];
   procedures?: Procedure[];
   workflows?: Workflow[];
-  routes?: Route[];
+  routes?: (Route | CommandRoute)[];
   /** Commands that are declared with `read` and `write`, as in `service`. */
   commands?: Declaration['commands'];
   /** The access rules of those commands, by name. */
@@ -40,6 +40,7 @@ export interface Application {
   procedures: Map<string, Procedure>;
   workflows: Map<string, Workflow>;
   routes: Map<string, Route>;
+  commandRoutes: CommandRoute[];
   policies: Map<string, Required<Policy>>;
   files: Record<string, Data>;
   statuses: Map<string, number>;
@@ -52,7 +53,12 @@ function byName<T extends { signature: { name: string } }>(items: T[]): Map<stri
 }
 
 function warningOfUnusedCalls(spec: Spec): Spec {
-  return { ...spec, run: (words) => runCommand(spec, words) };
+  const { run, runText } = spec;
+  return {
+    ...spec,
+    run: (words) => runCommand(run, words),
+    runText: runText && ((words) => runCommand(runText, words)),
+  };
 }
 
 function withErrorPage(
@@ -71,10 +77,13 @@ function withErrorPage(
 
 /** Checks a declaration. The result is the default export of a guest's `src/index.ts`. */
 export function app(declaration: AppDeclaration): Service {
-  const { entities = [], procedures = [], workflows = [], routes = [] } = declaration;
+  const { entities = [], procedures = [], workflows = [] } = declaration;
+  const routes = declaration.routes?.filter((one) => 'handle' in one) ?? [];
+  const commandRoutes = declaration.routes?.filter((one) => 'command' in one) ?? [];
   const { commands = {}, files = {}, errorPage } = declaration;
   const listed = declaration.indexes ?? {};
-  const indexes = 'INDEX.FILL' in commands ? listed : withAllTables(listed);
+  const maintenance = 'INDEX.FILL' in commands ? listed : withAllTables(listed);
+  const indexes = { ...maintenance, ...readCommand({ ...commands, ...maintenance }) };
   requireListed();
   const base = service({ ...declaration, commands: { ...commands, ...indexes } });
   if (workflows.length > 0 && base.consistency !== 'strong') {
@@ -99,6 +108,11 @@ export function app(declaration: AppDeclaration): Service {
     add(signature.name, signature);
   }
 
+  for (const { method, path, command } of commandRoutes) {
+    if (policies.has(command)) continue;
+    throw new Error(`the route ${method} ${path}: add the entity of ${command} to \`entities\``);
+  }
+
   const statuses = new Map(Object.entries({ ...STATUSES, ...declaration.statuses }));
   for (const [code, status] of statuses) {
     if (Number.isInteger(status) && status >= 400 && status <= 599) continue;
@@ -112,6 +126,7 @@ export function app(declaration: AppDeclaration): Service {
       procedures: byName(procedures),
       workflows: byName(workflows),
       routes: byName(routes.map((route) => withErrorPage(route, statuses, errorPage))),
+      commandRoutes,
       policies,
       files,
       statuses,

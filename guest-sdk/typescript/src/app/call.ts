@@ -9,6 +9,14 @@ import { ProcedureRun } from './procedure-run.ts';
 import { AS_PROMISE, Lazy } from './promise.ts';
 import { fromResp, type Decode } from './results.ts';
 
+/** The property under which a stub keeps its key. */
+export const KEY = Symbol('key');
+
+/** One entity, such as `Cart(7)`. */
+export interface Addressable {
+  readonly [KEY]: Binary;
+}
+
 /** A call that has not been made yet. It does nothing until it is awaited or sent. */
 export class PendingCall<T> extends Lazy implements PromiseLike<T> {
   constructor(

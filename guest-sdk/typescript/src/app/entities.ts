@@ -4,8 +4,8 @@
 import { fromText, type Binary } from '../binary.ts';
 import type { Page } from '../table/query.ts';
 import { markUsed } from '../unused.ts';
-import { jsonCall, type PendingCall } from './call.ts';
-import { COMMANDS, KEY, type EntityType } from './entity.ts';
+import { jsonCall, KEY, type PendingCall } from './call.ts';
+import { COMMANDS, type EntityType } from './entity.ts';
 
 /** How far a job has come. */
 export interface Job {

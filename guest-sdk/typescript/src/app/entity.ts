@@ -4,11 +4,11 @@ import { fromText, toText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Spec } from '../spec.ts';
 import { expectUse } from '../unused.ts';
-import { PendingCall } from './call.ts';
+import { KEY, PendingCall, type Addressable } from './call.ts';
 import { arityOf, commandName, decodeArgs, encodeArgs, signatureOf, takes } from './signature.ts';
 import type { Args, CallArgs, Declared, NoParams, Params } from './signature.ts';
 import type { Result, Returned, Signature } from './signature.ts';
-import { decodeReply, encodeReply, type Returns } from './values.ts';
+import { encodeReply, printReply, replyDecoder, type Returns } from './values.ts';
 
 /** The entity on which a command runs. */
 export interface Self {
@@ -33,7 +33,7 @@ export interface EntityCommand<P extends Params = Params, R extends Returns = Re
 type Commands = Record<string, EntityCommand>;
 
 /** One entity. Its methods do not run the commands, but return calls of them. */
-export type Stub<C extends Commands> = {
+export type Stub<C extends Commands> = Addressable & {
   [N in keyof C]: C[N] extends EntityCommand<infer P, infer R>
     ? (...args: CallArgs<P>) => PendingCall<Result<R>>
     : never;
@@ -42,11 +42,12 @@ export type Stub<C extends Commands> = {
 /** The property under which a type of entity keeps its commands for `app`. */
 export const COMMANDS = Symbol('commands');
 
-/** The property under which a stub keeps its key. */
-export const KEY = Symbol('key');
+/** The property that gives the type checker the names of an entity's methods. */
+declare const METHODS: unique symbol;
 
-export interface EntityType {
-  [COMMANDS]: { prefix: string; signature: Signature; spec: Spec }[];
+export interface EntityType<Method = string> {
+  [METHODS]?: Method;
+  [COMMANDS]: { prefix: string; method: string; signature: Signature; spec: Spec }[];
 }
 
 /** Returns the entity with a key, or undefined if the key is not one of this type. */
@@ -55,17 +56,18 @@ type Locate = (key: string) => Self | undefined;
 function specOf(signature: Signature, command: EntityCommand, example: string, locate: Locate) {
   const { name, summary, params, returns, visibility } = signature;
   const syntax = ['key', ...params.map(([param]) => param)].join(' ');
-  const run = (words: readonly Binary[]) => {
+  const isInternal = visibility === 'internal';
+  const run = (words: readonly string[], areText: boolean) => {
     if (!takes(signature, words.length - 1)) {
       throw new CommandError(`wrong number of arguments; usage: ${name} ${syntax}`);
     }
-    const self = locate(toText(words[0]!) ?? '');
+    const self = locate(areText ? words[0]! : (toText(words[0]!) ?? ''));
     if (!self) throw new CommandError(`the key of ${name} must be like ${example}`, 'INVALID');
-    const value = command.run(self, decodeArgs(signature, words, 1) as never);
+    const value = command.run(self, decodeArgs(signature, words, 1, areText) as never);
     if (value instanceof Promise || value instanceof PendingCall) {
       throw new TypeError('a command cannot await a call; use `send`, or write a procedure');
     }
-    return encodeReply(returns, value, visibility === 'internal');
+    return value;
   };
   return {
     name,
@@ -77,7 +79,8 @@ function specOf(signature: Signature, command: EntityCommand, example: string, l
     blind: false,
     aggregate: 'single',
     waits: command.waits ?? false,
-    run,
+    run: (words) => encodeReply(returns, run(words, false), isInternal),
+    runText: (words) => printReply(returns, run(words, true), isInternal),
   } satisfies Spec;
 }
 
@@ -95,14 +98,14 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
     if (signature.params.some(([name]) => name === 'key')) {
       throw new Error(`command ${signature.name}: \`key\` is taken; rename the parameter`);
     }
-    const decode = (result: Binary) => decodeReply(signature.returns, result);
+    const decode = replyDecoder(signature.returns);
     methods[method] = function (this: { [KEY]: Binary }, args?: Record<string, unknown>) {
       const call = { command: signature.name, args: encodeArgs(signature, args, [this[KEY]]) };
       return new PendingCall(command.kind === 'write' ? expectUse(call) : call, decode);
     };
-    return { prefix, signature, spec: specOf(signature, command, example, locate) };
+    return { prefix, method, signature, spec: specOf(signature, command, example, locate) };
   });
-  const stub = (key: string) => ({ __proto__: methods, [KEY]: fromText(key) }) as Stub<C>;
+  const stub = (key: string) => ({ __proto__: methods, [KEY]: fromText(key) }) as unknown as Stub<C>;
   return { stub, type: { [COMMANDS]: declared } satisfies EntityType };
 }
 
@@ -114,7 +117,7 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
 export function entity<C extends Commands>(
   naming: Naming,
   commands: C,
-): EntityType & ((id: string | number) => Stub<C>) {
+): EntityType<keyof C & string> & ((id: string | number) => Stub<C>) {
   const prefix = prefixOf(naming);
   const { stub, type } = define(naming, commands, `${prefix}ID`, (key) =>
     key.startsWith(prefix) ? { key, id: key.slice(prefix.length) } : undefined,
@@ -123,7 +126,10 @@ export function entity<C extends Commands>(
 }
 
 /** Declares the only entity of its type. */
-entity.single = <C extends Commands>(naming: Naming, commands: C): EntityType & Stub<C> => {
+entity.single = <C extends Commands>(
+  naming: Naming,
+  commands: C,
+): EntityType<keyof C & string> & Stub<C> => {
   const key = prefixOf(naming);
   const locate = (given: string) => (given === key ? { key, id: '' } : undefined);
   const { stub, type } = define(naming, commands, key, locate);

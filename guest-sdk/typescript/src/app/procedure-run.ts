@@ -5,6 +5,8 @@ import { fromBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Invocation } from '../host.ts';
 import type { FileAction } from './file-actions.ts';
 import { complete, pending } from './promise.ts';
+import { Verbatim } from '../reply.ts';
+import { toResp } from '../resp.ts';
 import type { Decode } from './results.ts';
 import { activeTask, decodeResult, Task, type Outcome } from './task.ts';
 
@@ -48,7 +50,17 @@ export interface Waiting {
 
 export type Round<T> = Outcome<T> | Waiting;
 
-type Receive = (result: Uint8Array) => void;
+/** A RESP3 value, or a reply of the interface `text`. Only a call can get the latter. */
+type Result = Uint8Array | string;
+
+type Receive<R = Result> = (result: R) => void;
+
+function decodeCall<R>(result: Result, decode: Decode<R>): R {
+  if (typeof result !== 'string') return decodeResult(fromBytes(result), decode);
+  const rest = result.slice(1);
+  if (result[0] === 'r') return decodeResult(rest, decode);
+  return decode.verbatim ? decode.verbatim(rest) : decode(toResp(new Verbatim(rest)));
+}
 
 /** The error of a run that waits for a promise which nothing will settle. */
 export class Stalled extends Error {}
@@ -69,7 +81,7 @@ export class ProcedureRun<T> extends Task<T> {
   private isPolling = false;
   private lastId = 0;
   private wokenAt: number | undefined;
-  private readonly made = new WeakMap<object, Promise<unknown>>();
+  private made: WeakMap<object, Promise<unknown>> | undefined;
 
   start(): Round<T> {
     this.begin();
@@ -77,7 +89,7 @@ export class ProcedureRun<T> extends Task<T> {
   }
 
   /** Continues with one result for each open entry, which is empty if that has not ended. */
-  resume(results: Uint8Array[]): Round<T> {
+  resume(results: Result[]): Round<T> {
     const { open } = this;
     this.added = { operations: [], calls: [] };
     this.open = [];
@@ -91,9 +103,9 @@ export class ProcedureRun<T> extends Task<T> {
   }
 
   /** Adds an operation to the round, and returns its id. */
-  operate(action: Action, data: Uint8Array, receive: Receive): number {
+  operate(action: Action, data: Uint8Array, receive: Receive<Uint8Array>): number {
     this.added.operations.push({ id: ++this.lastId, action, data });
-    this.open.splice(this.open.length - this.added.calls.length, 0, receive);
+    this.open.splice(this.open.length - this.added.calls.length, 0, receive as Receive);
     return this.lastId;
   }
 
@@ -109,24 +121,48 @@ export class ProcedureRun<T> extends Task<T> {
 
   /** Adds a call to the round of the running procedure, unless that has made the `same` before. */
   static request<R>(call: HostCall, decode: Decode<R>, same: object = call): Promise<R> {
-    const run = activeTask;
-    if (!(run instanceof ProcedureRun)) {
-      throw new Error(
-        'only a procedure or a route can await a call; a workflow uses `step.call`, ' +
-          'a command `send`, and a test `run`',
-      );
-    }
-    const earlier = run.made.get(same);
+    const run = ProcedureRun.active();
+    const earlier = run.made?.get(same);
     if (earlier) return earlier as Promise<R>;
     const promise = pending<R>();
-    run.made.set(same, promise);
-    run.added.calls.push(call);
-    run.openCalls++;
-    run.open.push((result) => {
+    (run.made ??= new WeakMap()).set(same, promise);
+    run.add(call, (result) => {
       run.openCalls--;
-      complete(promise, () => decodeResult(fromBytes(result), decode));
+      complete(promise, () => decodeCall(result, decode));
     });
     return promise;
+  }
+
+  /** Like `Promise.all` of a `request` for each call, but with only one promise. */
+  static requestAll<R>(calls: HostCall[], decode: Decode<R>): Promise<R[]> {
+    const run = ProcedureRun.active();
+    const promise = pending<R[]>();
+    const results = new Array<Result>(calls.length).fill('');
+    const decodeAll = () => results.map((result) => decodeCall(result, decode));
+    let left = calls.length;
+    calls.forEach((call, at) =>
+      run.add(call, (result) => {
+        run.openCalls--;
+        results[at] = result;
+        if (--left === 0) complete(promise, decodeAll);
+      }),
+    );
+    if (left === 0) complete(promise, decodeAll);
+    return promise;
+  }
+
+  private static active(): ProcedureRun<unknown> {
+    if (activeTask instanceof ProcedureRun) return activeTask;
+    throw new Error(
+      'only a procedure or a route can await a call; a workflow uses `step.call`, ' +
+        'a command `send`, and a test `run`',
+    );
+  }
+
+  private add(call: HostCall, receive: Receive): void {
+    this.added.calls.push(call);
+    this.openCalls++;
+    this.open.push(receive);
   }
 
   private round(): Round<T> {

@@ -1,10 +1,11 @@
 // A request that has matched a route.
 
-import { fromBytes, fromText, toJson, toTextLossy } from '../binary.ts';
+import { fromBytes, fromText, toText, toTextLossy, wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { bodyFields, decode, encodedFields, percentDecode } from './form.ts';
-import { readJson } from './native.ts';
-import { attempt, check, type Output, type Schema } from './schema.ts';
+import { parseJson } from './native.ts';
+import { attempt, check, parseQuickly, REJECTED, type Output, type Schema } from './schema.ts';
+import { usage } from './usage.ts';
 
 /** The record `app.http-request`. */
 export interface RawRequest {
@@ -15,6 +16,16 @@ export interface RawRequest {
   headers: [string, string][];
   body: Uint8Array;
   client: string;
+  /** The body, if it has arrived as text. */
+  text?: string;
+}
+
+function parsePlain(json: string): unknown {
+  try {
+    return JSON.parse(json);
+  } catch {
+    throw new CommandError('the body is not JSON', 'INVALID');
+  }
 }
 
 /** A method that takes a schema throws `INVALID` if the request does not fit it. */
@@ -25,32 +36,43 @@ export class Request<Param extends string = string> {
   readonly path: string;
   /** The decoded value of each `{name}` of the route. */
   readonly params: Record<Param, string>;
-  /** Exactly as it was sent. */
-  readonly body: Uint8Array;
-  /** The client's IP address. */
-  readonly client: string;
+  /** It is private to the engine too, because each use of it must be reported. */
+  readonly #raw: RawRequest;
 
-  constructor(private readonly raw: RawRequest) {
+  constructor(raw: RawRequest) {
+    this.#raw = raw;
     this.method = raw.method;
     this.path = raw.path;
     this.params = Object.fromEntries(raw.params) as Record<Param, string>;
-    this.body = raw.body;
-    this.client = raw.client;
   }
 
-  /** For the SDK's `mount`. */
+  /** For the SDK's `mount`, which must not use its `client`. */
   static rawOf(request: Request<never>): RawRequest {
-    return request.raw;
+    usage.noteHeaders();
+    return request.#raw;
+  }
+
+  /** Exactly as it was sent. */
+  get body(): Uint8Array {
+    return this.#raw.body;
+  }
+
+  /** The client's IP address. */
+  get client(): string {
+    usage.noteClient();
+    return this.#raw.client;
   }
 
   header(name: string): string | undefined {
     const wanted = name.toLowerCase();
-    return this.raw.headers.find(([given]) => given === wanted)?.[1];
+    usage.noteHeader(wellFormed(wanted));
+    return this.#raw.headers.find(([given]) => given === wanted)?.[1];
   }
 
   /** The value of a cookie, as `Response.withCookie` has set it. */
   cookie(name: string): string | undefined {
-    const pair = this.raw.headers
+    usage.noteHeader('cookie');
+    const pair = this.#raw.headers
       .flatMap(([header, line]) => (header === 'cookie' ? line.split(';') : []))
       .map((each) => each.trim())
       .find((each) => each.startsWith(`${name}=`));
@@ -59,20 +81,22 @@ export class Request<Param extends string = string> {
 
   /** The query string, decoded like a form. */
   query<S extends Schema>(schema: S): Output<S> {
-    return decode(schema, encodedFields(fromText(this.raw.query)), 'the query is invalid');
+    return decode(schema, encodedFields(fromText(this.#raw.query)), 'the query is invalid');
   }
 
   text(): string {
-    return toTextLossy(fromBytes(this.body));
+    return this.#raw.text ?? toTextLossy(fromBytes(this.body));
   }
 
   json<S extends Schema>(schema: S): Output<S> {
-    const value = toJson(fromBytes(this.body));
-    if (value === undefined) throw new CommandError('the body is not JSON', 'INVALID');
+    const json = this.#raw.text ?? toText(fromBytes(this.body)) ?? '';
+    const value = parsePlain(json);
+    const output = parseQuickly(schema, value);
+    if (output !== REJECTED) return output;
     // A route may make a schema for each request, and finding its native types is slow.
     const result = attempt(schema, value);
     if (!result.issues) return result.value;
-    return check(schema, readJson(schema, fromBytes(this.body)), 'the body is invalid');
+    return check(schema, parseJson(schema, json), 'the body is invalid');
   }
 
   /** An HTML form or a `FormData`, without its files. An array gets every value of its name. */

@@ -3,6 +3,7 @@
 import { fromBytes, fromText, toBytes, toHex, toTextLossy, wellFormed } from '../binary.ts';
 import { stringify } from '../json.ts';
 import type { Data } from '../binary.ts';
+import type { Html } from './html.ts';
 
 export interface ResponseOptions {
   /** From 200 to 599. Defaults to 200, or to 204 without a body. */
@@ -20,8 +21,8 @@ function typed(body: string | undefined, type: string, options?: ResponseOptions
 export class Response {
   readonly status: number;
   readonly headers: [name: string, value: string][] = [];
-  /** It is empty if the response has a `stream`. */
-  readonly body: Uint8Array;
+  /** Text is encoded only if something asks for the bytes. */
+  private content: Data;
   declare readonly stream?: ReadableStream<Uint8Array>;
 
   constructor(body?: Data | ReadableStream | null, options: ResponseOptions = {}) {
@@ -34,9 +35,14 @@ export class Response {
       this.stream = body as ReadableStream<Uint8Array>;
       body = '';
     }
-    this.body = body instanceof Uint8Array ? body : toBytes(fromText(body ?? ''));
+    this.content = body instanceof Uint8Array ? body : wellFormed(`${body ?? ''}`);
     if (!headers) return;
     for (const [name, value] of Object.entries(headers)) this.withHeader(name, value);
+  }
+
+  /** For the SDK's exports: the body, if it is text. */
+  static textOf(response: Response): string | undefined {
+    return typeof response.content === 'string' ? response.content : undefined;
   }
 
   static json(value: unknown, options?: ResponseOptions): Response {
@@ -47,9 +53,21 @@ export class Response {
     return typed(text, 'text/plain; charset=utf-8', options);
   }
 
+  /** A page that the tag `html` has made. */
+  static html(page: Html, options?: ResponseOptions): Response {
+    if (typeof page === 'string') throw new TypeError('write html`…`, or html.raw(trustedText)');
+    return typed(page.toString(), 'text/html; charset=utf-8', options);
+  }
+
   /** Status 303, which sends a browser to `location`. */
   static redirect(location: string): Response {
     return new Response(undefined, { status: 303, headers: { location } });
+  }
+
+  /** It is empty if the response has a `stream`. */
+  get body(): Uint8Array {
+    if (typeof this.content === 'string') this.content = toBytes(fromText(this.content));
+    return this.content;
   }
 
   /** Adds a header. If it is invalid, the client gets status 500 instead. */
@@ -74,7 +92,7 @@ export class Response {
   }
 
   text(): string {
-    return toTextLossy(fromBytes(this.body));
+    return Response.textOf(this) ?? toTextLossy(fromBytes(this.body));
   }
 
   json(): unknown {

@@ -4,7 +4,11 @@ import { toBytes, toText, toTextLossy, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 
 /** Turns a result that is not an error into a value. */
-export type Decode<T> = (result: Binary) => T;
+export interface Decode<T> {
+  (result: Binary): T;
+  /** Does the same for the text of a verbatim string, which spares encoding and parsing that. */
+  verbatim?: (text: string) => T;
+}
 
 export function toError(result: Binary): CommandError {
   const [, code, message] = /^-(\S*) ?(.*)/.exec(toTextLossy(result))!;

@@ -1,5 +1,6 @@
 // Declares a route: a procedure that takes an HTTP request.
 
+import { COMMANDS, type EntityType } from './entity.ts';
 import { Request, type RawRequest } from './request.ts';
 import { Response } from './response.ts';
 import type { Output, Schema } from './schema.ts';
@@ -115,3 +116,27 @@ export function route<
     },
   };
 }
+
+/** A route that the host serves with one command. */
+export interface CommandRoute extends Pick<Route, 'method' | 'path' | 'anonymous'> {
+  /** The name of the command. */
+  command: string;
+}
+
+/**
+ * Declares a route that leads straight to a command of an entity, which is the fastest kind.
+ *
+ * The command's arguments come from the path, and then from the query of a `GET` or `DELETE`, or
+ * else from the members of the JSON body. The one parameter of the path that the command lacks is the
+ * entity's id. The response is the reply in JSON.
+ */
+route.to = <Name extends string>(
+  entity: EntityType<Name>,
+  name: NoInfer<Name>,
+  declaration: Pick<RouteDeclaration<string, undefined>, 'method' | 'path' | 'visibility'>,
+): CommandRoute => {
+  const { method, path, visibility } = declaration;
+  const command = entity[COMMANDS].find((one) => one.method === name)?.signature.name;
+  if (!command) throw new Error(`the route ${method} ${path}: the entity has no command ${name}`);
+  return { method, path, anonymous: visibility === 'anonymous', command };
+};

@@ -3,7 +3,6 @@
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec';
 
 import { CommandError } from '../error.ts';
-import { isValidScalar } from './scalar.ts';
 
 /**
  * Describes JSON values, and with Zod also `z.bigint()`, `z.date()` and `z.instanceof(Uint8Array)`.
@@ -18,6 +17,18 @@ export type Output<S extends Schema> = StandardSchemaV1.InferOutput<S>;
 export type JsonSchema = Record<string, unknown>;
 
 const jsonSchemas = new WeakMap<Schema, JsonSchema>();
+
+/** What a compiled schema returns in place of its output. Only the schema itself can say why. */
+export const REJECTED: symbol = Symbol.for('zod.compile.invalid');
+
+/** The compiled schemas; see `compile.ts`. */
+export const parsers = new WeakMap<Schema, (value: unknown) => unknown>();
+
+/** The output of a compiled schema, or `REJECTED`. */
+export function parseQuickly(schema: Schema, value: unknown): unknown {
+  const parse = parsers.get(schema);
+  return parse ? parse(value) : REJECTED;
+}
 
 /** JSON has no undefined, so null also stands for a value that is left out. */
 export function attempt(schema: Schema, value: unknown): StandardSchemaV1.Result<unknown> {
@@ -88,7 +99,8 @@ export function check<S extends Schema>(
   problem: string,
   code = 'INVALID',
 ): Output<S> {
-  if (isValidScalar(schema, value)) return value;
+  const output = parseQuickly(schema, value);
+  if (output !== REJECTED) return output;
   const result = attempt(schema, value);
   if (result.issues) throw new CommandError(`${problem}: ${explain(result.issues[0])}`, code);
   return result.value;

@@ -3,7 +3,7 @@
 import type { Binary } from '../binary.ts';
 import { flawOfName } from '../spec.ts';
 import { attempt, check, type Input, type Output, type Schema } from './schema.ts';
-import { decodeArgument, encodeArgument, type Returns } from './values.ts';
+import { decodeArgument, encodeArgument, parseArgument, type Returns } from './values.ts';
 
 export type Params = Record<string, Schema>;
 export type NoParams = Record<never, Schema>;
@@ -106,11 +106,14 @@ export function encodeArgs(
   return words;
 }
 
+/** The words are bytes, unless they `areText`. */
 export function decodeArgs<P extends Params>(
   { params }: Signature,
-  words: readonly Binary[],
+  words: readonly string[],
   first = 0,
+  areText = false,
 ): Args<P> {
+  const decode = areText ? parseArgument : decodeArgument;
   const args: Record<string, unknown> = {};
   for (let i = 0; i < params.length; i++) {
     const { 0: name, 1: schema } = params[i]!;
@@ -118,7 +121,7 @@ export function decodeArgs<P extends Params>(
     args[name] =
       word === undefined
         ? check(schema, null, `the argument ${name} is missing`)
-        : decodeArgument(name, schema, word);
+        : decode(name, schema, word);
   }
   return args as Args<P>;
 }

@@ -1,6 +1,7 @@
 // Describes the types of an application as JSON Schema; see `wit/signatures.wit`.
 
 import { lastDeclared } from '../table/listing.ts';
+import { compile } from './compile.ts';
 import { hasNativeTypes } from './native.ts';
 import { jsonSchemaOf, type JsonSchema, type Schema } from './schema.ts';
 import type { Signature } from './signature.ts';
@@ -50,10 +51,15 @@ class Definitions {
   }
 }
 
+/** The snapshot keeps the results, so no instance has to compute them. */
+function prepare(schema: Schema): void {
+  hasNativeTypes(schema);
+  compile(schema);
+}
+
 function convert(place: string, schema: Schema): JsonSchema {
   try {
-    // The snapshot keeps the answer, so no instance has to find it.
-    hasNativeTypes(schema);
+    prepare(schema);
     return jsonSchemaOf(schema);
   } catch (cause) {
     const { message } = cause as Error;
@@ -93,6 +99,7 @@ function describeTables(): Description['signatures'] {
 
 function describeRecord(schema: Schema): JsonSchema {
   try {
+    prepare(schema);
     return jsonSchemaOf(schema);
   } catch {
     // A record only has to be stored as JSON, even if JSON Schema cannot describe it.

@@ -1,23 +1,32 @@
-// The exports `app` and `signatures`.
+// The exports `app`, `text` and `signatures`.
 
 import operations from 'vnode:host/operations@0.1.0';
+import hostUsage from 'vnode:host/usage@0.1.0';
 
 import type { Application } from '../app/application.ts';
 import { ProcedureRun, Stalled } from '../app/procedure-run.ts';
 import type { Begun, HostCall, Round } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
-import { fromBytes, fromData, toBytes, type Binary } from '../binary.ts';
+import { usage } from '../app/usage.ts';
+import { respOf } from '../app/values.ts';
+import { fromBytes, fromData, toBytes } from '../binary.ts';
 import { enter } from '../host.ts';
+import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
-import { failureOf } from './failure.ts';
+import { failureOf, type Failure } from './failure.ts';
 import type { Program } from './program.ts';
 import { paramNames, taskHost, witDeclaration, witError, witInvocation } from './tasks.ts';
+import { callsText, commandHandler, errorText, responseText } from './text.ts';
+import { SEPARATOR, TextRequest } from './text.ts';
 
 type Input = { tag: 'args'; val: Uint8Array[] } | { tag: 'request'; val: RawRequest };
 
-/** A reply in RESP3, or the response of a route. */
-type Answer = Binary | Response;
+/** A reply of the interface `text`, or the response of a route. */
+type Answer = string | Response;
+
+/** Where a procedure has stopped. */
+type Step = HostCall[] | Answer | Failure;
 
 function witCall(call: HostCall) {
   if (call.tag === 'command') return { tag: call.tag, val: witInvocation(call.val) };
@@ -31,6 +40,7 @@ function begin({ id, action: { name, ...options }, data }: Begun): void {
 }
 
 function manifestOf(app: Application, built: Program['files']) {
+  hostUsage.declare();
   const routes = [...app.routes.values()];
   for (const { signature, upload } of routes) {
     if (upload) operations.declare(signature.name, JSON.stringify({ upload }));
@@ -47,55 +57,90 @@ function manifestOf(app: Application, built: Program['files']) {
       ...routes.map(({ signature }) => witDeclaration(signature, [])),
     ],
     policies: [...app.policies].map(([name, policy]) => ({ name, ...policy })),
-    routes: routes.map((route) => ({ ...route, procedure: route.signature.name })),
+    routes: [
+      ...routes.map((route) => ({ ...route, procedure: route.signature.name })),
+      ...app.commandRoutes.map((route) => ({ ...route, procedure: route.command })),
+    ],
     files: [...files].map(([path, content]) => ({ path, content: toBytes(content) })),
     statuses: [...app.statuses],
   };
 }
 
-export function exportsOf({ guest, sources, files }: Program) {
+const asResp = (reply: Reply) => `r${toResp(reply)}`;
+
+function witStep(step: Step) {
+  if (Array.isArray(step)) return { tag: 'waiting', val: step.map(witCall) };
+  if (step instanceof Response) return { tag: 'responded', val: step };
+  return { tag: 'replied', val: typeof step === 'string' ? toBytes(respOf(step)) : witError(step) };
+}
+
+/** Returns undefined if only the interface `app` can express the step. */
+function textStep(step: Step): string | undefined {
+  if (step instanceof Response) return responseText(step);
+  if (Array.isArray(step)) return callsText(step);
+  return typeof step === 'string' ? step : errorText(step);
+}
+
+export function exportsOf(program: Program) {
+  const { guest, sources, files } = program;
   const declared = guest.app;
   if (!declared) throw new Error('the default export must be the result of `app({ ... })`');
   const waiting = new Map<bigint, ProcedureRun<Answer>>();
+  const hasOperations = 'begin' in operations;
   let hasCancelled = false;
+  /** The step that the host is about to get through `app.resume`. */
+  let withheld: Step | undefined;
 
-  const answer = (name: string, input: Input): Promise<Answer> =>
-    input.tag === 'request'
-      ? declared.routes.get(name)!.handle(input.val)
-      : declared.procedures.get(name)!.handle(input.val.map(fromBytes)).then(toResp);
+  usage.noteHeader = (name) => hostUsage.noteHeader(name);
+  usage.noteHeaders = () => hostUsage.noteHeaders();
+  usage.noteClient = () => hostUsage.noteClient();
 
-  function witStep(id: bigint, run: ProcedureRun<Answer>, round: Round<Answer>) {
+  function stepOf(id: bigint, run: ProcedureRun<Answer>, round: Round<Answer>): Step {
     if ('calls' in round) {
       waiting.set(id, run);
       round.operations.forEach(begin);
-      return { tag: 'waiting', val: round.calls.map(witCall) };
+      return round.calls;
     }
     waiting.delete(id);
-    if ('thrown' in round) {
-      // A cancelled run may hold a library's lock or cached promise for ever. After a trap, the
-      // host drops this instance and replays the run in another.
-      if (hasCancelled && round.thrown instanceof Stalled) throw round.thrown;
-      enter(taskHost);
-      return { tag: 'replied', val: witError(failureOf(round.thrown, sources)) };
-    }
-    if (round.value instanceof Response) return { tag: 'responded', val: round.value };
-    return { tag: 'replied', val: toBytes(round.value) };
+    if ('value' in round) return round.value;
+    // A cancelled run may hold a library's lock or cached promise for ever. After a trap, the host
+    // drops this instance and replays the run in another.
+    if (hasCancelled && round.thrown instanceof Stalled) throw round.thrown;
+    enter(taskHost);
+    return failureOf(round.thrown, sources);
   }
+
+  function start(id: bigint, body: () => Answer | PromiseLike<Answer>): Step {
+    const run = new ProcedureRun(taskHost, body);
+    if (hasOperations) run.neighbours = waiting;
+    return stepOf(id, run, run.start());
+  }
+
+  function resume(id: bigint, results: (Uint8Array | string)[]): Step {
+    const run = waiting.get(id);
+    if (run) return stepOf(id, run, run.resume(results));
+    return { code: 'ERR', message: 'the procedure is not waiting' };
+  }
+
+  function asText(step: Step): string {
+    const text = textStep(step);
+    if (text === undefined) withheld = step;
+    return text ?? '';
+  }
+
+  const answer = (name: string, input: Input) =>
+    input.tag === 'request'
+      ? declared.routes.get(name)!.handle(input.val)
+      : declared.procedures.get(name)!.handle(input.val.map(fromBytes)).then(asResp);
 
   const app = {
     describeApp: () => manifestOf(declared, files),
-
-    start(id: bigint, name: string, input: Input) {
-      const run = new ProcedureRun(taskHost, () => answer(name, input));
-      if ('begin' in operations) run.neighbours = waiting;
-      return witStep(id, run, run.start());
-    },
+    start: (id: bigint, name: string, input: Input) => witStep(start(id, () => answer(name, input))),
 
     resume(id: bigint, results: Uint8Array[]) {
-      const run = waiting.get(id);
-      if (run) return witStep(id, run, run.resume(results));
-      const failure = { code: 'ERR', message: 'the procedure is not waiting' };
-      return { tag: 'replied', val: witError(failure) };
+      const step = withheld ?? resume(id, results);
+      withheld = undefined;
+      return witStep(step);
     },
 
     cancel(id: bigint) {
@@ -104,5 +149,21 @@ export function exportsOf({ guest, sources, files }: Program) {
     },
   };
 
-  return { app, signatures: { describeTypes: () => declared.describeTypes() } };
+  const text = {
+    handle: commandHandler(program),
+    resume: (id: bigint, results: string) => asText(resume(id, results.split(SEPARATOR))),
+
+    start(id: bigint, call: string) {
+      const [name, ...words] = call.split(SEPARATOR);
+      return asText(start(id, () => declared.procedures.get(name!)!.handleText(words)));
+    },
+
+    startRoute(id: bigint, request: string) {
+      const fields = request.split(SEPARATOR);
+      const route = declared.routes.get(fields[0]!)!;
+      return asText(start(id, () => route.handle(new TextRequest(fields))));
+    },
+  };
+
+  return { app, text, signatures: { describeTypes: () => declared.describeTypes() } };
 }

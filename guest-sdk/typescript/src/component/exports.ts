@@ -5,13 +5,13 @@ import { enter } from '../host.ts';
 import { toNodes } from '../reply.ts';
 import { handleBatch } from './batch.ts';
 import { fail, failureOf } from './failure.ts';
-import { context, host } from './imports.ts';
+import { host, setContext } from './imports.ts';
 import type { Program } from './program.ts';
 
 interface WitCommand {
   name: string;
   args: Uint8Array[];
-  context: typeof context;
+  context: { nowMs: bigint; seed: bigint };
 }
 
 const DEFAULT_QUORUMS = { n: null, r: null, w: null };
@@ -36,7 +36,7 @@ export function exportsOf({ guest, version, sources }: Program) {
     }),
 
     init() {
-      context.nowMs = BigInt(Date.now());
+      setContext(BigInt(Date.now()), 0n);
       enter(host);
       try {
         guest.init();
@@ -46,8 +46,7 @@ export function exportsOf({ guest, version, sources }: Program) {
     },
 
     handle(command: WitCommand) {
-      context.nowMs = command.context.nowMs;
-      context.seed = command.context.seed;
+      setContext(command.context.nowMs, command.context.seed);
       enter(host);
       try {
         return toNodes(byName.get(command.name)!.run(command.args.map(fromBytes)));

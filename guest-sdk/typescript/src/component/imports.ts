@@ -1,5 +1,5 @@
 // The host of the typed interface: the component's imports. The build leaves out `outbound`,
-// `request` and `tables` unless the guest contains the modules that call them.
+// `request`, `tables` and `usage` unless the guest contains the modules that call them.
 
 import caller from 'vnode:host/caller@0.1.0';
 import effects from 'vnode:host/effects@0.1.0';
@@ -9,6 +9,7 @@ import outbound from 'vnode:host/outbound@0.1.0';
 import ranges, { type Range as WitRange } from 'vnode:host/ranges@0.1.0';
 import request from 'vnode:host/request@0.1.0';
 import store from 'vnode:host/store@0.1.0';
+import usage from 'vnode:host/usage@0.1.0';
 import config from 'wasi:config/store@0.2.0-rc.1';
 import random from 'wasi:random/random@0.2.12';
 
@@ -17,8 +18,25 @@ import type { Entry, Host, HttpRequest, Invocation, Lifetime, Range } from '../h
 import { checked } from './checked.ts';
 import { indexName, tables } from './tables.ts';
 
-/** The running command's part of `types.context`. */
-export const context = { nowMs: 0n, seed: 0n };
+interface Context {
+  nowMs: bigint | string;
+  seed: bigint | string;
+}
+
+/** The running command's part of `types.context`, and whether the host knows that it is used. */
+const context: Context & { isReported: boolean } = { nowMs: 0n, seed: 0n, isReported: true };
+
+export function setContext(nowMs: Context['nowMs'], seed: Context['seed']): void {
+  context.nowMs = nowMs;
+  context.seed = seed;
+  context.isReported = false;
+}
+
+function usedContext(): Context {
+  if (!context.isReported && 'noteContext' in usage) usage.noteContext();
+  context.isReported = true;
+  return context;
+}
 
 /** Instances restart when the configuration changes, so this is never stale. */
 const settings = new Map<string, string | undefined>();
@@ -48,9 +66,13 @@ export const host: Host = {
   tables,
   indexName,
   host: () => host,
-  now: () => Number(context.nowMs),
-  seed: () => [Number(context.seed & 0xffffffffn), Number(context.seed >> 32n)],
+  now: () => Number(usedContext().nowMs),
   log: (level, message) => log.write(level, wellFormed(message)),
+
+  seed() {
+    const seed = BigInt(usedContext().seed);
+    return [Number(seed & 0xffffffffn), Number(seed >> 32n)];
+  },
 
   config(key) {
     if (!settings.has(key)) settings.set(key, checked(() => config.get(key)) ?? undefined);

@@ -64,8 +64,8 @@ class HostTable implements StoredTable {
       offset,
       limit,
     };
-    const { rows, rest } = this.run<wit.Page>({ tag: 'query', val });
-    return { rows, rest: rest ? fromBytes(rest) : undefined };
+    const { records, rest } = this.run<wit.Page>({ tag: 'query', val });
+    return { records, rest: rest ? fromBytes(rest) : undefined };
   }
 
   insert(record: Reading): void {

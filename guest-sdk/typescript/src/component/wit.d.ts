@@ -46,7 +46,7 @@ declare module 'vnode:host/tables@0.1.0' {
     copies: { values: Uint8Array[]; json: string }[];
   }
   export interface Page {
-    rows: { position: Uint8Array; json: string }[];
+    records: string;
     rest: Uint8Array | null;
   }
   interface Selection {
@@ -124,6 +124,17 @@ declare module 'vnode:host/request@0.1.0' {
     random(): bigint;
   };
   export default request;
+}
+
+declare module 'vnode:host/usage@0.1.0' {
+  const usage: {
+    declare(): void;
+    noteContext(): void;
+    noteHeader(name: string): void;
+    noteHeaders(): void;
+    noteClient(): void;
+  };
+  export default usage;
 }
 
 declare module 'vnode:host/source@0.1.0' {

@@ -39,8 +39,9 @@ export interface Selection {
 }
 
 export interface StoredPage {
-  rows: { position: Uint8Array; json: string }[];
-  /** The `after` of the next page, if more may follow. */
+  /** Each record is one line that ends with a line feed. */
+  records: string;
+  /** The position of the last record, if more may follow. */
   rest: Binary | undefined;
 }
 

@@ -1,10 +1,13 @@
 // Declares tables of typed records with secondary indexes.
 
+import { KEY, type Addressable } from '../app/call.ts';
 import type { Output, Schema } from '../app/schema.ts';
 import { commandsFor } from './commands.ts';
 import { Definition } from './definition.ts';
 import type { SortKey } from './key.ts';
 import { register } from './listing.ts';
+import { readCommandFor } from './read-command.ts';
+import { Reads, TableReader, TablesReader } from './reader.ts';
 import { DEFINITION, Table, type Key, type TableType } from './table.ts';
 
 export interface IndexDeclaration<R, V> {
@@ -25,7 +28,7 @@ export interface TableDeclaration<R, K, I> {
 
 /**
  * Declares a table. Its name is part of its stored keys. Records are stored as JSON, so a new field
- * needs a default. `of` opens the table of the entity on which the command runs.
+ * needs a default.
  */
 export function table<S extends Schema, K extends Key, I extends Record<keyof I, Key> = object>(
   name: string,
@@ -37,6 +40,11 @@ export function table<S extends Schema, K extends Key, I extends Record<keyof I,
   );
   const stored = { ...renamed } as Record<string, string>;
   const definition = new Definition<Output<S>>(name, schema, key, declared, stored);
-  register(definition, commandsFor);
-  return { of: (entity) => new Table(definition, entity.key), [DEFINITION]: definition };
+  register(definition, { commandsFor, readCommandFor });
+  const reads = new Reads(definition);
+  const of = (entity: { key: string } | Addressable | Addressable[]) => {
+    if (Array.isArray(entity)) return new TablesReader(reads, entity);
+    return KEY in entity ? new TableReader(reads, entity[KEY]) : new Table(definition, entity.key);
+  };
+  return { of: of as TableType<S, K, I>['of'], [DEFINITION]: definition };
 }

@@ -1,7 +1,10 @@
 // What only the guest knows about a table: its type, and the functions of its key and indexes.
 
-import { parseJson, writeJson } from '../app/native.ts';
-import { attempt, check, explain, type Schema } from '../app/schema.ts';
+import { hasNativeTypes, parseJson, restore, writeJson } from '../app/native.ts';
+import { attempt, check, explain, parsers, REJECTED, type Schema } from '../app/schema.ts';
+import { CommandError } from '../error.ts';
+import { parseExact, stringifyExact } from '../json.ts';
+import { warn } from '../log.ts';
 import type { Declared, Reading } from './backend.ts';
 import { encode, type SortKey } from './key.ts';
 
@@ -31,6 +34,8 @@ export class Definition<R> implements Declared {
   /** Whether the guest's `INDEX.FILL` covers the table. */
   isListed = false;
   private json: string | undefined;
+  private readonly hasRenamed: boolean;
+  private parser: ((json: string) => unknown) | undefined;
 
   constructor(
     readonly name: string,
@@ -38,18 +43,42 @@ export class Definition<R> implements Declared {
     private readonly keyOf: (record: R) => SortKey,
     readonly indexes: Index<R>[],
     readonly renamed: Record<string, string>,
-  ) {}
+  ) {
+    this.hasRenamed = Object.keys(renamed).length > 0;
+  }
 
   get declaration(): string {
-    const { name, indexes, renamed, isListed: listed } = this;
-    return (this.json ??= JSON.stringify({
-      name,
-      indexes,
-      shared: this.shared.map((index) => index.name),
-      renamed,
-      listed,
-      scan_max: SCAN_MAX,
-    }));
+    return (this.json ??= this.declare(this.renamed));
+  }
+
+  /** The same table, for a host that leaves the stored names of fields. */
+  get withStoredNames(): Declared {
+    if (!this.hasRenamed) return this;
+    const { name, indexes, shared } = this;
+    const answer = (json: string, index?: number) => this.answer(this.withCurrentNames(json), index);
+    return { name, indexes, shared, renamed: {}, declaration: this.declare({}), answer };
+  }
+
+  /** A stored record with the field names of this version. */
+  withCurrentNames(json: string): string {
+    if (!this.hasRenamed) return json;
+    try {
+      const fields = new Map(Object.entries(parseExact(json) as object));
+      const moved = Object.entries(this.renamed).map(([name, stored]) => {
+        const value: unknown = fields.get(stored);
+        fields.delete(stored);
+        return [name, value] as const;
+      });
+      // A value that is undefined also hides another version's unrelated field of that name.
+      return stringifyExact(Object.fromEntries([...fields, ...moved]))!;
+    } catch {
+      return json;
+    }
+  }
+
+  /** Like `withCurrentNames`, for the lines of a page. */
+  linesWithCurrentNames(lines: string): string {
+    return this.hasRenamed ? lines.replace(/[^\n]+/g, (one) => this.withCurrentNames(one)) : lines;
   }
 
   share(index: SharedIndex<R>): void {
@@ -76,6 +105,35 @@ export class Definition<R> implements Declared {
     return this.readingOf(check(this.schema, record, `a record of ${this.name} is invalid`));
   }
 
+  /** A stored record. Throws if it does not fit the schema. */
+  read(json: string): R {
+    const record = this.parseQuickly(json);
+    if (record !== REJECTED) return record as R;
+    const decoded = this.decode(json);
+    if ('record' in decoded) return decoded.record;
+    throw new CommandError(`a record of ${this.name} cannot be read: ${decoded.problem}`);
+  }
+
+  /** Appends the records of a page. One that does not fit is left out, with a warning. */
+  readLines(lines: string, records: R[]): R[] {
+    const all = lines.split('\n');
+    let problem: string | undefined;
+    for (let i = 0; i < all.length - 1; i++) {
+      const record = this.parseQuickly(all[i]!);
+      if (record !== REJECTED) {
+        records.push(record as R);
+        continue;
+      }
+      const decoded = this.decode(all[i]!);
+      if ('record' in decoded) records.push(decoded.record);
+      else problem ??= decoded.problem;
+    }
+    if (problem !== undefined) {
+      warn(`a query has left out a record of ${this.name} that cannot be read: ${problem}`);
+    }
+    return records;
+  }
+
   /** A stored record, or why it does not fit the schema. */
   decode(json: string): { record: R } | { problem: string } {
     try {
@@ -96,6 +154,30 @@ export class Definition<R> implements Declared {
     } catch (error) {
       return String(error);
     }
+  }
+
+  /** The record if the compiled schema accepts it, and else `REJECTED`. */
+  private parseQuickly(json: string): unknown {
+    const parse = (this.parser ??= this.compiled());
+    try {
+      return parse ? parse(json) : REJECTED;
+    } catch {
+      return REJECTED;
+    }
+  }
+
+  private compiled(): ((json: string) => unknown) | undefined {
+    const { schema } = this;
+    const parse = parsers.get(schema);
+    if (!parse) return undefined;
+    if (!hasNativeTypes(schema)) return (json) => parse(JSON.parse(json));
+    return (json) => parse(restore(schema, parseExact(json)));
+  }
+
+  private declare(renamed: Record<string, string>): string {
+    const { name, indexes, isListed: listed } = this;
+    const shared = this.shared.map((index) => index.name);
+    return JSON.stringify({ name, indexes, shared, renamed, listed, scan_max: SCAN_MAX });
   }
 
   /** The schema's output has its fields in their declared order, which the stored bytes need. */

@@ -13,12 +13,23 @@ export type Listing = Record<string, Command> & { [LISTED]?: Table[] };
 /** The declarations of each table. There are several if a test has several versions. */
 const declared = new Map<string, Table[]>();
 
-/** The first table sets it, so that other guests do not bundle the commands. */
-let commandsFor: ((tables: Table[]) => Listing) | undefined;
+/** Makes the internal commands for some tables. */
+export interface Commands {
+  commandsFor: (tables: Table[]) => Listing;
+  readCommandFor: (tables: Table[]) => Record<string, Command>;
+}
 
-export function register(table: Table, commands: typeof commandsFor): void {
+/** The first table sets it, so that other guests do not bundle the commands. */
+let commands: Commands | undefined;
+
+export function register(table: Table, makers: Commands): void {
   declared.set(table.name, [...(declared.get(table.name) ?? []), table]);
-  commandsFor = commands;
+  commands = makers;
+}
+
+/** The command with which procedures read tables. It prefers the declarations that are listed. */
+export function readCommand({ [LISTED]: listed = [] }: Listing): Record<string, Command> {
+  return commands?.readCommandFor([...listed, ...lastDeclared()]) ?? {};
 }
 
 /** The last declaration of each table. */
@@ -32,7 +43,8 @@ export function withAllTables(listing: Listing): Listing {
   const others = [...declared].flatMap(([name, versions]) =>
     versions.length > 1 || named.some((table) => table.name === name) ? [] : versions,
   );
-  return others.length > 0 ? { ...listing, ...commandsFor?.([...named, ...others]) } : listing;
+  if (others.length === 0) return listing;
+  return { ...listing, ...commands?.commandsFor([...named, ...others]) };
 }
 
 /** Throws if a table has a shared index, and none of its declarations is listed. */

@@ -8,7 +8,8 @@ import { fromText, toHex } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
 import { running } from '../host.ts';
 import { encodeBound } from './key.ts';
-import type { Bound, Page } from './query.ts';
+import type { Page } from './query.ts';
+import type { Bound } from './selector.ts';
 import { DEFINITION, type Key, type TableType } from './table.ts';
 
 export type SharedDeclaration<R, V, P> = (

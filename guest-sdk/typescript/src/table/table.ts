@@ -1,13 +1,15 @@
 // The records of one table in one entity.
 
+import type { Addressable } from '../app/call.ts';
 import type { Input, Output, Schema } from '../app/schema.ts';
 import { fromText } from '../binary.ts';
-import { CommandError } from '../error.ts';
 import { running } from '../host.ts';
 import type { StoredTable } from './backend.ts';
 import type { Definition } from './definition.ts';
 import { encodeBound, type SortKey } from './key.ts';
-import { Query, type Bound } from './query.ts';
+import { Query } from './query.ts';
+import type { TableReader, TablesReader } from './reader.ts';
+import type { Bound } from './selector.ts';
 
 /** `| []` makes TypeScript infer a tuple for an array of parts. */
 // eslint-disable-next-line @typescript-eslint/no-redundant-type-constituents
@@ -17,6 +19,11 @@ export type Key = SortKey | [];
 export const DEFINITION = Symbol('definition');
 
 export interface TableType<S extends Schema, K, I> {
+  /** In a procedure or a route: reads the table of an entity, as in `Posts.of(Board(id))`. */
+  of(entity: Addressable): TableReader<Output<S>, K, I>;
+  /** In a procedure or a route: reads the tables of several entities at once. */
+  of(entities: readonly Addressable[]): TablesReader<Output<S>, K>;
+  /** In a command: opens the table of the entity on which that runs. */
   of(entity: { key: string }): Table<S, K, I>;
   [DEFINITION]: Definition<Output<S>>;
 }
@@ -38,11 +45,7 @@ export class Table<S extends Schema, K, I> {
   /** Throws if the stored record does not fit the schema. */
   get(key: K): Output<S> | undefined {
     const json = this.raw(key);
-    if (json === undefined) return undefined;
-    const decoded = this.definition.decode(json);
-    if ('record' in decoded) return decoded.record;
-    const why = `a record of ${this.definition.name} cannot be read: ${decoded.problem}`;
-    throw new CommandError(why);
+    return json === undefined ? undefined : this.definition.read(json);
   }
 
   /** The JSON of a record, whether or not it fits the schema. */
@@ -79,12 +82,12 @@ export class Table<S extends Schema, K, I> {
 
   /** A query in the order of the primary keys. */
   all(): Query<Output<S>, K> {
-    return Query.of(this.definition, this.stored, undefined);
+    return new Query(this.definition, this.stored, undefined);
   }
 
   /** A query in the order of an index, and then of the primary keys. */
   by<N extends keyof I & string>(index: N): Query<Output<S>, I[N]> {
-    return Query.of(this.definition, this.stored, this.definition.positionOf(index));
+    return new Query(this.definition, this.stored, this.definition.positionOf(index));
   }
 
   /** The first record that has this value in an index. */

@@ -83,8 +83,8 @@ class MemoryTable implements StoredTable {
     const all = index === undefined ? this.records() : this.positions(index);
     const found = all.filter(isSelected).sort(([a], [b]) => (a < b === reverse ? 1 : -1));
     const page = found.slice(offset, offset + limit);
-    const rows = page.map(([position, json]) => ({ position: toBytes(position), json }));
-    return { rows, rest: found.length > offset + limit ? page.at(-1)?.[0] : undefined };
+    const records = page.map(([, json]) => `${json.replaceAll('\n', ' ')}\n`).join('');
+    return { records, rest: found.length > offset + limit ? page.at(-1)?.[0] : undefined };
   }
 
   insert(record: Reading): void {

@@ -4,7 +4,7 @@ import type { Application } from '../app/application.ts';
 import { percentDecode } from '../app/form.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
-import type { Route } from '../app/route.ts';
+import type { CommandRoute, Route } from '../app/route.ts';
 import { fromBytes, fromData, fromText, toBytes, toJson, type Data } from '../binary.ts';
 import { stringify } from '../json.ts';
 import { CommandError } from '../error.ts';
@@ -116,6 +116,13 @@ function answer(backend: Backend, request: Incoming): Response {
       const params = paramsOf(route, path);
       return params ? [{ route, params }] : [];
     });
+  const isDirect = ({ method, path: pattern }: CommandRoute) =>
+    method.replace('CROSS_SITE_', '') === routed.method &&
+    paramsOf({ path: pattern }, path) &&
+    !(match && precedence(match.route) < precedence({ path: pattern }));
+  if (backend.app.commandRoutes.some(isDirect)) {
+    throw new Error('only a real node serves a `route.to`; use `RealNode`, or call the command');
+  }
   const content = routed.method === 'GET' ? fileAt(backend.app, request.path) : undefined;
   if (!match && content !== undefined) return new Response(content);
   const route = match?.route ?? routeAbove(backend.app, path, CATCH_ALL);
@@ -193,13 +200,13 @@ function fileAt({ files }: Application, path: string): Data | undefined {
 }
 
 /** Sorts a literal before a parameter, and that before the rest of a path. */
-function precedence({ path }: Route): string {
+function precedence({ path }: Pick<Route, 'path'>): string {
   const rank = (segment: string) => +segment.startsWith('{') + +segment.startsWith('{*');
   return segmentsOf(path).map(rank).join('');
 }
 
 /** The values of a route's parameters, if a path matches it. */
-function paramsOf(route: Route, path: string[]): [string, string][] | undefined {
+function paramsOf(route: Pick<Route, 'path'>, path: string[]): [string, string][] | undefined {
   const params: [string, string][] = [];
   const rest = [...path];
   for (const segment of segmentsOf(route.path)) {

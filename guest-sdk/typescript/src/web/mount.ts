@@ -80,7 +80,11 @@ export function mount(name: string, handler: FetchHandler, options: MountOptions
     const returned = await handler.fetch(requestOf(RouteRequest.rawOf(request), upload), ENV, {
       waitUntil: (promise) => void background.push(Promise.resolve(promise).catch(report)),
       passThroughOnException() {},
-      props: { client: request.client },
+      props: {
+        get client() {
+          return request.client;
+        },
+      },
     });
     // Reading `body` makes it a stream, which is sent before the route ends.
     if (background.length > 0) void returned?.body;

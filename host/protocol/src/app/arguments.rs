@@ -4,7 +4,7 @@
 //! So an argument is refused only if its schema clearly excludes it. No error quotes a value, which
 //! may be confidential.
 
-mod schema;
+pub(super) mod schema;
 
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use self::types::{ANY, Comparer, Flow};
 use super::additions::Additions;
-use super::{Manifest, Signature};
+use super::{Manifest, Route, Signature};
 use crate::descriptor::changes::admits;
 use crate::descriptor::{CommandSpec, Descriptor};
 
@@ -135,7 +135,8 @@ fn compare_calls<'a>(
     };
     let earlier = before.map(|one| one.parameters.as_slice());
     let [_, manifest] = manifests;
-    if manifest.routes.iter().any(|one| one.procedure == *name) {
+    let is_handler = |route: &Route| route.procedure == *name && route.binding.is_none();
+    if manifest.routes.iter().any(is_handler) {
         compare_requests(comparer, earlier.unwrap_or_default(), after);
     } else {
         compare_arguments(comparer, earlier, after);

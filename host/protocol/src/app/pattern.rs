@@ -96,6 +96,14 @@ impl Pattern {
         Some(self.0.iter().enumerate().filter_map(param).collect())
     }
 
+    /// The names of its parameters.
+    pub fn parameters(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|segment| match segment {
+            Segment::Literal(_) => None,
+            Segment::One(name) | Segment::Rest(name) => Some(name.as_str()),
+        })
+    }
+
     /// The number of segments.
     pub fn depth(&self) -> usize {
         self.0.len()

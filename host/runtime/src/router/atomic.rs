@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 use vnode::Serial;
 use vnode::args::CommandArgs;
-use vnode::atomic::{Answer, Control, Visit};
+use vnode::atomic::{Answer, Control, Reuse, Visit};
 use vnode::failure::Failure;
 use vnode::retry::{Attempts, is_outage};
 use vnode::service::Service;
@@ -116,22 +116,35 @@ impl Ranges {
         submission
     }
 
-    /// Runs a read, and returns its reply and its entity's version. `None` if the reader must give
-    /// up its reservation, whose owner is `owner`.
+    /// Runs a read, and returns its reply, its entity's version, and who may reuse it. That is
+    /// nobody unless it `is_for_cache`. `None` if the reader must give up its reservation, whose
+    /// owner is `owner`.
     pub(crate) async fn read(
         &self,
         read: &Located,
         owner: u64,
-    ) -> Result<Option<(Vec<u8>, Stamp)>, Failure> {
-        let visit = Visit::Read(read.words.get(0).to_vec());
+        is_for_cache: bool,
+    ) -> Result<Option<(Vec<u8>, Stamp, Reuse)>, Failure> {
+        persist(|| self.read_once(read, owner, is_for_cache)).await
+    }
+
+    /// Like [`read`](Self::read), but does not wait for a failover.
+    pub(crate) async fn read_once(
+        &self,
+        read: &Located,
+        owner: u64,
+        is_for_cache: bool,
+    ) -> Result<Option<(Vec<u8>, Stamp, Reuse)>, Failure> {
+        let visit = match is_for_cache {
+            true => Visit::ReadForCache(read.words.get(0).to_vec()),
+            false => Visit::Read(read.words.get(0).to_vec()),
+        };
         let words = visit.words(&reading(vec![read.entity], owner), read.words.args());
         let words = words.sent_by(read.words.caller());
-        let send = || async {
-            let submission = self.submission((read.target, read.hash), words.clone());
-            Answer::of_reply(&submission.send(&self.runtime, false).await?)
-        };
-        match persist(send).await? {
-            Answer::Read(reply, stamp) => Ok(Some((reply, stamp))),
+        let submission = self.submission((read.target, read.hash), words);
+        match Answer::of_reply(&submission.send(&self.runtime, false).await?)? {
+            Answer::Read(reply, stamp) => Ok(Some((reply, stamp, Reuse::Nobody))),
+            Answer::ReadForCache(reply, stamp, reuse) => Ok(Some((reply, stamp, reuse))),
             Answer::Refused(error) => Err(Failure::of_answer(&error)),
             _ => Ok(None),
         }
@@ -143,21 +156,21 @@ impl Ranges {
         reads: &BTreeMap<u64, Stamp>,
         owner: u64,
     ) -> Result<bool, Failure> {
-        let check_all = || async {
-            let mut checks = Vec::new();
-            for (hash, reads) in self.group(reads.clone(), |(entity, _)| *entity) {
-                let entities = reads.iter().map(|(entity, _)| *entity).collect();
-                checks.push(self.claim(hash, reading(entities, owner), Control::Check(reads)));
-            }
-            join_all(checks)
-                .await
-                .into_iter()
-                .collect::<Result<Vec<_>, _>>()
-        };
-        Ok(persist(check_all)
-            .await?
-            .iter()
-            .all(|one| matches!(one, Answer::Done)))
+        let reads = Vec::from_iter(reads.clone());
+        persist(|| self.check(&reads, owner)).await
+    }
+
+    /// Like [`are_unchanged`](Self::are_unchanged), but does not wait for a failover.
+    pub(crate) async fn check(&self, reads: &[(u64, Stamp)], owner: u64) -> Result<bool, Failure> {
+        let mut checks = Vec::new();
+        for (hash, reads) in self.group(reads.iter().copied(), |(entity, _)| *entity) {
+            let entities = reads.iter().map(|(entity, _)| *entity).collect();
+            checks.push(self.claim(hash, reading(entities, owner), Control::Check(reads)));
+        }
+        let mut answers = join_all(checks).await.into_iter();
+        answers.try_fold(true, |all, answer| {
+            Ok(matches!(answer?, Answer::Done) && all)
+        })
     }
 
     /// Sends a request to each range that has some of these entities.

@@ -6,6 +6,7 @@
 //!
 //! - `stepper` runs the guest, and `guarded` the new version of a rollout beside it.
 //! - `calls` sends its commands and transactions, and `pending` holds what it waits for at once.
+//! - `reuse` answers from the cache of results instead, and fills that.
 //! - `timed` rings the engine's alarm.
 //! - `ending` records how the procedure has ended, also if its caller has dropped it.
 //!
@@ -20,6 +21,7 @@ mod idempotency;
 pub(crate) mod keys;
 mod pending;
 mod query;
+mod reuse;
 mod step;
 mod stepper;
 mod timed;
@@ -41,10 +43,12 @@ use vnode_protocol::fault::{Code, Effect, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_wasm::app::{Call, Context, Invocation};
 pub use vnode_wasm::app::{HttpRequest, HttpResponse, Input};
+use vnode_wasm::usage::Usage;
 
 use self::calls::Calls;
 use self::driver::Procedure;
 pub use self::query::QueryRun;
+use self::reuse::{Found, Reusable};
 pub use self::step::StepRun;
 pub(crate) use self::step::StepWriter;
 use self::stepper::Stepper;
@@ -100,6 +104,7 @@ impl Liveness {
 }
 
 /// The result of a procedure.
+#[derive(Clone)]
 pub enum Outcome {
     /// One RESP3 value, which may be an error.
     Reply(Vec<u8>),
@@ -210,13 +215,22 @@ async fn begin(
             timed.limit(Box::pin(reserving)).await??
         }
     };
+    let reusable = Reusable::of(runtime, (&table, service, spec), &invoke);
+    let found = match &reusable {
+        Some(call) => timed.limit(pin!(call.find())).await?,
+        None => Found::Nothing(false),
+    };
+    let reusable = match found {
+        Found::Result(outcome) => return route::admit(runtime, service, 1).map(|()| outcome),
+        Found::Nothing(is_recorded) => reusable.filter(|_| is_recorded),
+    };
     let context = Arc::new(Context {
         now_ms,
         seed,
         caller: invoke.caller,
         log: Arc::clone(&service.log),
     });
-    let calls = Calls::new(
+    let mut calls = Calls::new(
         runtime,
         service,
         (&context, known, has_written),
@@ -224,17 +238,26 @@ async fn begin(
         (invoke.token.is_some(), &invoke.liveness),
         options.quorums(),
     );
+    reusable.iter().for_each(|_| calls.begin_footprint());
+    let keep = |calls: &Calls<'_>, input: &Input, used, outcome: &Outcome| {
+        if let Some((call, footprint)) = reusable.as_ref().zip(calls.take_footprint(used)) {
+            call.keep(input, footprint, outcome);
+        }
+    };
     let Some(version) = table.procedure_version(target) else {
         let Input::Args(args) = invoke.input else {
             return Err(route::no_such_command());
         };
+        let input = Input::Args(reusable.as_ref().map_or_else(Vec::new, |_| args.clone()));
         let call = Call::Command(Invocation {
             service: None,
             command: spec.name.clone(),
             args,
         });
-        let replies = timed.limit(pin!(calls.run(&[call]))).await?;
-        return Ok(Outcome::Reply(replies.concat()));
+        calls.is_whole_request = true;
+        let outcome = Outcome::Reply(timed.limit(pin!(calls.run(&[call]))).await?.concat());
+        keep(&calls, &input, Usage::NONE, &outcome);
+        return Ok(outcome);
     };
     table.check_active(target, None)?;
     route::admit(runtime, service, 1)?;
@@ -245,6 +268,9 @@ async fn begin(
         (number, version),
         &invoke.input,
     );
+    if guarded.is_some() {
+        calls.forbid_reuse();
+    }
     let (version, candidate) = guarded.unwrap_or_else(|| (Arc::clone(version), None));
     let stepper = |execution| {
         Stepper::new(
@@ -292,5 +318,12 @@ async fn begin(
         has_ended: false,
     };
     let ending = procedure.drive(&mut timed, invoke.exchange).await;
-    procedure.end(ending)
+    let outcome = procedure.end(ending)?;
+    keep(
+        &calls,
+        &procedure.log.input,
+        procedure.serving.used(),
+        &outcome,
+    );
+    Ok(outcome)
 }

@@ -105,7 +105,7 @@ fn target_of(guest: &Guest, mode: Mode, schedule: &Schedule) -> Result<Target, S
     };
     let words = 1 + usize::from(target == Target::Workflow) + schedule.args.len();
     let mut routes = manifest.routes.iter().chain(&manifest.error_routes);
-    if routes.any(|route| route.procedure == spec.name) {
+    if routes.any(|route| route.procedure == spec.name && route.binding.is_none()) {
         return Err(refusal("it handles a route"));
     }
     if manifest.policy(&spec.name).is_sensitive {

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use vnode_runtime::router::results::ResultCache;
+
 use super::family::Exposition;
 use crate::health::HealthReport;
 
@@ -23,4 +25,12 @@ pub(super) fn encode(health: &HealthReport, out: &mut Exposition<'_>) -> fmt::Re
     let responses = (listener.web.responses()).map(|(class, count)| ([("status", class)], count));
     let help = "Number of responses of the web listener, by the class of their status";
     out.counters("web_responses", help)?.extend(responses)
+}
+
+pub(super) fn encode_cache(cache: &ResultCache, out: &mut Exposition<'_>) -> fmt::Result {
+    let help = "Memory of the cached results of routes and procedures";
+    out.gauge("web_cache_bytes", help, cache.bytes())?;
+    let lookups = (cache.lookups()).map(|(result, count)| ([("result", result)], count));
+    let help = "Number of web requests that have looked for a cached result, by what they found";
+    out.counters("web_cache_lookups", help)?.extend(lookups)
 }

@@ -9,16 +9,19 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vnode_protocol::fault::Fault;
 use vnode_protocol::resp::{wire, write};
+use vnode_replica::Stamp;
 use vnode_replica::history::Call;
 use vnode_replica::ledger::{Decision, EntityChanges, Intent};
 use vnode_replica::tasks::{Cause, Invocation};
+use vnode_ring::HashId;
 use vnode_ring::atomic::{Claim, Rank, TransactionId};
 use vnode_ring::strong::encode;
-use vnode_wasm::{Done, VnodeState};
+use vnode_wasm::{Done, VnodeState, usage};
 
 use super::{Error, check_place, drop_cache, encrypt, has_changed};
-use crate::atomic::{Answer, Once, Part, Proposal, Visit, decode_request, entity_of};
+use crate::atomic::{Answer, Once, Part, Proposal, Reuse, Visit, decode_request, entity_of};
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
 use crate::op::codec;
@@ -109,7 +112,12 @@ impl Visitor<'_> {
         self.runner.try_state()?.roll_back();
         check_place(self.runner.try_replica()?, &claim.entities)?;
         let answer = match visit {
-            Visit::Read(name) => return self.read(&name),
+            Visit::Read(name) => {
+                return self
+                    .read(&name)
+                    .map(|(reply, stamp)| Answer::Read(reply, stamp));
+            }
+            Visit::ReadForCache(name) => return self.read_for_cache(&name),
             Visit::Prepare(part, rank) => self.prepare(&claim, part, rank)?,
             Visit::Decide(part, proposal) => self.decide(&claim, part, *proposal)?,
         };
@@ -119,7 +127,28 @@ impl Visitor<'_> {
         Ok(answer)
     }
 
-    fn read(&mut self, name: &[u8]) -> Result<Answer, Stop> {
+    fn read_for_cache(&mut self, name: &[u8]) -> Result<Answer, Stop> {
+        let (read, used) = usage::watch(|| self.read(name));
+        let ((reply, stamp), guest) = (read?, &self.runner.serving().guest);
+        // Otherwise the command could have read other entities too.
+        let is_confined =
+            guest.server().is_none() && self.runner.service().placement.hash != HashId::Single;
+        let is_repeatable = guest.manifest().reports_usage
+            && is_confined
+            && !used.is_volatile
+            && !self.trial.is_active()
+            && Fault::of_reply(&reply).is_none_or(|fault| !fault.is_unkept())
+            && matches!(self.ended, Some(Ended::Ok | Ended::Error));
+        let reuse = match (is_repeatable, used.is_personal) {
+            (false, _) => Reuse::Nobody,
+            (true, true) => Reuse::SameCaller,
+            (true, false) => Reuse::Anybody,
+        };
+        Ok(Answer::ReadForCache(reply, stamp, reuse))
+    }
+
+    /// Returns the reply of a read, and the version of its entity.
+    fn read(&mut self, name: &[u8]) -> Result<(Vec<u8>, Stamp), Stop> {
         let (guest, invocation) = (
             (&mut *self.runner, &mut *self.trial),
             codec::invocation(name, false),
@@ -132,7 +161,7 @@ impl Visitor<'_> {
         let replica = self.runner.try_replica()?;
         // The removal of the rows that the read has found expired must not count as a change.
         replica.remove_expired()?;
-        Ok(Answer::Read(reply, replica.entity_stamp(entity)))
+        Ok((reply, replica.entity_stamp(entity)))
     }
 
     fn prepare(&mut self, claim: &Claim, part: Part, rank: Rank) -> Result<Answer, Stop> {

@@ -1,29 +1,16 @@
 //! The host's implementation of the WIT interfaces `request` and `caller`.
 
-use std::cell::Cell;
-
 use vnode_protocol::app::end_user::{EndUser, own_issuer};
 
 use super::Scratch;
 use super::contract::caller;
 use crate::optional_exports::request::{Host, User};
 use crate::state::VnodeState;
+use crate::usage::{self, Usage};
 use crate::wasi::WasiState;
 
-thread_local! {
-    /// Whether a guest on this thread has asked who its caller is. It belongs to the thread so that
-    /// it covers both versions of a guarded rollout, and a guest that traps afterwards.
-    static HAS_ASKED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Calls `run`, and also returns whether a guest has asked for its caller meanwhile.
-pub fn watch_identity<T>(run: impl FnOnce() -> T) -> (T, bool) {
-    HAS_ASKED.set(false);
-    (run(), HAS_ASKED.get())
-}
-
 fn end_user(caller: Option<&str>, service: &str) -> Option<User> {
-    HAS_ASKED.set(true);
+    usage::note(Usage::PERSONAL);
     let user = EndUser::decode(caller?)?;
     Some(User {
         subject: user.subject.to_owned(),
@@ -34,7 +21,7 @@ fn end_user(caller: Option<&str>, service: &str) -> Option<User> {
 }
 
 fn cluster_user(caller: Option<&str>) -> Option<String> {
-    HAS_ASKED.set(true);
+    usage::note(Usage::PERSONAL);
     let name = caller.filter(|caller| EndUser::decode(caller).is_none());
     name.map(str::to_owned)
 }

@@ -11,6 +11,7 @@ use super::{Level, contract};
 use crate::GuestError;
 use crate::budget::{self, Budget};
 use crate::memory::MemoryLimiter;
+use crate::usage::{self, Usage};
 use crate::wasi::{Stream, WasiState};
 use crate::{Engine, Guest, random};
 
@@ -23,6 +24,8 @@ pub(crate) struct Scratch {
     budget: Budget,
     pub(super) procedures: Option<Box<Procedures>>,
     pub(crate) collected: Collected,
+    /// Whether the guest has called `usage.declare`.
+    pub(crate) reports_usage: bool,
 }
 
 impl Scratch {
@@ -36,6 +39,7 @@ impl Scratch {
             budget: Budget::new(budget),
             procedures: None,
             collected: Collected::default(),
+            reports_usage: false,
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
@@ -132,6 +136,7 @@ impl Scratch {
 
 impl contract::log::Host for Scratch {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
+        usage::note(Usage::VOLATILE);
         if let Some(origin) = self.log_origin() {
             self.output.line(level, &message, &origin);
         }
@@ -141,10 +146,12 @@ impl contract::log::Host for Scratch {
 
 impl WasiState for Scratch {
     fn print(&mut self, stream: Stream, text: &[u8]) {
+        usage::note(Usage::VOLATILE);
         self.output.print(stream, text, self.log_origin());
     }
 
     fn now_ms(&self) -> u64 {
+        usage::note(Usage::VOLATILE);
         self.context().map_or(0, |context| context.now_ms)
     }
 
@@ -160,6 +167,7 @@ impl WasiState for Scratch {
     }
 
     fn random(&mut self) -> u64 {
+        usage::note(Usage::VOLATILE);
         if let Some(random) = self.procedures.as_mut().and_then(|one| one.random()) {
             return random;
         }

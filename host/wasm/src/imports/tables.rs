@@ -51,9 +51,8 @@ fn run(table: &mut Table<'_, '_>, operation: Operation) -> vnode_tables::Result<
                 offset: selection.offset,
                 limit: selection.limit,
             })?;
-            let rows = page.rows.into_iter();
             Reply::Page(wit::Page {
-                rows: Vec::from_iter(rows.map(|(position, json)| wit::Row { position, json })),
+                records: page.lines(),
                 rest: page.rest,
             })
         }

@@ -8,6 +8,7 @@ use vnode_store::{KEY_BYTES_MAX, RowKey};
 
 use super::Transaction;
 use crate::Refusal;
+use crate::usage::{self, Usage};
 use crate::values::Stored;
 
 /// When a written value expires.
@@ -65,9 +66,13 @@ impl Transaction {
     /// Returns whether a row that was read is live. If the row has expired, records it for removal.
     #[inline]
     pub(super) fn observe(&mut self, row: RowKey<'_>, life: Life) -> Result<bool, Refusal> {
-        if life == Life::Expired {
-            self.uncommitted.note_expired();
-            self.replica.saw_expired(row)?;
+        match life {
+            Life::Expired => {
+                self.uncommitted.note_expired();
+                self.replica.saw_expired(row)?;
+            }
+            Life::Until(Some(_)) => usage::note(Usage::VOLATILE),
+            Life::Until(None) | Life::Absent => {}
         }
         Ok(matches!(life, Life::Until(_)))
     }

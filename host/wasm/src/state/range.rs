@@ -10,6 +10,7 @@ use vnode_store::{Page, RowKey, Scan};
 use super::Transaction;
 use super::databases::Databases;
 use crate::Refusal;
+use crate::usage::{self, Usage};
 
 /// The maximum number of stored rows that one page examines, including deleted and expired ones.
 const PAGE_ROWS_MAX: usize = 10_000;
@@ -160,7 +161,10 @@ impl Transaction {
                     self.uncommitted.note_expired();
                     self.replica.saw_expired(range.row(key))?;
                 }
-                Life::Until(_) => {
+                Life::Until(deadline_ms) => {
+                    if deadline_ms.is_some() {
+                        usage::note(Usage::VOLATILE);
+                    }
                     bytes += key.len() + value.len();
                     rows.push((key.to_vec(), value));
                 }

@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use vnode_protocol::resp::{Protocol, write};
 use vnode_replica::tasks::Invocation;
+use vnode_tables::direct::Reply;
 use vnode_tables::{Changes, Declaration, Entity, Message, Row, Session, Span, Stop, Store};
 
 use super::{Databases, Lifetime, Transaction, VnodeState};
-use crate::Refusal;
 use crate::tables::{self, Inspection};
+use crate::{Prepared, Refusal};
 
 /// How many parsed declarations a vnode keeps.
 const DECLARATIONS_MAX: usize = 64;
+/// How many tables a vnode reads without its guest.
+const READERS_MAX: usize = 256;
 /// An operation checks its command's time budget whenever it has read this many rows.
 const ROWS_PER_CHECK: usize = 2000;
 /// The bytes that a stored object adds to its value, at most.
@@ -22,6 +26,10 @@ const OBJECT_BYTES: usize = 128;
 pub(crate) struct Tables {
     /// The guest's declarations, by their JSON.
     declarations: BTreeMap<String, Arc<Declaration>>,
+    /// The declaration that the guest has used last.
+    latest: Option<Arc<Declaration>>,
+    /// The declarations with which the guest has answered `TABLE.READ`, by the table's name.
+    readers: BTreeMap<Vec<u8>, Arc<Declaration>>,
     /// Set if the guest only reads records for an [`Inspector`](tables::Inspector).
     pub(crate) inspection: Option<Inspection>,
 }
@@ -113,16 +121,62 @@ impl Store for Rows<'_> {
 impl VnodeState {
     /// Parses a declaration of the guest, and adds what the host knows about its table.
     pub(crate) fn declared_table(&mut self, json: String) -> Result<Arc<Declaration>, Unapplied> {
-        let known = &mut self.tables.get_or_insert_default().declarations;
-        if let Some(declared) = known.get(&json) {
-            return Ok(Arc::clone(declared));
+        let tables = self.tables.get_or_insert_default();
+        let declared = match tables.declarations.get(&json) {
+            Some(declared) => Arc::clone(declared),
+            None => {
+                let declared = tables::declare(self.txn.guest(), &json);
+                let refused = |why| Unapplied::Stopped(Stop::Refused("ERR", why));
+                let declared = Arc::new(declared.map_err(refused)?);
+                if tables.declarations.len() >= DECLARATIONS_MAX {
+                    tables.declarations.clear();
+                }
+                tables.declarations.insert(json, Arc::clone(&declared));
+                declared
+            }
+        };
+        tables.latest = Some(Arc::clone(&declared));
+        Ok(declared)
+    }
+
+    /// Answers `TABLE.READ` and appends its reply to `out`. Returns `None` if the guest must do so.
+    pub(crate) fn read_table(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Option<Prepared<()>> {
+        let tables = self.tables.as_mut()?;
+        tables.latest = None;
+        let [entity, name, operation @ ..] = args else {
+            return None;
+        };
+        let (declared, bytes_max) = (
+            Arc::clone(tables.readers.get(*name)?),
+            self.reply_bytes_max(),
+        );
+        let read = |all: &mut Session<'_>| all.table(&declared).read(operation, bytes_max);
+        match self.on_tables(entity, Vec::new(), read) {
+            Ok((Reply::Nil, _)) => write::nil(out, Protocol::Resp3),
+            Ok((Reply::Number(count), _)) => write::int(out, count.cast_signed()),
+            Ok((Reply::Text(text), _)) => write::verbatim(out, *b"txt", &text, Protocol::Resp3),
+            Err(Unapplied::Stopped(Stop::Refused(code, why))) => {
+                return Some(Err((code.into(), crate::one_line(&why))));
+            }
+            // The caller sees that a row was not in memory, and runs the command again.
+            Err(Unapplied::Refused(refusal)) if self.txn.replica.count_misses() > 0 => {
+                return Some(Err(self.interference.refuse(refusal)));
+            }
+            Err(_) => return None,
         }
-        let declared = tables::declare(self.txn.guest(), &json);
-        let declared = declared.map_err(|why| Unapplied::Stopped(Stop::Refused("ERR", why)))?;
-        if known.len() >= DECLARATIONS_MAX {
-            known.clear();
+        Some(Ok(()))
+    }
+
+    /// Remembers the declaration with which the guest has just answered `TABLE.READ`.
+    pub(crate) fn learn_table(&mut self, args: &[&[u8]]) {
+        if let (Some(tables), [_, name, ..]) = (&mut self.tables, args)
+            && let Some(declared) = tables.latest.take()
+            && declared.name.as_bytes() == *name
+            && declared.renamed.is_empty()
+            && tables.readers.len() < READERS_MAX
+        {
+            tables.readers.insert(name.to_vec(), declared);
         }
-        Ok(Arc::clone(known.entry(json).or_insert(Arc::new(declared))))
     }
 
     /// Runs an operation on an entity's tables, and adds its changes to the running command. Also

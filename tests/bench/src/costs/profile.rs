@@ -10,6 +10,9 @@ const WORK: [&str; 3] = [
 ];
 /// The name of a function that only executor threads call.
 const PASS: &str = "vnode_runtime::executor::Executor::pass";
+/// The function in which another thread runs a procedure. Valgrind makes some procedures too slow
+/// for an executor.
+const PRIVATE_STEP: [&str; 1] = ["vnode::procedure::Execution::step_private"];
 const ALLOCATORS: [&str; 4] = [
     "mi_malloc",
     "mi_malloc_aligned",
@@ -66,7 +69,7 @@ impl Profile {
     }
 
     /// Totals the instructions, allocations, system calls and socket writes of all executors. The
-    /// instructions exclude polling and yielding.
+    /// instructions exclude polling and yielding, and include procedures on other threads.
     pub(super) fn total(profiles: &[Profile]) -> [f64; 4] {
         let count = |calls: &Calls| calls.count;
         let mut total = [0.0; 4];
@@ -77,6 +80,8 @@ impl Profile {
             total[2] += executor.sum(&TRANSFERS, count) as f64;
             total[3] += executor.sum(&SOCKET_WRITES, count) as f64;
         }
+        let private = |one: &Profile| one.sum(&PRIVATE_STEP, |calls| calls.instructions);
+        total[0] += profiles.iter().map(private).sum::<u64>() as f64;
         total
     }
 }

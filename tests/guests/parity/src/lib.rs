@@ -3,6 +3,7 @@
 
 mod probe;
 mod values;
+mod wall;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,6 +15,8 @@ use guest_sdk::workflow::{Retry, State, Winner, event, patched, race, sleep, ste
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::wall::{Pin, mix, mix_afresh};
+
 const IS_OLD: bool = cfg!(feature = "old");
 
 app! {
@@ -24,7 +27,10 @@ app! {
             Note::COMMANDS,
             probe::Probe::COMMANDS,
             values::Lab::COMMANDS,
+            wall::Wall::COMMANDS,
         ])
+        .indexes(indexes![Pin])
+        .command_routes(wall::ROUTES)
         .procedures(&[PROCEDURES, probe::PROCEDURES, values::PROCEDURES])
         .workflows(&[WORKFLOWS, probe::WORKFLOWS])
         .routes(routes![
@@ -32,6 +38,8 @@ app! {
             POST "/stock/{name}" => restock for anyone,
             GET "/echo/{*rest}" => echo for anyone,
             POST "/hooks/{id}" => hook for anyone,
+            GET "/walls/{wall}/mix/{*inputs}" => mix for anyone,
+            POST "/walls/{wall}/mix/{*inputs}" => mix_afresh for anyone,
         ])
         .files(&[("/index.html", b"<h1>Parity</h1>")])
         .statuses(&[("SOLDOUT", 409)]);

@@ -53,7 +53,7 @@ impl Patterns {
 }
 
 /// The prefix that a pattern such as that of an entity's key asks for.
-fn literal_prefix(pattern: &str) -> Option<String> {
+pub(crate) fn literal_prefix(pattern: &str) -> Option<String> {
     let (mut letters, mut prefix) = (pattern.strip_prefix('^')?.chars(), String::new());
     while let Some(letter) = letters.next() {
         prefix.push(match letter {

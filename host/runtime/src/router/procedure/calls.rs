@@ -1,6 +1,7 @@
 //! Carries out the calls that a procedure waits for.
 
 mod atomic;
+mod footprint;
 mod functions;
 mod operations;
 mod tokens;
@@ -28,6 +29,7 @@ use vnode_wasm::app::{Call, Context, Invocation};
 
 pub(super) use self::atomic::Sequel;
 use self::atomic::Tracked;
+pub(super) use self::footprint::Footprint;
 use self::functions::Function;
 use super::{Liveness, QueryRun, query};
 use crate::outbound::Sender;
@@ -60,6 +62,10 @@ pub(super) struct Calls<'a> {
     ledger: Mutex<Ledger>,
     /// Set once the procedure is known to need the versions of its reads.
     tracked: OnceLock<Box<Mutex<Tracked>>>,
+    /// Set if the result may be cached.
+    footprint: OnceLock<Box<Mutex<Footprint>>>,
+    /// Whether these calls are all that the client's request makes.
+    pub(super) is_whole_request: bool,
     sender: Sender<'a>,
     /// The state of the service's tokens when the procedure began, before it read any user's id.
     known: Known,
@@ -108,6 +114,8 @@ impl<'a> Calls<'a> {
             is_sensitive: AtomicBool::new(false),
             ledger: Mutex::new(Ledger::new(may_run_again)),
             tracked: OnceLock::new(),
+            footprint: OnceLock::new(),
+            is_whole_request: false,
             sender: Sender { runtime, service },
             known,
             revoked: Mutex::default(),
@@ -140,6 +148,10 @@ impl<'a> Calls<'a> {
     pub(super) async fn run(&self, calls: &[Call]) -> Vec<Vec<u8>> {
         let ready = Vec::from_iter(calls.iter().map(|call| self.ready(call)));
         let running = ready.into_iter().map(|ready| async move {
+            // Commands and transactions decide that for themselves.
+            if !matches!(ready, Ok(Ready::Command(_) | Ready::Atomic(..))) {
+                self.forbid_reuse();
+            }
             let result = match ready {
                 Ok(Ready::Command(command)) => Ok(self.run_command(command).await),
                 Ok(Ready::Atomic(call, nth)) => Box::pin(self.run_blind(call, nth)).await,
@@ -351,7 +363,10 @@ impl<'a> Calls<'a> {
         }
         let reply = match self.refuse_at_failpoint() {
             Ok(()) => self.run_until_answered(&command).await,
-            Err(failure) => reply::encode(&failure),
+            Err(failure) => {
+                self.forbid_reuse();
+                reply::encode(&failure)
+            }
         };
         if let Some(token) = command.token.filter(|_| self.may_run_again) {
             let call = || digest_of(command.target, &command.words);
@@ -401,29 +416,41 @@ impl<'a> Calls<'a> {
         let mut delivery = Delivery::new(command.writes, command.token.is_some());
         let mut first_failure = None;
         loop {
-            let mut call = WithOptions::plain(command.target, command.words.clone());
-            let service = self.runtime.service_at(command.target.service);
-            if service.is_some_and(|one| !one.is_strong()) {
-                call.wishes = self.quorums;
-            }
-            let step = call::Invocation {
-                command: call,
-                token: command.token,
-                client: call::Client {
-                    executor: self.executor,
-                    is_slot_aware: false,
-                    is_procedure: true,
-                    // A derived token recurs only if a client runs the procedure again.
-                    has_unique_token: !self.may_run_again,
-                },
+            let recorded = match self.is_recording() {
+                true => Box::pin(self.send_recorded(command)).await,
+                false => None,
             };
-            let reply = step.run(self.runtime).await.0.into_bytes();
+            let reply = match recorded {
+                Some(reply) => reply,
+                None => self.send_command(command).await,
+            };
             let now = || first_failure.get_or_insert_with(Instant::now).elapsed();
             match delivery.on_reply(reply, now) {
                 Next::Done(reply) => return reply,
                 Next::RetryAfter(pause) => sleep(pause).await,
             }
         }
+    }
+
+    async fn send_command(&self, command: &Prepared) -> Vec<u8> {
+        let mut call = WithOptions::plain(command.target, command.words.clone());
+        let service = self.runtime.service_at(command.target.service);
+        if service.is_some_and(|one| !one.is_strong()) {
+            call.wishes = self.quorums;
+        }
+        let step = call::Invocation {
+            command: call,
+            token: command.token,
+            client: call::Client {
+                executor: self.executor,
+                is_slot_aware: false,
+                is_procedure: true,
+                // A derived token recurs only if a client runs the procedure again. If the
+                // command is the whole request, that has reserved its arguments already.
+                has_unique_token: !self.may_run_again || self.is_whole_request,
+            },
+        };
+        step.run(self.runtime).await.0.into_bytes()
     }
 }
 

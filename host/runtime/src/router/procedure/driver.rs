@@ -187,6 +187,7 @@ impl Procedure<'_> {
         }
         if !timed.engine.is_concurrent() {
             self.calls.release_entities();
+            self.calls.forbid_reuse();
             (self.serving.version().procedures).note_concurrent(self.number);
             spans::note_long_wait();
             // Other calls must not wait for the end of a stream.

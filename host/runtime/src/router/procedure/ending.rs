@@ -71,7 +71,7 @@ impl Procedure<'_> {
             Err(Stop::Abandoned) => Err(self.abandoned()),
         };
         if let Some(query) = self.calls.query() {
-            query.note_personal(self.serving.is_personal());
+            query.note_personal(self.serving.used().is_personal);
         }
         // The gate tolerates no `Ended::Timeout`, but clients and other services cause long waits.
         let ended = (outcome.as_ref()).map_or(Ended::Error, |one| outcome_of(one.reply()));

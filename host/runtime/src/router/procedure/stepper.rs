@@ -17,7 +17,8 @@ use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
-use vnode_wasm::app::{Progress, watch_identity};
+use vnode_wasm::app::Progress;
+use vnode_wasm::usage::{self, Usage};
 use vnode_wasm::{GuestError, interrupt_without};
 
 use super::ending;
@@ -54,8 +55,8 @@ pub(super) struct Stepper<'a> {
     /// Stands in for the permit while a concurrent procedure waits in an instance of its own.
     instance_memory: Option<Reservation>,
     time_in_guest: Duration,
-    /// Whether the guest has asked who its user is.
-    is_personal: bool,
+    /// The inputs that the guest has used.
+    used: Usage,
 }
 
 impl<'a> Stepper<'a> {
@@ -82,7 +83,7 @@ impl<'a> Stepper<'a> {
             permit: None,
             instance_memory: None,
             time_in_guest: Duration::ZERO,
-            is_personal: false,
+            used: Usage::NONE,
         }
     }
 
@@ -94,13 +95,13 @@ impl<'a> Stepper<'a> {
         self.time_in_guest
     }
 
-    pub(super) fn is_personal(&self) -> bool {
-        self.is_personal
+    pub(super) fn used(&self) -> Usage {
+        self.used
     }
 
     /// Makes this run personal if the other one is.
     pub(super) fn share_identity_use(&mut self, other: &Stepper<'_>) {
-        self.is_personal |= other.is_personal;
+        self.used.is_personal |= other.used.is_personal;
     }
 
     /// Whether the procedure waits in an instance that no new procedure can enter.
@@ -117,7 +118,7 @@ impl<'a> Stepper<'a> {
                 None => Box::pin(self.step_private(log)).await?,
             };
             self.time_in_guest += done.took;
-            self.is_personal |= done.is_personal;
+            self.used |= done.used;
             if let Some(until) = done.throttled_until {
                 sleep_until(until).await;
             }
@@ -350,7 +351,7 @@ struct Metered {
     took: Duration,
     /// Until when the service's CPU quota delays the procedure.
     throttled_until: Option<Instant>,
-    is_personal: bool,
+    used: Usage,
 }
 
 fn metered(
@@ -358,11 +359,11 @@ fn metered(
     step: impl FnOnce() -> Result<Option<Progress>, GuestError>,
 ) -> Metered {
     let (timer, begun) = (service.quota().start_timer(|| true), Instant::now());
-    let ((step, is_personal), now) = (watch_identity(step), Instant::now());
+    let ((step, used), now) = (usage::watch(step), Instant::now());
     Metered {
         step,
         took: now - begun,
         throttled_until: timer.and_then(|timer| service.quota().charge(timer, now)),
-        is_personal,
+        used,
     }
 }

@@ -9,6 +9,7 @@ from typing import Annotated
 import probe
 import relay
 import values
+import wall
 from vnode import (
     Error,
     Forbidden,
@@ -37,6 +38,7 @@ service = App(
 probe.add_to(service)
 relay.add_to(service)
 values.add_to(service)
+wall.add_to(service)
 
 Unsigned = Annotated[int, Within(minimum=0)]
 

@@ -9,6 +9,7 @@ import { brief, flow, outcome, Probe, proceed } from './probe.ts';
 import { mountedRoutes } from './mounted.ts';
 import { relayRoutes } from './relay.ts';
 import { Lab, measure } from './values.ts';
+import { Wall, wallRoutes } from './wall.ts';
 
 const HOUR_MS = 3_600_000;
 
@@ -327,10 +328,10 @@ const agent = workflow('agent', {
 
 export default app({
   name: 'parity',
-  entities: [Shelf, Stock, Note, Probe, Lab],
+  entities: [Shelf, Stock, Note, Probe, Lab, Wall],
   procedures: [stocks, login, whoami, isDone, proceed, outcome, measure],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
-  routes: [shelve, restock, echo, hook, ...relayRoutes, ...mountedRoutes],
+  routes: [shelve, restock, echo, hook, ...relayRoutes, ...mountedRoutes, ...wallRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
   migration: notes,

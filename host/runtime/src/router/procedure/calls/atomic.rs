@@ -43,7 +43,7 @@ impl Tracked {
 
 /// What a call means for a later transaction.
 #[derive(Clone, Copy, PartialEq)]
-enum Bearing {
+pub(super) enum Bearing {
     None,
     Read,
     /// A read that may wait, or has several entities.
@@ -91,7 +91,7 @@ impl Calls<'_> {
         calls.iter().any(reads) && !self.has_read.swap(true, Relaxed)
     }
 
-    fn own_ranges(&self) -> Result<Ranges, Failure> {
+    pub(super) fn own_ranges(&self) -> Result<Ranges, Failure> {
         Ranges::of(self.runtime, self.service.index.into(), self.executor)
     }
 
@@ -101,7 +101,7 @@ impl Calls<'_> {
             .is_none_or(|name| is_own_name(self.service, name))
     }
 
-    fn bearing(&self, target: GuestCommand, words: usize) -> Bearing {
+    pub(super) fn bearing(&self, target: GuestCommand, words: usize) -> Bearing {
         let table = self.runtime.registry.command_table();
         match table.spec(target).filter(|_| !table.is_procedure(target)) {
             Some(spec) if spec.writes() => Bearing::Write,
@@ -171,6 +171,7 @@ impl Calls<'_> {
         let reply = self.read(&ranges, tracked, command).await;
         let reply = reply.unwrap_or_else(|failure| {
             let error = reply::encode(&failure);
+            self.forbid_reuse();
             tracked.lock().reads.note_failed_read(&error);
             error
         });
@@ -201,13 +202,14 @@ impl Calls<'_> {
         if let Liveness::Query(query) = self.liveness {
             read.words = query.watch((self.runtime, self.service), read.hash, &read.words);
         }
-        let (reply, stamp) = loop {
+        let (reply, stamp, reuse) = loop {
             let owner = tracked.lock().owner();
-            match ranges.read(&read, owner).await? {
+            match ranges.read(&read, owner, self.is_recording()).await? {
                 Some(answer) => break answer,
                 None => self.release_entities(),
             }
         };
+        self.note_read(read.entity, stamp, reuse);
         let kept = self.may_run_again.then(|| (name, reply.clone()));
         tracked.lock().reads.add(read.entity, stamp, kept);
         Ok(reply)
@@ -228,6 +230,7 @@ impl Calls<'_> {
     /// Runs the procedure's `nth` transaction, which covers no read.
     pub(super) async fn run_blind(&self, call: &Invocation, nth: u32) -> Result<Vec<u8>, Failure> {
         self.release_entities();
+        self.forbid_reuse();
         let service = self.service_of(call)?.index.into();
         let ranges = Ranges::of(self.runtime, service, self.executor)?;
         let mut commit = Commit::blind(nth, service);
@@ -247,6 +250,12 @@ impl Calls<'_> {
             }
         };
         self.has_read.store(false, Relaxed);
+        // A consistent read has no effect, unless it must agree with a client's earlier attempt.
+        let only_checks = matches!(calls, [Call::Command(call)] if call.args.is_empty());
+        let has_failed = matches!(&sequel, Sequel::Resume(result) if result.starts_with(b"-"));
+        if !only_checks || has_failed || self.may_run_again {
+            self.forbid_reuse();
+        }
         if let Sequel::Resume(result) = &sequel {
             self.query().inspect(|query| query.note_failure(result));
             drop(self.tracked.get().map(|one| mem::take(&mut *one.lock())));

@@ -1,0 +1,135 @@
+// A template tag for HTML, which escapes each value for the place where it stands.
+
+/** What a template may contain. Null, undefined and booleans leave nothing. */
+export type HtmlValue = Html | string | number | bigint | boolean | null | undefined | HtmlValues;
+type HtmlValues = readonly HtmlValue[];
+
+/** Markup in which all values are escaped. */
+export class Html {
+  constructor(
+    private readonly markup: string,
+    /** Whether it has no values, so that it may also stand inside a tag. */
+    readonly isLiteral: boolean,
+  ) {}
+
+  toString(): string {
+    return this.markup;
+  }
+}
+
+type Render = (value: HtmlValue) => string;
+
+/** The engine replaces a string in native code, but interprets a regular expression. */
+function escape(text: string): string {
+  return text
+    .replaceAll('&', '&amp;')
+    .replaceAll('<', '&lt;')
+    .replaceAll('>', '&gt;')
+    .replaceAll('"', '&quot;')
+    .replaceAll("'", '&#39;');
+}
+
+function asContent(value: HtmlValue): string {
+  if (typeof value === 'string') return escape(value);
+  if (typeof value === 'number') return `${value}`;
+  if (value instanceof Html) return value.toString();
+  return Array.isArray(value) ? value.map(asContent).join('') : asAttribute(value);
+}
+
+function textOf(value: HtmlValue): string {
+  if (Array.isArray(value)) return value.map(textOf).join('');
+  return value === null || value === undefined || typeof value === 'boolean' ? '' : String(value);
+}
+
+const asAttribute: Render = (value) => escape(textOf(value));
+
+/** A value from which a browser may take the scheme of a URL. */
+function asScheme(isFirst: boolean): Render {
+  return (value) => {
+    const url = textOf(value);
+    const isSafe = !/^[^/?#]*:/.test(url) || (isFirst && /^(https?|mailto|tel):/i.test(url));
+    return isSafe ? escape(url) : '#unsafe-url';
+  };
+}
+
+function asAttributes(value: HtmlValue): string {
+  if (Array.isArray(value)) return value.map(asAttributes).join(' ');
+  if (value instanceof Html && value.isLiteral) return value.toString();
+  if (textOf(value) === '') return '';
+  throw new TypeError('inside a tag, a value must be in quotes, or be an html`…` without values');
+}
+
+const URL_ATTRIBUTE = /^(href|src|action|formaction|poster|cite|data|xlink:href)$/i;
+const CODE_ATTRIBUTE = /^(on.*|srcdoc)$/i;
+/** Stands for a value in a template. */
+const HOLE = '\0';
+/** A comment, an element with code, or a tag. Each may be unfinished. */
+const MARKUP =
+  /<!--[^]*?(?:-->|$)|<(script|style)\b(?:"[^"]*"|'[^']*'|[^"'>])*>[^]*?(?:<\/\1\b|$)|<[a-z/!?\0](?:=\s*"[^"]*(?:"|$)|=\s*'[^']*(?:'|$)|[^>])*(?:>|$)/gi;
+const ATTRIBUTE = /([^\s"'=/<>]*)\s*=\s*("[^"]*"?|'[^']*'?|[^\s>]*)/g;
+
+function refuse(where: string): never {
+  throw new TypeError(`html cannot escape a value ${where}`);
+}
+
+function inAttribute(name: string, quoted: string, at: number): Render {
+  if (!/^["']/.test(quoted)) refuse(`of ${name} without quotes; write ${name}="\${…}"`);
+  if (CODE_ATTRIBUTE.test(name) || name.includes(HOLE)) {
+    refuse('in code; put it into a data-… attribute');
+  }
+  const [before, after] = [quoted.slice(1, at), quoted.slice(at)];
+  if (!URL_ATTRIBUTE.test(name)) return asAttribute;
+  if (/^\s*(javascript|data):/i.test(before)) refuse('in code; put it into a data-… attribute');
+  if (/[:/?#]/.test(before)) return asAttribute;
+  if (/^[^/?#]*:/.test(after)) refuse("in a URL's scheme; write that in the template");
+  return asScheme(before.replaceAll(HOLE, '') === '');
+}
+
+/** How to render the value at a position of a tag. */
+function inTag(tag: string, at: number): Render {
+  if (!/\s/.test(tag.slice(0, at))) refuse("in a tag's name");
+  for (const { 0: whole, 1: name = '', 2: quoted = '', index } of tag.matchAll(ATTRIBUTE)) {
+    const start = index + whole.length - quoted.length;
+    if (at < index || at >= index + whole.length) continue;
+    return at < start ? refuse("in an attribute's name") : inAttribute(name, quoted, at - start);
+  }
+  return asAttributes;
+}
+
+/** How to render each value of a template. */
+function analyse(strings: readonly string[]): Render[] {
+  const source = strings.map((part) => part.replaceAll(HOLE, '\ufffd')).join(HOLE);
+  const found = [...source.matchAll(MARKUP)];
+  const last = found.at(-1);
+  const isOpen = last && !/(>|<\/(script|style))$/i.test(last[0]);
+  if (isOpen || source.endsWith('<')) throw new TypeError('html must not end inside a tag');
+  return [...source.matchAll(/\0/g)].map(({ index: at }) => {
+    const around = found.find((one) => one.index < at && at < one.index + one[0].length);
+    if (!around) return asContent;
+    const [markup, element] = around;
+    if (markup.startsWith('<!--')) refuse('in a comment');
+    const opening = /^(?:"[^"]*"|'[^']*'|[^"'>])*>/.exec(markup)?.[0] ?? markup;
+    if (element && at >= around.index + opening.length) {
+      refuse(`in <${element}>; put it into a data-… attribute`);
+    }
+    return inTag(element ? opening : markup, at - around.index);
+  });
+}
+
+const templates = new WeakMap<object, Render[]>();
+
+/**
+ * Makes HTML, and escapes each value unless it is itself the result of `html`. A link that would run
+ * code is replaced. A template is refused if it has a value in a script, a style, an event handler,
+ * a comment, or an attribute without quotes.
+ */
+export function html(strings: TemplateStringsArray, ...values: HtmlValue[]): Html {
+  let renders = templates.get(strings);
+  if (!renders) templates.set(strings, (renders = analyse(strings)));
+  let markup = strings[0]!;
+  for (let i = 0; i < values.length; i++) markup += renders[i]!(values[i]) + strings[i + 1]!;
+  return new Html(markup, values.length === 0);
+}
+
+/** Takes text for HTML as it is. Never pass what a user has written. */
+html.raw = (trusted: string): Html => new Html(trusted, false);
